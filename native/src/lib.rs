@@ -4,7 +4,6 @@
 use ed25519_zebra::{batch, Signature, VerificationKeyBytes};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
-use rand_core::OsRng;
 
 /// Public key, message, signature: the interpreter's own bytes, not copied.
 type Item = (PyBackedBytes, PyBackedBytes, PyBackedBytes);
@@ -19,7 +18,7 @@ fn verify_many(py: Python<'_>, items: Vec<Item>) -> Vec<bool> {
             group.queue(item.clone());
         }
         // A group of one would cost twice its single check.
-        let all_hold = items.len() > 1 && group.verify(OsRng).is_ok();
+        let all_hold = items.len() > 1 && group.verify(rand::thread_rng()).is_ok();
         read.into_iter()
             .map(|item| item.is_some_and(|item| all_hold || item.verify_single().is_ok()))
             .collect()
