@@ -266,7 +266,10 @@ def writer_of(annotation: Any) -> Writer:
     if isinstance(annotation, type) and issubclass(annotation, Answer):
         hints = get_type_hints(annotation, include_extras=True)
         fields = [(name, writer_of(hints[name])) for name in annotation.__struct_fields__]
-        return lambda value: {name: write(getattr(value, name)) for name, write in fields}
+        return lambda value: {
+            name: None if (field := getattr(value, name)) is None else write(field)
+            for name, write in fields
+        }
     if isinstance(annotation, type) and issubclass(annotation, web.StreamResponse):
         return _same
     return form_of(annotation).write
