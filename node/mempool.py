@@ -10,8 +10,8 @@ bytes, in total and per sender. Pure: no clock, no I/O.
 from __future__ import annotations
 
 from collections import Counter, OrderedDict, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import islice
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import filterfalse, islice, repeat
 from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct
@@ -61,7 +61,7 @@ class Entry(Struct, frozen=True, gc=False):
 
 
 RECEIVED_MAX: Final = 20_000
-"""Final transactions whose arrival is remembered, for those who look at them."""
+"""Final transactions whose arrival is remembered at least, for those who look at them."""
 
 
 class Mempool:
@@ -75,17 +75,17 @@ class Mempool:
         self._by_pair: dict[bytes, Entry] = {}
         self._queues: defaultdict[str, dict[Digest, Entry]] = defaultdict(dict)
         """By organisation; the first one is the next to begin a block."""
-        self._per_sender: Counter[bytes] = Counter()
+        self._per_sender: dict[bytes, int] = {}
         self._outcomes: OrderedDict[Digest, Dropped] = OrderedDict()
-        self._received_ms: OrderedDict[Digest, TimeMs] = OrderedDict()
+        self._received_ms: dict[Digest, TimeMs] = {}
+        self._received_before_ms: dict[Digest, TimeMs] = {}
+        """Of final transactions, in two halves: the older one is forgotten as a whole."""
         self._first_end_ms = TimeMs(TIME_MS_MAX)
         """No pending transaction ends before."""
         self._final_per_s: Counter[int] = Counter()
         """Transactions that became final in each of the last seconds."""
         self.bytes = 0
         """Wire bytes of all pending transactions."""
-        self.admitted_total = 0
-        """Transactions that ever entered."""
 
     def set_weights(self, weights: Mapping[str, int]) -> None:
         """Take over other weights; what is pending stays, whatever its organisation's share."""
@@ -120,27 +120,22 @@ class Mempool:
         """Tell whether no pending transaction has one of these senders with its nonce."""
         return self._by_pair.keys().isdisjoint(pairs)
 
-    @property
-    def has_room(self) -> bool:
-        """Whether no bound is near: :meth:`refusal` would refuse nobody."""
+    def has_room(self, senders: Iterable[bytes]) -> bool:
+        """Tell whether no bound is near: :meth:`refusal` would refuse none of these."""
         pending = len(self._by_hash)
         return (
-            pending < SENDER_TRANSACTIONS_MAX
+            max(map(self._per_sender.get, senders, repeat(0)), default=0) < SENDER_TRANSACTIONS_MAX
             and pending * FREE_SHARE_DIVISOR < TRANSACTIONS_MAX
             and self.bytes + TRANSACTION_BYTES_MAX <= BYTES_MAX
         )
 
     def received_ms(self, transaction_id: Digest) -> TimeMs | None:
         """Return when a transaction came that was pending here and is final since a short time."""
-        return self._received_ms.get(transaction_id)
+        return self._received_ms.get(transaction_id) or self._received_before_ms.get(transaction_id)
 
     def outcome(self, transaction_id: Digest) -> Dropped | None:
         """Return why a transaction was dropped, if that is still remembered."""
         return self._outcomes.get(transaction_id)
-
-    def entries(self) -> Iterator[Entry]:
-        """Iterate over all pending transactions, oldest first within an organisation."""
-        return iter(self._by_hash.values())
 
     def oldest(self, count: int) -> list[Entry]:
         """Return up to ``count`` transactions that have waited longest."""
@@ -200,15 +195,14 @@ class Mempool:
         Whether there is room was asked before its signature was checked, and is not asked again:
         the bounds may be exceeded by what is being checked at a time.
         """
-        entry, until_ms = Entry(transaction, organisation, now_ms), transaction.transaction.until_ms
+        entry, body = Entry(transaction, organisation, now_ms), transaction.transaction
         self._by_hash[transaction.wire_hash] = entry
         self._by_id[transaction.id] = self._by_pair[transaction.pair] = entry
         self._queues[organisation][transaction.wire_hash] = entry
-        self._per_sender[transaction.transaction.sender] += 1
+        self._per_sender[body.sender] = self._per_sender.get(body.sender, 0) + 1
         self.bytes += len(transaction.wire)
-        self.admitted_total += 1
-        if until_ms < self._first_end_ms:
-            self._first_end_ms = until_ms
+        if body.until_ms < self._first_end_ms:
+            self._first_end_ms = body.until_ms
 
     def _remove(self, wire_hash: Digest) -> Entry | None:
         entry = self._by_hash.pop(wire_hash, None)
@@ -217,8 +211,9 @@ class Mempool:
             sender = transaction.transaction.sender
             del self._by_id[transaction.id], self._by_pair[transaction.pair]
             del self._queues[entry.organisation][wire_hash]
-            self._per_sender[sender] -= 1
-            if not self._per_sender[sender]:
+            if others := self._per_sender[sender] - 1:
+                self._per_sender[sender] = others
+            else:
                 del self._per_sender[sender]
             self.bytes -= len(transaction.wire)
         return entry
@@ -236,8 +231,8 @@ class Mempool:
             else:
                 waits_s.append((now_ms - entry.received_ms) / 1000)
                 self._received_ms[transaction.id] = entry.received_ms
-        while len(self._received_ms) > RECEIVED_MAX:
-            self._received_ms.popitem(last=False)
+        if len(self._received_ms) > RECEIVED_MAX:
+            self._received_before_ms, self._received_ms = self._received_ms, {}
         second = now_ms // 1000
         self._final_per_s[second] += len(transactions)
         for old in [old for old in self._final_per_s if old <= second - RATE_SECONDS]:
@@ -353,12 +348,11 @@ class Mempool:
             if since_ms <= self._first_end_ms and len(self) > in_flight:
                 return True
             until_ms = TimeMs(TIME_MS_MAX + 1)
-        # Newest first: what has just come in is hardly ever in a block yet, so this ends at once.
-        return any(
-            since_ms <= entry.transaction.transaction.until_ms < until_ms
-            and all(wire_hash not in hashes for hashes in taken)
-            for wire_hash, entry in reversed(self._by_hash.items())
-        )
+        beyond: Iterable[Digest] = reversed(self._by_hash)  # the newest is hardly ever in a block
+        for hashes in taken:
+            beyond = filterfalse(hashes.__contains__, beyond)
+        ends_ms = (self._by_hash[digest].transaction.transaction.until_ms for digest in beyond)
+        return any(since_ms <= end_ms < until_ms for end_ms in ends_ms)
 
     def by_organisation(self) -> dict[str, int]:
         """Return the number of pending transactions of each organisation that has any."""

@@ -17,7 +17,7 @@ from msgspec import Meta, Struct, field
 
 from ledger.block import Block
 from ledger.errors import InvalidSignature, InvariantViolation, LedgerError
-from ledger.execution import check_admission, simulate
+from ledger.execution import Admission, simulate
 from ledger.forms import load_json
 from ledger.instruments import AnyEvent, AnyOperation, event_accounts
 from ledger.transaction import OK_CODE, DecodedTransaction, Receipt, decode_transaction
@@ -274,6 +274,8 @@ async def read_body(request: web.Request) -> bytes:
         raise LengthRequired("expected a Content-Length header and a body")
     if length > BODY_BYTES_MAX:
         raise BodyTooLarge(f"expected at most {BODY_BYTES_MAX} bytes, got {length}")
+    if request.content.is_eof():  # it came with its head: a timer would cost more than the rest
+        return await request.read()
     try:
         async with asyncio.timeout(BODY_S):
             return await request.read()
@@ -360,7 +362,13 @@ def _outcome(node: Node, result: SubmitResult) -> Outcome:
     """Return what the intake says in the words of the interface."""
     if result.status == "finalized" and result.id is not None:
         return outcome_of(node, result.id)
-    return Outcome.of(result, status="rejected" if result.status == "rejected" else "pending")
+    return Outcome(
+        id=result.id,
+        status="rejected" if result.status == "rejected" else "pending",
+        code=result.code,
+        detail=result.detail,
+        retry_after_s=result.retry_after_s,
+    )
 
 
 def refusal(outcome: Outcome | SubmitResult) -> Problem:
@@ -393,7 +401,7 @@ class Simulation(Answer):
 async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     """Try a signed transaction on the present state; changes nothing."""
     transaction, time_ms = decode_transaction(node.chain_id, body), now_ms()
-    check_admission(node.state, transaction, time_ms, node.chain.head().header.time_ms)
+    Admission(node.state, time_ms, node.chain.head().header.time_ms).check(transaction)
     if not all(await node.verifier.verify(transaction.signature_items())):
         raise InvalidSignature(f"transaction {transaction.id.hex()}: a signature is not valid")
     receipt, detail = simulate(node.state, transaction, time_ms)

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
 from ledger.errors import LedgerError
-from ledger.execution import BlockExecution, check_admission
+from ledger.execution import Admission, BlockExecution
 from ledger.transaction import DecodedTransaction
 from ledger.values import Digest
 from node.blocks import Blocks, PoolBlock
@@ -140,7 +140,7 @@ class Ledger:
                 decoded = self.universe.decode(wire)
                 if self.mempool.holder(decoded.pair) is not None or decoded.pair in self.used:
                     continue
-                check_admission(self.state, decoded, now_ms, final_ms)
+                Admission(self.state, now_ms, final_ms).check(decoded)
             except LedgerError:
                 continue
             self.mempool.add(decoded, "", now_ms)

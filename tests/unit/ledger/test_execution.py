@@ -13,7 +13,7 @@ from ledger.accounts import Account, SetKeys
 from ledger.assets import Asset, Holding, Transfer, Transferred
 from ledger.draft import Draft
 from ledger.errors import InvariantViolation, LedgerError, StateUnreadable
-from ledger.execution import BlockExecution, check_admission, execute_genesis, simulate
+from ledger.execution import Admission, BlockExecution, execute_genesis, simulate
 from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.merkle import dense_root
 from ledger.transaction import DecodedTransaction
@@ -208,7 +208,7 @@ def test_simulation_answers_like_execution_and_changes_nothing(chain: Chain) -> 
 def admission(chain: Chain, transaction: DecodedTransaction) -> str | None:
     time_ms = TimeMs(GENESIS_TIME_MS)
     try:
-        check_admission(chain.state, transaction, time_ms, time_ms)
+        Admission(chain.state, time_ms, time_ms).check(transaction)
     except LedgerError as error:
         return error.code
     return None
