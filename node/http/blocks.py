@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Annotated, Any
 
 from aiohttp import web
@@ -17,12 +18,19 @@ from ledger.validators import Chamber, Validator, members_of
 from ledger.values import DIGEST_BYTES, STATE_KEY_BYTES_MAX, Digest, Height, TimeMs, encode
 from node.http.problems import NotFound, NotProvableYet
 from node.http.records import records_of
-from node.http.transactions import WAIT_S, Transaction, final_transactions, name_of_organisation
+from node.http.transactions import (
+    WAIT_S,
+    WAIT_S_MAX,
+    Transaction,
+    final_transactions,
+    name_of_organisation,
+)
 from node.http.web import (
     MSGPACK_TYPE,
     Answer,
     Page,
     PageRequest,
+    Seconds,
     Text,
     get,
     msgpack_response,
@@ -216,8 +224,17 @@ class BlockIds(Answer):
 
 
 @get("/v1/blocks/{block}/ids")
-async def block_ids(node: Node, block: BlockReference, request: web.Request) -> BlockIds:
-    """List the ids of all transactions of a block; as msgpack `[height, time_ms, ids]` if asked."""
+async def block_ids(
+    node: Node, block: BlockReference, request: web.Request, timeout: Seconds = 0
+) -> BlockIds:
+    """List the ids of all transactions of a block; as msgpack `[height, time_ms, ids]` if asked.
+
+    Waits up to `timeout` for a height that is not final yet: one request a block follows the chain.
+    """
+    if timeout and isinstance(block, int):
+        with suppress(TimeoutError):
+            async with asyncio.timeout(min(timeout, WAIT_S_MAX)):
+                await node.progress.wait_above(Height(block - 1))
     found = _executed(node, block)
     time_ms, ids = found.header.time_ms, node.chain.transaction_ids(found.height)
     if request.headers.get("Accept") == MSGPACK_TYPE:
