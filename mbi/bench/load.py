@@ -23,7 +23,8 @@ from mbi.localnet.network import NodeEntry
 from mbi.wallet import Wallet
 
 CLOSED_RATE_MAX: Final = 15_000
-"""Transactions signed per second of a closed loop: more than two cores can make final."""
+"""Transactions signed per second of a closed loop, and twice as many for a lone validator: more
+than two cores can make final."""
 SIGNED_MAX: Final = 4_000_000
 """Transactions signed beforehand: some 400 bytes of the generator's memory each."""
 REQUESTS_PER_S_MIN: Final = 10

@@ -8,6 +8,7 @@ transactions under way. Each node gets its requests in turn, over a few connecti
 from __future__ import annotations
 
 import asyncio
+import gc
 import re
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
@@ -28,12 +29,8 @@ CONNECTIONS_PER_NODE: Final = 16
 """More would only queue in the node; fewer could make the generator the bottleneck."""
 ANSWER_TIMEOUT_S: Final = 30.0
 """A node that answers later than this is broken; its transactions count as unknown."""
-POLL_S: Final = 0.01
-"""Resolution of every latency; always added to it, never subtracted. Also between two looks of a
-closed loop for room."""
-PAUSE_S: Final = 0.04
-"""After a block nobody asks for the next one: blocks are 50 ms apart, and a question in vain costs
-the observed node as much as two transactions."""
+LOOK_S: Final = 0.05
+"""Between two looks whether the load has ended."""
 RETRY_S: Final = 0.2
 QUIET_S: Final = 2.0
 """After this long without anything final the nodes are asked whether something waits."""
@@ -45,7 +42,7 @@ DOWN_S: Final = 5.0
 HTTP_OK: Final = 200
 HTTP_ACCEPTED: Final = 202
 
-_HEADER: Final = re.compile(rb"\r\n(content-length|retry-after|connection): *(\w+)")
+_HEADER: Final = re.compile(rb"\r\n(content-length|retry-after): *(\d+)")
 
 
 class Answer(NamedTuple):
@@ -57,6 +54,29 @@ class Answer(NamedTuple):
     """How long it asks to be left alone; 0 if it does not ask."""
 
 
+class Listener(asyncio.Protocol):
+    """Puts answers together from what comes over one socket."""
+
+    answer: asyncio.Future[Answer] | None = None
+    _data = b""
+
+    def data_received(self, data: bytes) -> None:
+        """Hand the answer over once it is whole."""
+        self._data += data
+        head, end, body = self._data.partition(b"\r\n\r\n")
+        headers = dict(_HEADER.findall(head.lower()))
+        is_whole = end and len(body) >= int(headers.get(b"content-length", 0))
+        if is_whole and self.answer is not None and not self.answer.done():
+            self._data = b""
+            retry_after_s = int(headers.get(b"retry-after", 0))
+            self.answer.set_result(Answer(int(head[9:12]), body, retry_after_s))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Tell whoever waits."""
+        if self.answer is not None and not self.answer.done():
+            self.answer.set_exception(ConnectionError(exc or "closed, or silent for too long"))
+
+
 class Connection:
     """The least HTTP that a load generator needs: one request at a time to one node.
 
@@ -66,43 +86,41 @@ class Connection:
 
     def __init__(self, url: str) -> None:
         self._place = urlsplit(url)
-        self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._transport: asyncio.Transport | None = None
 
     async def ask(self, path: str, body: bytes = b"") -> Answer:
         """POST a body, or GET without one; raises :class:`Unreachable` if no answer comes."""
-        place, is_tls = self._place, self._place.scheme == "https"
+        place, loop = self._place, asyncio.get_running_loop()
         head = (
             f"{'POST' if body else 'GET'} {path} HTTP/1.1\r\nHost: {place.netloc}\r\n"
             f"Accept: {MSGPACK}\r\nContent-Type: {MSGPACK}\r\n"
             f"Content-Length: {len(body)}\r\n\r\n"
         )
         try:
-            async with asyncio.timeout(ANSWER_TIMEOUT_S):
-                if self._streams is None:
-                    port = place.port or (443 if is_tls else 80)
-                    self._streams = await asyncio.open_connection(
-                        place.hostname, port, ssl=is_tls or None
+            if self._transport is None or self._transport.is_closing():
+                is_tls = place.scheme == "https"
+                port = place.port or (443 if is_tls else 80)
+                async with asyncio.timeout(ANSWER_TIMEOUT_S):
+                    self._transport, self._listener = await loop.create_connection(
+                        Listener, str(place.hostname), port, ssl=is_tls or None
                     )
-                reader, writer = self._streams
-                writer.write(head.encode() + body)
-                said = (await reader.readuntil(b"\r\n\r\n")).lower()
-                headers = dict(_HEADER.findall(said))
-                text = await reader.readexactly(int(headers.get(b"content-length", 0)))
-        except (OSError, EOFError, asyncio.LimitOverrunError) as error:
-            self.close()
+            self._listener.answer = loop.create_future()
+            self._transport.write(head.encode() + body)
+            deadline = loop.call_later(ANSWER_TIMEOUT_S, self._transport.abort)
+            try:
+                return await self._listener.answer
+            finally:
+                deadline.cancel()
+        except OSError as error:
             raise Unreachable(f"{place.netloc} did not answer {path}: {error!r}") from error
-        if headers.get(b"connection") == b"close":
-            self.close()
-        return Answer(int(said[9:12]), text, int(headers.get(b"retry-after", 0)))
 
     def close(self) -> None:
         """End the connection; the next request opens another."""
-        if self._streams is not None:
-            self._streams[1].close()
-            self._streams = None
+        if self._transport is not None:
+            self._transport.close()
 
 
-class Result(Struct):
+class Result(Struct, gc=False):
     """What a node says about one transaction of a batch, as far as it matters here."""
 
     status: str
@@ -157,6 +175,8 @@ class Bench:
         """From when a request was due to when it left: the generator's own lag."""
         self.used: dict[str, tuple[Usage, Usage]] = {}
         """By each node before and after, but not by one that ended meanwhile."""
+        self._room = asyncio.Event()
+        """Set when a closed loop may have room again, and at its end."""
 
     @property
     def open(self) -> int:
@@ -175,7 +195,9 @@ class Bench:
         numbers = {item: number for number, item in enumerate(self.load.ids)}
         # The connections to a node share its requests.
         requests = [iter(range(i, len(self.load.bodies), len(urls))) for i in range(len(urls))]
+        gc.freeze()  # or the collector walks through the whole load while the clock runs
         self.began_s = time.monotonic()
+        asyncio.get_running_loop().call_later(self.plan.duration_s + LOOK_S, self._room.set)
         async with _beside(self._watch(numbers)), _beside(self._report()):
             await asyncio.gather(
                 self._kill(before),
@@ -185,6 +207,10 @@ class Bench:
                     for _ in range(CONNECTIONS_PER_NODE)
                 ),
             )
+            if self.plan.in_flight is not None and len(self.due_s) == len(self.load.ids):
+                self._tell(
+                    "the signed load ran out: the network is faster than the figure; use --rate"
+                )
             await self._drain()
         for node in nodes:
             if (was := before.get(node.name)) and (now := usage_of(node)):
@@ -219,7 +245,7 @@ class Bench:
                     with suppress(Unreachable):
                         answer = await way.ask(path, self.load.bodies[index])
                         self._note(numbers, answer)
-                        if self.plan.in_flight is not None:
+                        if self.plan.in_flight is not None and answer.retry_after_s:
                             await asyncio.sleep(answer.retry_after_s)
                         break
 
@@ -227,31 +253,36 @@ class Bench:
         """Return when a request is due, at that moment; None if the time for it is over."""
         if self.plan.in_flight is None:
             due_s = self.began_s + self.load.due_s[numbers[0]]
-            await asyncio.sleep(max(0.0, due_s - time.monotonic()))
+            if (early_s := due_s - time.monotonic()) > 0:
+                await asyncio.sleep(early_s)
             return due_s
         while (now_s := time.monotonic()) < self.began_s + self.plan.duration_s:
             if self.open + len(numbers) <= self.plan.in_flight:
                 return now_s
-            await asyncio.sleep(POLL_S)
+            self._room.clear()
+            await self._room.wait()
         return None
 
     def _note(self, numbers: range, answer: Answer) -> None:
         """Take the answer to a request."""
+        before = len(self.refused)
         if answer.status not in (HTTP_OK, HTTP_ACCEPTED):
             code = str(msgspec.json.decode(answer.body).get("code", f"http_{answer.status}"))
             self.refused.update(dict.fromkeys(numbers, code))
         elif self.plan.request_size > 1:
             results = zip(numbers, _decode_results(answer.body)["items"], strict=True)
             self.refused |= {n: str(one.code) for n, one in results if one.status == "rejected"}
-        self.accepted += sum(number not in self.refused for number in numbers)
+        if refused := len(self.refused) - before:
+            self._room.set()
+        self.accepted += len(numbers) - refused
 
     async def _watch(self, numbers: dict[bytes, int]) -> None:
         """Follow the chain on the first node, for ever."""
-        height, seen_s = self.first_height, 0.0
+        height = self.first_height
         with closing(Connection(self.target.urls[0])) as connection:
             while True:
                 try:
-                    answer = await connection.ask(f"/v1/blocks/{height}/ids")
+                    answer = await connection.ask(f"/v1/blocks/{height}/ids?timeout=10")
                 except Unreachable:
                     await asyncio.sleep(RETRY_S)
                     continue
@@ -259,8 +290,9 @@ class Bench:
                     height, seen_s = height + 1, time.monotonic()
                     ids = decode_ids(answer.body)[2]
                     self.final_s |= {numbers[item]: seen_s for item in ids if item in numbers}
+                    self._room.set()
                 else:
-                    await asyncio.sleep(max(POLL_S, seen_s + PAUSE_S - time.monotonic()))
+                    await asyncio.sleep(LOOK_S)
 
     async def _kill(self, before: dict[str, Usage | None]) -> None:
         """Kill the last validator at the stated moment, and start it again."""
@@ -288,7 +320,7 @@ class Bench:
                 self.waiting = await asyncio.to_thread(self._most_waiting)
                 if not self.waiting or quiet_s > DRAIN_S:
                     return
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(LOOK_S)
 
     def _most_waiting(self) -> int:
         """Return the most transactions that wait on a node, at least one while that is unknown."""

@@ -127,7 +127,9 @@ def run(
         raise UsageError("give one of --rate, --closed and --steps")
     if closed is not None and closed < batch:
         raise UsageError(f"--closed {closed} must be at least --batch {batch}")
-    parts: tuple[Step, ...] = (Step(CLOSED_RATE_MAX if closed else rate or RATE_DEFAULT, duration),)
+    if closed:
+        rate = CLOSED_RATE_MAX * (2 if validators == 1 else 1)
+    parts: tuple[Step, ...] = (Step(rate or RATE_DEFAULT, duration),)
     if steps:
         parts = tuple(map(_step, steps.split(",")))
     work = Plan(parts, closed, batch, workload, accounts, kill_at)
