@@ -1,6 +1,6 @@
-"""A working copy of the records that one block touches, with undo for a single transaction.
+"""The records that one block has changed, with undo for a single transaction.
 
-Reads load a record once per block; writes stay here until the block is finished. Every write is
+Writes stay here until the block is finished, and hide what the state has under their keys. Each is
 noted in a journal with what it replaced, so a transaction that fails is undone exactly, and one
 that succeeds can be checked for value that it made or lost.
 """
@@ -22,27 +22,12 @@ if TYPE_CHECKING:
     from ledger.transaction import Transaction
 
 
-class _Records(dict[bytes, Any]):
-    """Records by key, or None where there is none; loads what it is asked for first."""
-
-    __slots__ = ("_load",)
-
-    def __init__(self, load: Callable[[bytes], Record | None]) -> None:
-        super().__init__()
-        self._load = load
-
-    def __missing__(self, key: bytes) -> Record | None:
-        record = self[key] = self._load(key)
-        return record
-
-
 class Records:
     """Typed reads, the same of the state and of a draft."""
 
-    __slots__ = ()
-
-    record: Callable[[bytes], Any]
-    """Returns the record under a key, or None; the key's first byte decides its type."""
+    def record(self, key: bytes, /) -> Any:
+        """Return the record under a key, or None; the key's first byte decides its type."""
+        raise NotImplementedError
 
     @property
     def parameters(self) -> Parameters:
@@ -75,31 +60,18 @@ class Records:
 class Draft(Records):
     """Records of the state as one block sees and changes them."""
 
-    __slots__ = (
-        "_committed",
-        "_journal",
-        "_records",
-        "chain_id",
-        "height",
-        "record",
-        "time_ms",
-        "transaction",
-    )
-
     def __init__(
         self,
-        load: Callable[[bytes], Record | None],
+        load: Callable[[bytes], Any],
         chain_id: Digest,
         height: Height,
         time_ms: TimeMs,
     ) -> None:
-        self._records = _Records(load)
-        self._journal: list[tuple[bytes, Record | None, Record]] = []
-        """Every write in order: its key, what it replaced, and what it wrote."""
-        self._committed = 0
-        """Length of the journal at the last commit or roll-back."""
-        # The dictionary's own method: reads are half of what executing a transfer costs.
-        self.record = self._records.__getitem__
+        self._load = load
+        self.changed: dict[bytes, Any] = {}
+        """Records that were written, as they are now."""
+        self.journal: list[tuple[bytes, Record | None, Record]] = []
+        """Writes of the present transaction in order: key, what it replaced, what it wrote."""
         self.chain_id = chain_id
         """Stands in what operations carry signatures of."""
         self.height = height
@@ -109,30 +81,25 @@ class Draft(Records):
         self.time_ms = time_ms
         """Of the block being executed: the only clock that execution sees."""
 
+    def record(self, key: bytes, /) -> Any:
+        return self.changed.get(key) or self._load(key)
+
     def put(self, key: bytes, record: Record) -> None:
         """Replace the record under ``key`` for the rest of the block, unless rolled back."""
-        records = self._records
-        self._journal.append((key, records[key], record))
-        records[key] = record
+        self.journal.append((key, self.changed.get(key) or self._load(key), record))
+        self.changed[key] = record
 
     def commit(self) -> None:
         """Keep what was written since the last commit or roll-back."""
-        self._committed = len(self._journal)
+        self.journal.clear()
 
     def roll_back(self) -> None:
         """Undo what was written since the last commit or roll-back."""
-        for key, before, _ in reversed(self._journal[self._committed :]):
-            self._records[key] = before
-        del self._journal[self._committed :]
-
-    def written(self) -> list[tuple[bytes, Record | None, Record]]:
-        """Return the writes since the last commit or roll-back: key, before, after."""
-        return self._journal[self._committed :]
-
-    def changed(self) -> dict[bytes, Record]:
-        """Return the records that committed writes changed, as they are now."""
-        keys = dict.fromkeys(key for key, *_ in self._journal[: self._committed])
-        return {key: self.record(key) for key in keys}
+        while self.journal:
+            key, before, _ = self.journal.pop()
+            self.changed[key] = before
+            if before == self._load(key):
+                del self.changed[key]
 
     # --- Typed reads ---
 
@@ -165,4 +132,4 @@ class Draft(Records):
 
     def holding(self, key: bytes) -> Holding:
         """Return the holding under its key; an account holds nothing of what it never received."""
-        return self._records[key] or EMPTY_HOLDING
+        return self.changed.get(key) or self._load(key) or EMPTY_HOLDING

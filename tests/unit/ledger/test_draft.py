@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.assets import EMPTY_HOLDING, Holding
+from ledger.assets import Holding
 from ledger.draft import Draft
 from ledger.instrument import Record
 from ledger.values import ZERO_DIGEST, Amount, Height, TimeMs
@@ -42,7 +42,7 @@ def test_only_what_was_committed_stays_and_is_known_with_what_it_replaced(
         for key, amount in writes:
             changes.append((key, view.record(key), holding(amount)))
             view.put(key, holding(amount))
-        assert view.written() == changes
+        assert view.journal == changes
         if is_kept:
             view.commit()
             expected.update({key: holding(amount) for key, amount in writes})
@@ -50,18 +50,4 @@ def test_only_what_was_committed_stays_and_is_known_with_what_it_replaced(
         else:
             view.roll_back()
         assert [view.record(key) for key in KEYS] == [expected.get(key) for key in KEYS]
-    assert view.changed() == {key: expected[key] for key in written}
-
-
-def test_a_record_is_loaded_once_even_if_there_is_none() -> None:
-    asked: list[bytes] = []
-
-    def load(key: bytes) -> Record | None:
-        asked.append(key)
-        return None
-
-    view = Draft(load, ZERO_DIGEST, Height(1), TimeMs(1))
-    assert view.record(KEYS[0]) is None
-    assert view.holding(KEYS[0]) is EMPTY_HOLDING
-    view.put(KEYS[0], holding(1))
-    assert asked == [KEYS[0]]
+    assert view.changed == {key: expected[key] for key in written}

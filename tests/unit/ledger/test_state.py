@@ -182,7 +182,7 @@ def test_the_cache_is_bounded_and_forgetting_changes_nothing(
             patch.setattr(state_module, "CACHE_RECORDS_MAX", 20)
             patch.setattr(state_module, "_CACHE_EVICTION", 2)
             chain.execute(*transactions)
-            assert len(chain.state._cache) <= 20
+            assert max(len(chain.state._encoded), len(chain.state._decoded)) <= 20
     assert chain.state.root == twin.state.root
     assert_same_after_restart(chain)
 
