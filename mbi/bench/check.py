@@ -127,7 +127,7 @@ def _check_balances(bench: Bench, found: Integrity, final: Counter[bytes], last:
         for height in range(bench.first_height, last + 1):
             for item in client.items(f"/v1/blocks/{height}/transactions"):
                 number = numbers.get(bytes.fromhex(item["id"]))
-                if number is not None and item["code"] != "ok":
+                if number is not None and item["status"] == "failed":
                     found.failed[item["code"]] += 1
                     move([number], -1)
     if wrong := sum(has != should for has, should in zip(balances, expected, strict=True)):

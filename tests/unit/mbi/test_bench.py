@@ -141,7 +141,8 @@ async def test_a_failed_transaction_is_counted_and_is_no_violation() -> None:
     for index, unit in ((source, 1), (to, -1)):
         balance = accounts[index]["balances"][0]
         balance["amount"] = str(int(balance["amount"]) + unit)
-    failed, fine = ({"id": IDS[n].hex(), "code": code} for n, code in ((0, "frozen"), (2, "ok")))
+    failed = {"id": IDS[0].hex(), "status": "failed", "code": "frozen"}
+    fine = {"id": IDS[2].hex(), "status": "finalized", "code": None}
     node.documents["/v1/blocks/1/transactions"] = [failed, fine]
     found = await verdict(node, honest())
     assert (found.verdict, found.failed) == ("passed", {"frozen": 1})
