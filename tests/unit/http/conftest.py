@@ -71,9 +71,9 @@ class Served:
         return received
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
-    """Return the node, ready for transactions and with some in its chain."""
+    """Return the node, with some transactions in its chain; it ends before others patch clocks."""
     directory = tmp_path_factory.mktemp("http") / "network"
     network = build_network(directory, plan(1, 0, free_port(1)), seed="http")
     home = network.nodes[0].home_path
