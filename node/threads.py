@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from ledger.crypto import SignatureItem, verify_many
 from node.clock import Stage
@@ -19,6 +19,9 @@ if TYPE_CHECKING:
     from node.node import Node
 
 T = TypeVar("T")
+
+SIGNATURES_ON_LOOP: Final = 32
+"""So few take a millisecond. The way to a thread and back costs as much as eight of them."""
 
 
 class Worker:
@@ -98,10 +101,14 @@ class Verifier:
 
     def __init__(self, node: Node) -> None:
         """Prepare two threads."""
+        self._node = node
         self._urgent, self._others = Worker(node, "signature"), Worker(node, "signature")
 
     async def verify(self, items: Sequence[SignatureItem], *, urgent: bool = False) -> list[bool]:
         """Return for each signature whether it holds."""
+        if len(items) <= SIGNATURES_ON_LOOP:
+            with self._node.costs.measure("signature"):
+                return verify_many(items)
         return await (self._urgent if urgent else self._others).do(partial(verify_many, items))
 
     def close(self) -> None:

@@ -92,14 +92,15 @@ GOOD: SignatureItem = (KEY.public_key, b"message", KEY.sign(b"message"))
 BAD: SignatureItem = (KEY.public_key, b"another message", GOOD[2])
 
 
-async def test_verdicts_are_in_the_order_of_the_items_and_charged_to_their_stage() -> None:
+@pytest.mark.parametrize("count", [threads.SIGNATURES_ON_LOOP, 500])
+async def test_verdicts_are_in_order_and_charged_to_their_stage(count: int) -> None:
     node = context()
     verifier = Verifier(node)
-    items = [BAD if index % 100 == 7 else GOOD for index in range(500)]
+    items = [BAD if index % 100 == 7 else GOOD for index in range(count)]
     assert await verifier.verify(items) == [item is GOOD for item in items]
     verifier.close()
     # No machine checks an Ed25519 signature in 5 us.
-    assert sum(node.costs.seconds.values()) == node.costs.seconds["signature"] > 500 * 5e-6
+    assert sum(node.costs.seconds.values()) == node.costs.seconds["signature"] > count * 5e-6
 
 
 async def test_a_proposal_does_not_wait_for_gossip(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -111,6 +112,7 @@ async def test_a_proposal_does_not_wait_for_gossip(monkeypatch: pytest.MonkeyPat
         return verify_many(items)
 
     monkeypatch.setattr(threads, "verify_many", check)
+    monkeypatch.setattr(threads, "SIGNATURES_ON_LOOP", 0)
     verifier = Verifier(context())
     leaving, *gossip = [asyncio.create_task(verifier.verify([GOOD])) for _ in range(5)]
     await asyncio.sleep(0)
