@@ -56,10 +56,9 @@ BATCH_BYTES: Final = 64 * 1024
 BATCH_WIRES: Final = 1024
 """A batch leaves at this count: decoding one must not hold the event loop for more than a
 millisecond."""
-BATCH_DELAY_S: Final = 0.002
-"""How long the first transaction of an idle link waits for company."""
-BATCH_SPACING_S: Final = 0.010
-"""Under load batches grow instead of multiplying: a frame costs some 40 us, both ends together."""
+BATCH_SPACING_S: Final = 0.04
+"""Under load batches grow instead of multiplying: each wakes every peer, and is a group of
+signatures there. Less than blocks are apart; on an idle link nothing waits."""
 
 Arguments = TypeVarTuple("Arguments")
 
@@ -233,9 +232,9 @@ class Network:
         self._batches[peers] = waiting, size
         if waiting and self._batch_timer is None:
             now_s = monotonic()
-            delay_s = max(BATCH_DELAY_S, self._batched_s + BATCH_SPACING_S - now_s)
+            delay_s = max(0, self._batched_s + BATCH_SPACING_S - now_s)
             loop = asyncio.get_running_loop()
-            self._batch_timer = loop.call_later(delay_s, self.guard, self._send_batches)
+            self._batch_timer = loop.call_later(delay_s, self.guard, self.send_batches)
 
     async def request(self, peer_id: PeerId, message: Request, timeout_s: float) -> Answer:
         """Send a request under a fresh id and return its answer; the id in ``message`` is ignored.
@@ -363,7 +362,11 @@ class Network:
             if peer.channel is not None:
                 peer.channel.send(frame, priority)
 
-    def _send_batches(self) -> None:
+    def send_batches(self) -> None:
+        """Send now what waits for company."""
+        if self._batch_timer is None:
+            return
+        self._batch_timer.cancel()
         waiting, self._batches = self._batches, {}
         self._batch_timer = None
         self._batched_s = monotonic()
