@@ -91,8 +91,8 @@ class Metrics(Collector):
         self.loop_lag_seconds = histogram(
             "node_loop_lag_seconds", "Delay of a timer on the event loop", buckets=SHORT_SECONDS
         )
-        self.http_requests = counter("http_requests", "Requests answered", ["route", "status"])
-        """Labels: pattern of the route (``none`` if there is no such route), status code."""
+        self.http_requests: Counts[tuple[str, str]] = Counts()
+        """By pattern of the route (``none`` if there is no such route) and status code."""
         self.http_refused = counter(
             "http_refused", "Connections refused or cut, by reason", ["reason"]
         )
@@ -128,6 +128,7 @@ class Metrics(Collector):
         refused = node.intake.refused
         yield _counter("mempool_rejected", "Refused or dropped, by error code", refused, "code")
         yield from self._p2p()
+        yield _counter("http_requests", "Requests answered", self.http_requests, "route", "status")
         stages = node.costs.seconds
         yield _counter("node_stage_cpu_seconds", "Processor time of each stage", stages, "stage")
         yield _gauge("node_clock_timestamp_seconds", "This machine's clock, Unix", time_ms / 1000)

@@ -6,6 +6,7 @@ import logging
 import re
 import socket
 from contextlib import suppress
+from http.client import HTTPResponse
 
 import pytest
 
@@ -123,3 +124,92 @@ def test_malformed_request_leaves_no_trace_in_the_log(
         answer = served.exchange(sent)
     assert re.match(rb"HTTP/1\.. 4", answer), answer[:200]
     assert [record for record in caplog.records if record.exc_info] == []
+
+
+# --- Plain posts, which the door answers itself ---------------------------------------------------
+
+
+def post(body: bytes, header: bytes = b"") -> bytes:
+    """Return a request that is plain, unless another header is given."""
+    return (
+        b"POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\n%s"
+        b"Content-Type: application/msgpack\r\nContent-Length: %d\r\n\r\n%s"
+    ) % (header, len(body), body)
+
+
+def answer_on(connection: socket.socket) -> str:
+    """Return the next answer without what differs each time: ids and date."""
+    answer = HTTPResponse(connection)
+    answer.begin()
+    text = f"{answer.status} {answer.reason} {sorted(answer.getheaders())} {answer.read()!r}"
+    return re.sub(r"[0-9a-f]{16,}|\w+, [\w :]+ GMT", "", text)
+
+
+def test_plain_posts_get_the_answers_of_all_others(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    final = bytes.fromhex(served.api.get(f"/v1/transactions/{served.payment}")["wire"])
+
+    def answers(header: bytes) -> list[str]:
+        new, found = served.alice.transfer("issuer/NONE", served.bob, 1).wire, []
+        with served.connect() as connection:
+            for body in (new[:-64] + bytes(64), new, final, b"\r\n\r\n"):
+                connection.sendall(post(body, header)[:-2])
+                served.api.get("/healthz")  # the node has seen that part alone
+                connection.sendall(body[-2:])
+                found.append(answer_on(connection))
+        served.submit(new)
+        return found
+
+    ordinary = answers(b"Via: a proxy\r\n")
+    assert [answer[:3] for answer in ordinary] == ["422", "202", "200", "400"]
+    monkeypatch.setattr(server, "PLAIN_BODY_S", 10)
+    monkeypatch.delattr("aiohttp.web.RequestHandler")  # no new connection can go there
+    assert answers(b"") == ordinary
+
+
+@pytest.mark.parametrize(
+    ("sent", "status"),
+    [
+        (post(b"x", b"Origin: http://evil.example\r\n"), "403"),
+        (post(b"x").replace(b"localhost", b"evil.example"), "403"),
+        (post(b"x", b"Content-Encoding: gzip\r\n"), "415"),
+        (post(b"x").replace(b"msgpack", b"xml"), "415"),
+        (post(b"x", b"Content-Length: 0\r\n"), "400"),
+        (post(b"x", b"Transfer-Encoding: chunked\r\n"), "400"),
+        (post(b"x", b"Accept: a\nTransfer-Encoding: chunked\r\n"), "400"),
+        (post(b"slow")[:-1], "408"),
+    ],
+    ids=range(8),
+)
+def test_a_plain_post_opens_the_door_for_nothing_else(
+    served: Served, monkeypatch: pytest.MonkeyPatch, sent: bytes, status: str
+) -> None:
+    monkeypatch.setattr("node.http.transactions.BODY_S", 0.1)
+    with served.connect(post(b"x")) as connection:
+        assert "malformed_encoding" in answer_on(connection)
+        connection.sendall(sent)
+        answer = answer_on(connection)
+    assert answer.startswith(status)
+    assert "malformed_encoding" not in answer
+
+
+def test_what_comes_before_the_answer_to_a_post_is_answered_after_it(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    last = GET + b"Connection: close\r\n\r\n"
+    at_once = served.exchange(post(b"x") + last)
+    monkeypatch.setattr("node.intake.BACKLOG_MAX", 0)  # the post waits for room
+    monkeypatch.setattr("node.intake.HOLD_S_MAX", 10)
+    with served.connect() as connection, connection.makefile("rb") as answers:
+        for part in (b"", post(b"x"), last[:9], last[9:]):
+            connection.sendall(part)
+            served.api.get("/healthz")
+        monkeypatch.undo()
+        for both in (at_once, answers.read()):
+            assert re.findall(rb"HTTP/1.1 (\d+)", both) == [b"400", b"200"]
+
+
+def test_silence_after_a_plain_post_is_cut(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "SILENCE_S", 0.5)
+    assert served.exchange(post(b"x")).startswith(b"HTTP/1.1 400 ")

@@ -140,3 +140,12 @@ def test_a_dropped_transaction_says_why(served: Served, monkeypatch: pytest.Monk
     monkeypatch.setattr(type(served.node.mempool), "outcome", lambda *_: dropped)
     found = served.api.get(f"/v1/transactions/{'ab' * 32}")
     assert (found["status"], found["code"], found["detail"]) == dropped
+
+
+def test_who_follows_the_chain_waits_for_the_next_block(served: Served) -> None:
+    height = served.node.progress.height + 1
+    assert served.api.request("GET", f"/v1/blocks/{height + 9}/ids?timeout=0.01").status == 404
+    question = b"GET /v1/blocks/%d/ids?timeout=10 HTTP/1.1\r\nHost: localhost\r\n\r\n" % height
+    with served.connect(question) as connection:
+        served.pay(1)
+        assert connection.recv(65536).startswith(b"HTTP/1.1 200 ")
