@@ -181,9 +181,10 @@ class Mempool:
         As many as can be expected to be final within a second, for most clients would rather hear
         no at once: beyond that rate every transaction makes the others wait longer and none of them
         final sooner. The best of the last seconds tells the rate: little may have been offered in
-        the others, or a burst has begun.
+        the others, or a burst has begun. Never so many that shares refuse whom the door let in.
         """
-        return min(TRANSACTIONS_MAX, max([WAITING_MIN, *self._final_per_s.values()]))
+        rate = max([WAITING_MIN, *self._final_per_s.values()])
+        return min(TRANSACTIONS_MAX // FREE_SHARE_DIVISOR, rate)
 
     def pending_of(self, organisation: str) -> int:
         """Return how many transactions of an organisation are pending."""
