@@ -2,5 +2,5 @@
 
 The package is pure. The engine is a function of its inputs and returns effects; whoever runs it
 owns the timers, the disk and the network. It imports `ledger` only, which has votes
-and validator sets (ADR 0014).
+and validator sets (ADR 0004).
 """

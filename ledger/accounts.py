@@ -2,7 +2,7 @@
 
 An account is registered by its organisation's admin and from then on controlled by its own keys.
 Its address commits to them, so nobody can register other keys under an address that somebody has
-given out (ADR 0033). A set of keys must be able to reach both thresholds, so nobody can lock an
+given out (ADR 0005). A set of keys must be able to reach both thresholds, so nobody can lock an
 account for ever by mistake. Normative text: ``docs/protocol.md`` section 4.
 """
 

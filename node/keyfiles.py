@@ -2,8 +2,7 @@
 
 An encrypted key is an OpenSSH private key, whose passphrase is stretched with bcrypt; `ssh-keygen`
 reads and changes it. A key that is not encrypted is PKCS#8 in PEM, which TLS needs. Files are
-created with mode 0600, never replaced, and refused if other users could read them. Reasons:
-docs/adr/0012-key-files.md.
+created with mode 0600, never replaced, and refused if other users could read them (ADR 0009).
 
 The module holds no passphrases and shows no secrets: errors name the file and the reason only.
 """

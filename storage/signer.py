@@ -10,7 +10,7 @@ repeats the count, in this order: write the votes, note the count, send the vote
 of more than the database, votes were lost; if it belongs to another database or is missing, nobody
 knows. Then the node must not vote until a quorum has proved where the chain is (*quarantine*,
 ``docs/protocol-consensus.md``, Restart). A crash leaves the database at most one ahead, which is no
-loss. Why each note is synced: ``docs/adr/0031-count-every-vote-beside-the-database.md``. What it
+loss. Why each note is synced: ``docs/adr/0008-one-database-one-batch.md``. What it
 cannot see: a whole home, marker and all, restored from an older copy.
 """
 
