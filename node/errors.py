@@ -13,14 +13,11 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
-
 
 class NodeError(Exception):
     """Root: expected, and handled at the edge that caused it."""
 
-    code: ClassVar[str] = "node_error"
-    permanent: ClassVar[bool] = True
+    code = "node_error"
 
 
 class ConfigError(NodeError):

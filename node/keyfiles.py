@@ -12,7 +12,8 @@ from __future__ import annotations
 import os
 import shlex
 import stat
-from typing import TYPE_CHECKING, ClassVar, Final
+from pathlib import Path
+from typing import Final
 
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -27,9 +28,6 @@ from cryptography.hazmat.primitives.serialization import (
 
 from node.errors import NodeError
 
-if TYPE_CHECKING:
-    from pathlib import Path
-
 KEY_FILE_BYTES_MAX: Final = 16 * 1024
 """A key file has about 500 bytes; anything far larger is some other file."""
 
@@ -42,59 +40,9 @@ PRIVATE_FILE_MODE: Final = 0o600
 class KeyFileError(NodeError):
     """A key file cannot be used; the message names the file and the reason in one line."""
 
-    code: ClassVar[str] = "key_file"
-
-    def __init__(self, path: Path, reason: str) -> None:
+    def __init__(self, code: str, path: Path, reason: str) -> None:
         super().__init__(f"key file {path}: {reason}")
-        self.path = path
-
-
-class KeyFileMissing(KeyFileError):
-    """There is no such file."""
-
-    code = "key_file_missing"
-
-
-class KeyFileExists(KeyFileError):
-    """A key file is never overwritten: the old key could be lost."""
-
-    code = "key_file_exists"
-
-
-class KeyFilePermissions(KeyFileError):
-    """Other users can read or change the file."""
-
-    code = "key_file_permissions"
-
-
-class KeyFileDamaged(KeyFileError):
-    """The content is truncated or is no private key."""
-
-    code = "key_file_damaged"
-
-
-class KeyFileAlgorithm(KeyFileError):
-    """The file holds a key of another algorithm."""
-
-    code = "key_file_algorithm"
-
-
-class PassphraseWrong(KeyFileError):
-    """The passphrase does not open the file."""
-
-    code = "passphrase_wrong"
-
-
-class PassphraseRequired(KeyFileError):
-    """The file is encrypted and no passphrase was given."""
-
-    code = "passphrase_required"
-
-
-class KeyFileUnencrypted(KeyFileError):
-    """The caller demands an encrypted file and this one is not."""
-
-    code = "key_file_unencrypted"
+        self.code = code
 
 
 def encode_key(seed: bytes, passphrase: bytes | None) -> bytes:
@@ -112,18 +60,20 @@ def encode_key(seed: bytes, passphrase: bytes | None) -> bytes:
 
 
 def write_key(path: Path, seed: bytes, passphrase: bytes | None) -> None:
-    """Create a key file with mode 0600; raise :class:`KeyFileExists` if there is one."""
+    """Create a key file with mode 0600, never in the place of another."""
     create_private_file(path, encode_key(seed, passphrase))
 
 
 def create_private_file(path: Path, content: bytes) -> None:
-    """Create a file only its owner can read, durably; :class:`KeyFileExists` if it exists."""
+    """Create a file only its owner can read, durably; raises KeyFileError if it exists."""
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE_FILE_MODE)
     except FileExistsError as error:
-        raise KeyFileExists(path, "exists already; choose another name") from error
+        raise KeyFileError(
+            "key_file_exists", path, "exists already; choose another name"
+        ) from error
     except OSError as error:
-        raise KeyFileError(path, f"cannot be created: {error.strerror}") from error
+        raise KeyFileError("key_file", path, f"cannot be created: {error.strerror}") from error
     with os.fdopen(descriptor, "wb") as file:
         file.write(content)
         file.flush()
@@ -141,23 +91,24 @@ def replace_private_file(path: Path, content: bytes) -> None:
 def read_key(path: Path, passphrase: bytes | None, *, demand_encryption: bool = False) -> bytes:
     """Return the 32-byte seed of an Ed25519 key file.
 
-    ``passphrase`` is ignored for a file that is not encrypted. Raises a leaf of
-    :class:`KeyFileError` that names the one thing that is wrong.
+    ``passphrase`` is ignored for a file that is not encrypted. Raises a
+    :class:`KeyFileError` whose code names the one thing that is wrong.
     """
     content = _read_private_file(path)
     needs_passphrase = _needs_passphrase(path, content)
     if needs_passphrase and passphrase is None:
-        raise PassphraseRequired(path, "is encrypted and no passphrase was given")
+        raise KeyFileError("passphrase_required", path, "is encrypted and no passphrase was given")
     if demand_encryption and not needs_passphrase:
-        import_it = f"mbi keys import NAME --file {shlex.quote(str(path))}"
-        raise KeyFileUnencrypted(path, f"is not encrypted; encrypt it with: {import_it}")
+        cure = f"encrypt it with: mbi keys import NAME --file {shlex.quote(str(path))}"
+        raise KeyFileError("key_file_unencrypted", path, f"is not encrypted; {cure}")
     try:
         key = _load(content, passphrase if needs_passphrase else None)
     except ValueError:
-        raise PassphraseWrong(path, "wrong passphrase, or the content is damaged") from None
+        reason = "wrong passphrase, or the content is damaged"
+        raise KeyFileError("passphrase_wrong", path, reason) from None
     if not isinstance(key, Ed25519PrivateKey):
         kind = type(key).__name__.removesuffix("PrivateKey").lstrip("_")
-        raise KeyFileAlgorithm(path, f"holds a {kind} key; expected Ed25519")
+        raise KeyFileError("key_file_algorithm", path, f"holds a {kind} key; expected Ed25519")
     return key.private_bytes_raw()
 
 
@@ -172,7 +123,7 @@ def read_passphrase_file(path: Path) -> bytes:
     line = content.split(b"\n", 1)[0].removesuffix(b"\r")
     if not line or len(line) > PASSPHRASE_BYTES_MAX:
         reason = f"the first line must hold a passphrase of 1 to {PASSPHRASE_BYTES_MAX} bytes"
-        raise KeyFileDamaged(path, reason)
+        raise KeyFileError("key_file_damaged", path, reason)
     return line
 
 
@@ -181,23 +132,20 @@ def _read_private_file(path: Path) -> bytes:
         # Not blocking: a pipe under this name must not make us wait for its writer.
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     except FileNotFoundError as error:
-        raise KeyFileMissing(path, "does not exist") from error
+        raise KeyFileError("key_file_missing", path, "does not exist") from error
     except OSError as error:
-        raise KeyFileError(path, f"cannot be read: {error.strerror}") from error
+        raise KeyFileError("key_file", path, f"cannot be read: {error.strerror}") from error
     try:
         status = os.fstat(descriptor)
         if not stat.S_ISREG(status.st_mode):
-            raise KeyFileDamaged(path, "is not a regular file")
+            raise KeyFileError("key_file_damaged", path, "is not a regular file")
         if status.st_mode & (stat.S_IRWXG | stat.S_IRWXO):
-            mode = stat.S_IMODE(status.st_mode)
-            raise KeyFilePermissions(
-                path,
-                f"mode {mode:04o} lets other users in; run: chmod 600 {shlex.quote(str(path))}",
-            )
+            cure = f"run: chmod 600 {shlex.quote(str(path))}"
+            reason = f"mode {stat.S_IMODE(status.st_mode):04o} lets other users in; {cure}"
+            raise KeyFileError("key_file_permissions", path, reason)
         if status.st_size > KEY_FILE_BYTES_MAX:
-            raise KeyFileDamaged(
-                path, f"has {status.st_size} bytes, a key file has at most {KEY_FILE_BYTES_MAX}"
-            )
+            reason = f"has {status.st_size} bytes, a key file has at most {KEY_FILE_BYTES_MAX}"
+            raise KeyFileError("key_file_damaged", path, reason)
         return os.read(descriptor, KEY_FILE_BYTES_MAX)
     finally:
         os.close(descriptor)
@@ -209,7 +157,7 @@ def _needs_passphrase(path: Path, content: bytes) -> bool:
     Parsing comes before the passphrase, so a truncated file is never called a wrong passphrase.
     """
     if not content.startswith(b"-----BEGIN "):
-        raise KeyFileDamaged(path, "is not a private key in PEM form")
+        raise KeyFileError("key_file_damaged", path, "is not a private key in PEM form")
     # The library's messages can quote what it parsed, so they are not passed on.
     try:
         _load(content, None)
@@ -217,9 +165,10 @@ def _needs_passphrase(path: Path, content: bytes) -> bool:
         return True
     except UnsupportedAlgorithm:
         reason = "uses an encryption or a kind of key that is not supported; expected Ed25519"
-        raise KeyFileAlgorithm(path, reason) from None
+        raise KeyFileError("key_file_algorithm", path, reason) from None
     except ValueError:
-        raise KeyFileDamaged(path, "is truncated or damaged; restore it from your backup") from None
+        reason = "is truncated or damaged; restore it from your backup"
+        raise KeyFileError("key_file_damaged", path, reason) from None
     return False
 
 

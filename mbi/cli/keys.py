@@ -23,7 +23,7 @@ from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, any_path, p
 from mbi.client import HTTP_NOT_FOUND, Json
 from mbi.errors import ApiProblem, OperationFailed, UsageError, command
 from node.keyfiles import (
-    KeyFileMissing,
+    KeyFileError,
     create_private_file,
     is_encrypted,
     read_key,
@@ -70,14 +70,11 @@ class KeyStore:
         path = self.path(name)
         if path in self._seeds:
             return self._seeds[path]
-        try:
-            passphrase = self._passphrase(name) if is_encrypted(path) else None
-        except KeyFileMissing as error:
+        if not path.exists():
             names = ", ".join(path.stem for path in self.paths()) or "none"
-            known = f"keys in {self.directory}: {names}"
-            raise KeyFileMissing(
-                path, f"does not exist; {known}; make one: mbi keys new"
-            ) from error
+            reason = f"does not exist; keys in {self.directory}: {names}; make one: mbi keys new"
+            raise KeyFileError("key_file_missing", path, reason)
+        passphrase = self._passphrase(name) if is_encrypted(path) else None
         self._seeds[path] = read_key(path, passphrase)
         return self._seeds[path]
 

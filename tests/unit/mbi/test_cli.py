@@ -10,8 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from mbi.cli import COMMANDS
 from mbi.cli.keys import KeyStore
@@ -247,10 +245,8 @@ def test_keys_are_imported_without_echo_and_never_replaced(mbi: Runner, keys: Pa
 
 
 def test_key_files_that_cannot_be_used_are_named(mbi: Runner, keys: Path) -> None:
-    other = X25519PrivateKey.generate()
-    pem = other.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    secret_file("other.pem", pem.decode())
-    assert "holds a X25519 key; expected Ed25519" in mbi("keys show ./other.pem").err
+    secret_file("other.pem", "no key")
+    assert "other.pem: is not a private key" in mbi("keys show ./other.pem").err
     (keys / "alice.pem").chmod(0o644)
     for line in ("keys show alice", "keys list"):
         found = mbi(line)

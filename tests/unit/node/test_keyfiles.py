@@ -7,7 +7,8 @@ import os
 import shutil
 import stat
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -21,21 +22,7 @@ from cryptography.hazmat.primitives.serialization import (
     PrivateFormat,
 )
 
-from node.keyfiles import (
-    KeyFileAlgorithm,
-    KeyFileDamaged,
-    KeyFileError,
-    KeyFileExists,
-    KeyFileMissing,
-    KeyFilePermissions,
-    KeyFileUnencrypted,
-    PassphraseRequired,
-    PassphraseWrong,
-    encode_key,
-    read_key,
-    read_passphrase_file,
-    write_key,
-)
+from node.keyfiles import KeyFileError, encode_key, read_key, read_passphrase_file, write_key
 
 SEED = bytes(range(32))
 PASSPHRASE = b"correct horse battery"
@@ -54,13 +41,20 @@ def place(folder: Path, content: bytes, mode: int = 0o600) -> Path:
     return path
 
 
+@contextmanager
+def refused(code: str, reason: str = "") -> Iterator[None]:
+    """Expect one line that names the file, with neither key nor passphrase in it or its cause."""
+    with pytest.raises(KeyFileError, match=rf"^key file /.*key.pem: .*{reason}.*\Z") as caught:
+        yield
+    assert caught.value.code == code
+    shown = repr(caught.value) + repr(caught.value.__cause__)
+    assert not any(
+        word in shown for word in (SEED.hex(), repr(SEED), PASSPHRASE.decode(), "canary")
+    )
+
+
 def test_encrypted_key_is_read_back(tmp_path: Path, encrypted: bytes) -> None:
     assert read_key(place(tmp_path, encrypted), PASSPHRASE) == SEED
-
-
-def test_plain_key_is_read_back(tmp_path: Path) -> None:
-    write_key(tmp_path / "key.pem", SEED, None)
-    assert read_key(tmp_path / "key.pem", None) == SEED
 
 
 @pytest.mark.skipif(shutil.which("ssh-keygen") is None, reason="needs ssh-keygen")
@@ -91,7 +85,7 @@ def test_files_are_private_and_never_replaced(tmp_path: Path) -> None:
     path = tmp_path / "key.pem"
     write_key(path, SEED, None)
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    with pytest.raises(KeyFileExists):
+    with refused("key_file_exists"):
         write_key(path, bytes(32), None)
     assert read_key(path, None) == SEED
 
@@ -100,7 +94,7 @@ def test_files_are_private_and_never_replaced(tmp_path: Path) -> None:
 def test_file_open_to_others_is_refused(tmp_path: Path, mode: int) -> None:
     """A key that another user can read or change is not used, and the reason names the cure."""
     path = place(tmp_path, encode_key(SEED, None), mode)
-    with pytest.raises(KeyFilePermissions, match=f"{mode:04o} lets other users in; run: chmod 600"):
+    with refused("key_file_permissions", f"{mode:04o} lets other users in; run: chmod 600"):
         read_key(path, None)
 
 
@@ -114,79 +108,46 @@ def other_algorithm(kind: str) -> bytes:
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
-CASES: list[tuple[str, Callable[[bytes], bytes], bytes | None, type[KeyFileError], str]] = [
-    ("wrong passphrase", lambda good: good, b"wrong", PassphraseWrong, "wrong passphrase"),
-    ("no passphrase", lambda good: good, None, PassphraseRequired, "no passphrase was given"),
-    ("truncated", lambda good: good[: len(good) // 2], PASSPHRASE, KeyFileDamaged, "truncated"),
-    (
-        "truncated body",
-        lambda good: b"\n".join([*good.splitlines()[:2], good.splitlines()[-1]]),
-        PASSPHRASE,
-        KeyFileDamaged,
-        "truncated",
-    ),
-    ("empty", lambda _: b"", None, KeyFileDamaged, "not a private key in PEM form"),
-    ("other file", lambda _: b"hello world", None, KeyFileDamaged, "not a private key in PEM form"),
-    ("huge", lambda good: good + b"\n" * 20_000, PASSPHRASE, KeyFileDamaged, "at most 16384"),
-    ("X25519", lambda _: other_algorithm("X25519"), None, KeyFileAlgorithm, "expected Ed25519"),
-    ("RSA", lambda _: other_algorithm("RSA"), None, KeyFileAlgorithm, "expected Ed25519"),
-]
-
-
-@pytest.mark.parametrize(("name", "spoil", "passphrase", "error", "reason"), CASES)
+@pytest.mark.parametrize(
+    ("spoil", "code", "reason"),
+    [
+        (lambda good: good[: len(good) // 2], "key_file_damaged", "truncated"),
+        (lambda good: good[:100] + b"\n" + good.splitlines()[-1], "key_file_damaged", "truncated"),
+        (lambda _: b"", "key_file_damaged", "not a private key in PEM form"),
+        (lambda _: b"hello world", "key_file_damaged", "not a private key in PEM form"),
+        (lambda good: good + b"\n" * 20_000, "key_file_damaged", "at most 16384"),
+        (lambda _: other_algorithm("X25519"), "key_file_algorithm", "X25519 key; expected Ed25519"),
+        (lambda _: other_algorithm("RSA"), "key_file_algorithm", "expected Ed25519"),
+    ],
+)
 def test_each_defect_has_its_own_reason(
-    tmp_path: Path,
-    encrypted: bytes,
-    name: str,
-    spoil: Callable[[bytes], bytes],
-    passphrase: bytes | None,
-    error: type[KeyFileError],
-    reason: str,
+    tmp_path: Path, encrypted: bytes, spoil: Callable[[bytes], bytes], code: str, reason: str
 ) -> None:
-    """Wrong passphrase, truncation and another algorithm are told apart, in one line each."""
-    path = place(tmp_path, spoil(encrypted))
-    with pytest.raises(error) as caught:
-        read_key(path, passphrase)
-    message = str(caught.value)
-    assert type(caught.value) is error, name
-    assert reason in message
-    assert str(path) in message
-    assert "\n" not in message
+    with refused(code, reason):
+        read_key(place(tmp_path, spoil(encrypted)), PASSPHRASE)
 
 
-def test_missing_file_is_not_a_wrong_passphrase(tmp_path: Path) -> None:
-    """A missing file has an error and a code of its own."""
-    with pytest.raises(KeyFileMissing, match="does not exist") as caught:
-        read_key(tmp_path / "none.pem", PASSPHRASE)
-    assert caught.value.code == "key_file_missing"
+def test_what_is_missing_is_not_a_wrong_passphrase(tmp_path: Path, encrypted: bytes) -> None:
+    with refused("key_file_missing", "does not exist"):
+        read_key(tmp_path / "key.pem", PASSPHRASE)
+    with refused("passphrase_required", "no passphrase was given"):
+        read_key(place(tmp_path, encrypted), None)
+    with refused("passphrase_wrong", "wrong passphrase"):
+        read_key(place(tmp_path, encrypted), b"canary")
 
 
-def test_directory_is_no_key(tmp_path: Path) -> None:
-    with pytest.raises(KeyFileDamaged, match="not a regular file"):
-        read_key(tmp_path, None)
-
-
-def test_pipe_is_refused_without_waiting_for_its_writer(tmp_path: Path) -> None:
-    os.mkfifo(tmp_path / "key.pem", 0o600)
-    with pytest.raises(KeyFileDamaged, match="not a regular file"):
+@pytest.mark.parametrize("make", [os.mkdir, os.mkfifo])
+def test_what_is_no_file_is_not_waited_for(tmp_path: Path, make: Callable[[Path], None]) -> None:
+    make(tmp_path / "key.pem")
+    with refused("key_file_damaged", "not a regular file"):
         read_key(tmp_path / "key.pem", None)
 
 
 def test_unencrypted_key_is_refused_where_encryption_is_demanded(tmp_path: Path) -> None:
     """A validator outside a development network may ask for an encrypted file."""
     path = place(tmp_path, encode_key(SEED, None))
-    with pytest.raises(KeyFileUnencrypted, match="is not encrypted"):
+    with refused("key_file_unencrypted", "is not encrypted"):
         read_key(path, None, demand_encryption=True)
-
-
-def test_errors_show_no_secret(tmp_path: Path, encrypted: bytes) -> None:
-    """Neither key nor passphrase is in an error or in the chain of its causes."""
-    secrets = (SEED.hex(), PASSPHRASE.decode(), "wrong-canary", repr(SEED))
-    path = place(tmp_path, encrypted)
-    with pytest.raises(PassphraseWrong) as caught:
-        read_key(path, b"wrong-canary")
-    shown = str(caught.value) + repr(caught.value) + repr(caught.value.__cause__)
-    assert not any(secret in shown for secret in secrets)
 
 
 def test_empty_passphrase_is_a_mistake_of_the_caller() -> None:
@@ -199,15 +160,10 @@ def test_passphrase_file_obeys_the_same_rule(tmp_path: Path) -> None:
     path = place(tmp_path, b"four random words here\nsecond line\n")
     assert read_passphrase_file(path) == b"four random words here"
     path.chmod(0o644)
-    with pytest.raises(KeyFilePermissions):
+    with refused("key_file_permissions"):
         read_passphrase_file(path)
 
 
 def test_passphrase_file_must_hold_one(tmp_path: Path) -> None:
-    with pytest.raises(KeyFileDamaged, match="first line"):
+    with refused("key_file_damaged", "first line"):
         read_passphrase_file(place(tmp_path, b"\n"))
-
-
-def test_every_error_has_its_own_code() -> None:
-    leaves = KeyFileError.__subclasses__()
-    assert len({leaf.code for leaf in leaves}) == len(leaves) == 8
