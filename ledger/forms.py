@@ -12,7 +12,7 @@ from __future__ import annotations
 import json
 import re
 import types
-from collections.abc import Callable, Mapping, Sized
+from collections.abc import Callable, Mapping
 from enum import IntEnum
 from functools import cache
 from typing import (
@@ -33,7 +33,7 @@ from msgspec import Meta, Struct
 
 from ledger.errors import InvalidAddress, InvalidField, TooLarge
 from ledger.instrument import Operation, Record
-from ledger.instruments import OPERATIONS
+from ledger.instruments import AnyOperation
 from ledger.transaction import DecodedTransaction
 from ledger.values import (
     ADDRESS_BYTES,
@@ -162,52 +162,43 @@ def _decimal_form(meta: Meta) -> _Form:
     return _Form(str, lambda value, path: parse_decimal(value, path, low, high))
 
 
-def _integer_form(meta: Meta) -> _Form:
-    low, high = int(meta.ge or 0), int(meta.le or 2**53 - 1)
+def _plain_form(kind: type, expected: str, fits: Callable[[Any], bool] = lambda _: True) -> _Form:
+    """Return the form of values that are in JSON what they are here."""
 
-    def read(value: object, path: str) -> int:
-        if type(value) is not int or not low <= value <= high:
-            _refuse(path, f"an integer from {low} to {high}", value)
+    def read(value: object, path: str) -> object:
+        if type(value) is not kind or not fits(value):
+            _refuse(path, expected, value)
         return value
 
-    return _Form(int, read)
+    return _Form(kind, read)
 
 
-def _demand_size(value: Any, path: str, kind: type[Sized], meta: Meta, what: str) -> None:
+def _integer_form(meta: Meta) -> _Form:
+    low, high = int(meta.ge or 0), int(meta.le or 2**53 - 1)
+    return _plain_form(int, f"an integer from {low} to {high}", lambda value: low <= value <= high)
+
+
+def _sized_form(kind: type, what: str, meta: Meta) -> _Form:
     low, high = meta.min_length or 0, meta.max_length or UINT64_MAX
-    if not (isinstance(value, kind) and low <= len(value) <= high):
-        _refuse(path, what.format(f"{low} to {high}"), value)
+    return _plain_form(kind, what.format(low, high), lambda value: low <= len(value) <= high)
 
 
-def _text_form(meta: Meta) -> _Form:
-    def read(value: Any, path: str) -> str:
-        _demand_size(value, path, str, meta, "text of {} characters")
-        return str(value)
-
-    return _Form(str, read)
+def _choice(choices: Mapping[str, Any]) -> FromJson:
+    name = _plain_form(str, "one of " + ", ".join(choices), lambda value: value in choices)
+    return lambda value, path: choices[name.read(value, path)]
 
 
 def _enum_form(enum: type[IntEnum]) -> _Form:
     names = {member.name.lower(): member for member in enum}
-
-    def read(value: object, path: str) -> IntEnum:
-        if type(value) is not str or value not in names:
-            _refuse(path, "one of " + ", ".join(names), value)
-        return names[value]
-
-    return _Form(lambda value: enum(value).name.lower(), read)
-
-
-def _read_boolean(value: object, path: str) -> bool:
-    if type(value) is not bool:
-        _refuse(path, "true or false", value)
-    return value
+    return _Form(lambda value: enum(value).name.lower(), _choice(names))
 
 
 def _list_form(item: _Form, meta: Meta) -> _Form:
-    def read(value: Any, path: str) -> tuple[Any, ...]:
-        _demand_size(value, path, list, meta, "a list of {} items")
-        return tuple(item.read(entry, f"{path}[{index}]") for index, entry in enumerate(value))
+    whole = _sized_form(list, "a list of {} to {} items", meta)
+
+    def read(value: object, path: str) -> tuple[Any, ...]:
+        entries = enumerate(whole.read(value, path))
+        return tuple(item.read(entry, f"{path}[{index}]") for index, entry in entries)
 
     return _Form(lambda value: [item.write(entry) for entry in value], read)
 
@@ -239,11 +230,11 @@ def form_of(annotation: Any) -> _Form:  # annotations are run-time objects of ma
     if annotation is bytes and meta.max_length is not None:
         return _hex_form(meta.max_length)
     if annotation is bool:
-        return _Form(bool, _read_boolean)
+        return _plain_form(bool, "true or false")
     if annotation is int:
         return _integer_form(meta)
     if annotation is str:
-        return _text_form(meta)
+        return _sized_form(str, "text of {} to {} characters", meta)
     if issubclass(annotation, IntEnum):
         return _enum_form(annotation)
     return _struct_form(annotation)
@@ -279,17 +270,17 @@ def _struct_form(structure: type[Struct]) -> _Form:
 
 
 def _union_form(members: list[type[Struct]]) -> _Form:
-    by_name = {name_of(member): member for member in members}
+    read_type = _choice({name_of(member): member for member in members})
 
     def write(value: Struct) -> dict[str, Any]:
         return {"type": name_of(type(value)), **_struct_form(type(value)).write(value)}
 
     def read(value: object, path: str) -> Any:
-        if type(value) is not dict or value.get("type") not in by_name:
-            found = value.get("type") if type(value) is dict else value
-            _refuse(f"{path}.type", "one of " + ", ".join(by_name), found)
+        if type(value) is not dict:
+            _refuse(path, "an object with a type", value)
+        kind = read_type(value.get("type"), f"{path}.type")
         rest = {key: item for key, item in value.items() if key != "type"}
-        return _struct_form(by_name[value["type"]]).read(rest, path)
+        return _struct_form(kind).read(rest, path)
 
     return _Form(write, read)
 
@@ -335,17 +326,12 @@ def operation_to_json(operation: Operation) -> dict[str, Any]:
     return {"type": name_of(type(operation)), **to_json(operation)}
 
 
-def operation_from_json(value: Mapping[str, Any], path: str = "$") -> Operation:
+def operation_from_json(value: object, path: str = "$") -> Operation:
     """Return the operation that a JSON object describes; an absent optional field is None.
 
     Raises InvalidField, or what the operation's own validation raises.
     """
-    name = value.get("type")
-    kind = OPERATIONS.get(name) if type(name) is str else None
-    if kind is None:
-        _refuse(f"{path}.type", "one of " + ", ".join(OPERATIONS), name)
-    rest = {key: item for key, item in value.items() if key != "type"}
-    operation: Operation = _struct_form(kind).read(rest, path)
+    operation: Operation = form_of(AnyOperation).read(value, path)
     operation.check()
     return operation
 
