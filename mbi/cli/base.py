@@ -1,8 +1,8 @@
 """What all commands share: the session they run in, and the options that each of them takes.
 
 The global options are accepted before and after any command name (``mbi --json block show 1`` and
-``mbi block show 1 --json``); the last one wins. A command takes the :class:`Session` with
-:data:`pass_session`. What costs time to import is imported when a command needs it.
+``mbi block show 1 --json``); the last one wins. Every command gets the :class:`Session` as its
+first argument. What costs time to import is imported when a command needs it.
 """
 
 from __future__ import annotations
@@ -91,17 +91,17 @@ class Session:
         return text if text.startswith("mbi1") else self.keys.address(text)
 
 
-pass_session = click.make_pass_decorator(Session, ensure=True)
-
-
 class MbiCommand(click.Command):
     """A command that also takes the global options; its help keeps the examples as written."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        super().__init__(*args, **{"context_settings": HELP_SETTINGS} | kwargs)
+        super().__init__(*args, **kwargs)
+        self.context_settings.update(HELP_SETTINGS)
         # The mark against wrapping is one character, which a raw docstring writes as two.
         self.help = self.help and self.help.replace("\\b\n", "\b\n")
         self.params = [*self.params, *GLOBAL_OPTIONS]
+        if self.callback and not isinstance(self, click.Group):
+            self.callback = click.pass_obj(self.callback)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the words; where there must be some, none asks for help."""

@@ -26,7 +26,7 @@ from mbi.bench.check import check
 from mbi.bench.load import CLOSED_RATE_MAX, WORKLOADS, Plan, Step, Target
 from mbi.bench.result import make_result, report_page
 from mbi.bench.run import Bench
-from mbi.cli.base import KEY_OPTIONS, MbiGroup, Session, any_path, pass_session
+from mbi.cli.base import KEY_OPTIONS, MbiGroup, Session, any_path
 from mbi.cli.output import Output
 from mbi.client import Client, parse_node_url
 from mbi.errors import ExitCode, UsageError
@@ -90,7 +90,6 @@ def bench() -> None:
     help="Kill a validator this long after the load begins; it is started again after 5 s.",
 )
 @click.option("--report", type=any_path(), help="Directory for the report (default: bench-TIME).")
-@pass_session
 def run(
     session: Session,
     /,

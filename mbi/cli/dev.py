@@ -15,7 +15,7 @@ from typing import Final
 
 import click
 
-from mbi.cli.base import MbiCommand, Session, any_path, pass_session
+from mbi.cli.base import MbiCommand, Session, any_path
 from mbi.cli.output import Output
 from mbi.errors import command
 from mbi.localnet.builder import build_network
@@ -36,7 +36,6 @@ WATCH_S: Final = 0.2
 @click.option("--seed", help="Any text: the same text gives the same keys and chain id.")
 @click.option("--keep", type=any_path(), metavar="DIR", help="Make it in DIR and keep it.")
 @click.option("--ready-file", type=any_path(), help="Write the JSON of --json here when ready.")
-@pass_session
 def dev(
     session: Session,
     validators: int,

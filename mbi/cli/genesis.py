@@ -25,7 +25,7 @@ from ledger.instrument import LicencesField, Record
 from ledger.organisations import Organisation
 from ledger.validators import Chamber, Validator
 from ledger.values import PUBLIC_KEY_BYTES, Height, PublicKey, TimeMs, format_address
-from mbi.cli.base import MbiGroup, Session, any_path, pass_session
+from mbi.cli.base import MbiGroup, Session, any_path
 from mbi.cli.output import print_line
 from mbi.errors import UsageError
 from mbi.localnet.genesis import genesis_hash
@@ -74,7 +74,6 @@ def genesis() -> None:
 @click.option("--network", help="Name of the network, for people.")
 @click.option("--out", type=any_path(), help="Write to this file instead of stdout.")
 @click.option("--example", is_flag=True, help="Print a member file to fill in.")
-@pass_session
 def new(
     session: Session,
     members: tuple[Path, ...],
@@ -105,7 +104,6 @@ def new(
 @click.argument("home", type=any_path())
 @click.argument("members", nargs=-1, required=True, type=any_path(), metavar="MEMBER.toml...")
 @click.option("--out", type=any_path(), help="Write to this file instead of stdout.")
-@pass_session
 def export(session: Session, home: Path, members: tuple[Path, ...], out: Path | None) -> None:
     r"""Begin anew with all that a stopped node's chain holds, and other validators.
 
@@ -134,7 +132,6 @@ def _write(session: Session, made: Genesis, out: Path | None) -> None:
 
 @genesis.command()
 @_file
-@pass_session
 def verify(session: Session, file: Path) -> None:
     """Check every rule of a genesis file and show what it says."""
     _show(session, parse_genesis(file.read_bytes()))
@@ -142,7 +139,6 @@ def verify(session: Session, file: Path) -> None:
 
 @genesis.command("hash")
 @_file
-@pass_session
 def print_hash(session: Session, file: Path) -> None:
     """Print the chain id of a genesis file."""
     made = parse_genesis(file.read_bytes())

@@ -19,7 +19,7 @@ from ledger.accounts import KeyWeight, RegisterAccount, address_of
 from ledger.crypto import SigningKey
 from ledger.forms import operation_to_json
 from ledger.values import format_address
-from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, any_path, pass_session
+from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, any_path
 from mbi.client import HTTP_NOT_FOUND, Json
 from mbi.errors import ApiProblem, OperationFailed, UsageError, command
 from node.keyfiles import (
@@ -130,14 +130,12 @@ def keys() -> None:
 @keys.command(params=[*KEY_OPTIONS])
 @click.argument("name")
 @_unencrypted
-@pass_session
 def new(session: Session, name: str, unencrypted: bool) -> None:
     """Make a new key. Back up the file: nobody can restore a lost key."""
     _add(session, name, secrets.token_bytes(32), unencrypted)
 
 
 @keys.command("list", params=[*KEY_OPTIONS])
-@pass_session
 def list_keys(session: Session) -> None:
     """List the key files; the public parts of encrypted ones need `mbi keys show`."""
     found = []
@@ -156,7 +154,6 @@ def list_keys(session: Session) -> None:
 
 @keys.command(params=[*KEY_OPTIONS])
 @click.argument("name")
-@pass_session
 def show(session: Session, name: str) -> None:
     """Show the public key and the address of a key; never the secret."""
     session.output.answer(_facts(name, session.keys.path(name), session.keys.open(name)))
@@ -166,7 +163,6 @@ def show(session: Session, name: str) -> None:
 @click.argument("name")
 @click.option("--file", type=any_path(), help="Key file or file with 64 hex digits.")
 @_unencrypted
-@pass_session
 def import_key(session: Session, name: str, file: Path | None, unencrypted: bool) -> None:
     r"""Add a key from a key file, a file with hex digits, a pipe or a hidden prompt.
 
@@ -186,7 +182,6 @@ def import_key(session: Session, name: str, file: Path | None, unencrypted: bool
 @click.argument("name")
 @click.option("--out", type=any_path(), help="Write an unencrypted key file here (mode 0600).")
 @click.option("--reveal", is_flag=True, help="Print the private key as hex on stdout.")
-@pass_session
 def export(session: Session, name: str, out: Path | None, reveal: bool) -> None:
     """Give out a private key: to a file, or to stdout if you insist with --reveal."""
     if (out is None) == (not reveal):
@@ -205,7 +200,6 @@ def export(session: Session, name: str, out: Path | None, reveal: bool) -> None:
 @click.option(
     "--organisation", metavar="ID", help="Sponsor: write a request for its admin instead."
 )
-@pass_session
 def new_account(session: Session, name: str, organisation: str | None) -> None:
     r"""Make a key, unless there is one of this name, and an account for it.
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import click
 
-from mbi.cli.base import MbiGroup, Session, any_path, pass_session
+from mbi.cli.base import MbiGroup, Session, any_path
 from mbi.errors import OperationFailed, UsageError, command
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network
 from mbi.localnet.network import (
@@ -100,7 +100,6 @@ def localnet() -> None:
     is_flag=True,
     help="Each node has a machine of its own under its name; a network that is there is kept.",
 )
-@pass_session
 def init(
     session: Session,
     directory: Path,
@@ -136,7 +135,6 @@ def init(
 @localnet.command()
 @network_argument
 @click.option("--no-wait", is_flag=True, help="Do not wait until the nodes are ready.")
-@pass_session
 def start(session: Session, network: Network, no_wait: bool) -> None:
     """Start every node that is not running, and wait until all are ready."""
     _start([node for node in network.nodes if not process_of(node)])
@@ -147,7 +145,6 @@ def start(session: Session, network: Network, no_wait: bool) -> None:
 
 @localnet.command()
 @network_argument
-@pass_session
 def stop(session: Session, network: Network) -> None:
     """Stop every node."""
     running = [node.name for node in network.nodes if process_of(node)]
@@ -159,7 +156,6 @@ def stop(session: Session, network: Network) -> None:
 @localnet.command()
 @network_argument
 @click.option("--watch", is_flag=True, help="Show it again every second until Ctrl-C.")
-@pass_session
 def status(session: Session, network: Network, watch: bool) -> None:
     """Show every node: state, process and height."""
     while watch:
@@ -174,7 +170,6 @@ def status(session: Session, network: Network, watch: bool) -> None:
 @network_option
 @click.option("-f", "--follow", is_flag=True, help="Go on until Ctrl-C.")
 @click.option("--lines", default=LOG_LINES, show_default=True, help="How many of the last lines.")
-@pass_session
 def logs(session: Session, name: str, network: Network, follow: bool, lines: int) -> None:
     r"""Print the log of a node.
 
@@ -199,7 +194,6 @@ def logs(session: Session, name: str, network: Network, follow: bool, lines: int
 @localnet.command()
 @network_argument
 @click.option("--yes", is_flag=True, help="Do not ask.")
-@pass_session
 def reset(session: Session, network: Network, yes: bool) -> None:
     """Stop the network and delete its chain; genesis, keys and ports stay."""
     if not yes and not session.output.is_json:
@@ -221,7 +215,6 @@ def running_node(function: Callable[[Session, NodeEntry], str]) -> Decorated:
 
     @click.argument("name", metavar="NODE")
     @network_option
-    @pass_session
     def with_node(session: Session, name: str, network: Network) -> None:
         node = network.node(name)
         process = process_of(node)
@@ -264,7 +257,6 @@ def node_pause(_: Session, node: NodeEntry) -> str:
 @click.argument("name", metavar="NODE")
 @network_option
 @click.option("--no-wait", is_flag=True, help="Do not wait until it is ready.")
-@pass_session
 def node_start(session: Session, name: str, network: Network, no_wait: bool) -> None:
     """Start one node, or let a paused one go on, and wait until it is ready."""
     node = network.node(name)
@@ -285,7 +277,6 @@ def node_start(session: Session, name: str, network: Network, no_wait: bool) -> 
 @click.argument("name", metavar="NODE")
 @network_option
 @click.option("--no-start", is_flag=True, help="Do not start it.")
-@pass_session
 def node_add(session: Session, name: str, network: Network, no_start: bool) -> None:
     r"""Add a node with keys of its own, and start it; for development only.
 

@@ -29,7 +29,7 @@ from ledger.network import (
 )
 from ledger.validators import Chamber, Validator, ValidatorSet
 from ledger.values import DAY_MS, WEIGHT_MAX, PublicKey, TimeMs, Wire, parse_address, time_text
-from mbi.cli.base import MbiGroup, Session, any_path, existing_directory, pass_session, read_file
+from mbi.cli.base import MbiGroup, Session, any_path, existing_directory, read_file
 from mbi.cli.node import node_key
 from mbi.cli.tx import Draft, send, sending_options
 from mbi.client import Client, Json
@@ -89,7 +89,6 @@ def network() -> None:
 )
 @click.option("--no-powers", is_flag=True, help="It keeps no power.")
 @click.option("--admin", metavar="ADDRESS", help="Account that acts for it from now on.")
-@pass_session
 def propose(session: Session, /, file: Path, **wanted: Any) -> None:
     r"""Write a change into CHANGE.json; what is not named stays as it is.
 
@@ -115,7 +114,6 @@ def propose(session: Session, /, file: Path, **wanted: Any) -> None:
 @network.command("approve")
 @_file
 @click.option("--home", type=existing_directory(), required=True, help="Of the validator's node.")
-@pass_session
 def approve_(session: Session, file: Path, home: Path) -> None:
     r"""Sign CHANGE.json with the consensus keys of a node; the file shows what it does.
 
@@ -137,7 +135,6 @@ def approve_(session: Session, file: Path, home: Path) -> None:
 
 @network.command(params=sending_options())
 @_file
-@pass_session
 def submit(session: Session, /, file: Path, **sending: Any) -> None:
     r"""Bring CHANGE.json into force. What would fail is not sent, and who is missing is told.
 

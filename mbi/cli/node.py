@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from mbi.cli.base import MbiGroup, Session, existing_directory, pass_session
+from mbi.cli.base import MbiGroup, Session, existing_directory
 from mbi.errors import UsageError
 
 _home = click.option(
@@ -24,7 +24,7 @@ def node() -> None:
 
 @node.command()
 @_home
-def start(home: Path) -> None:
+def start(_: Session, home: Path) -> None:
     r"""Run a node in the foreground; Ctrl-C or SIGTERM stops it within five seconds.
 
     Settings are in HOME/config.toml; variables such as MBI_HTTP__PORT override them.
@@ -40,7 +40,6 @@ def start(home: Path) -> None:
 @node.command()
 @_home
 @click.option("--rejoin", is_flag=True, help="The same as: mbi node rejoin.")
-@pass_session
 def init(session: Session, home: Path, rejoin: bool) -> None:
     """Create the database of a node. Needed once; an existing one is never replaced."""
     from node.home import init_home
@@ -51,18 +50,16 @@ def init(session: Session, home: Path, rejoin: bool) -> None:
 
 @node.command()
 @_home
-@click.pass_context
-def rejoin(context: click.Context, home: Path) -> None:
+def rejoin(_: Session, home: Path) -> None:
     """Create a new database for a validator that lost its own.
 
     It waits until it cannot contradict its earlier votes. One validator at a time; the next when
     this one is ready.
     """
-    context.invoke(init, home=home, rejoin=True)
+    click.get_current_context().invoke(init, home=home, rejoin=True)
 
 
 @node.command()
-@pass_session
 def status(session: Session) -> None:
     r"""Show where a node stands.
 
@@ -76,7 +73,6 @@ def status(session: Session) -> None:
 
 @node.command("id")
 @_home
-@pass_session
 def node_id(session: Session, home: Path) -> None:
     r"""Print a node's id: the public key of its channel, as other nodes list it.
 

@@ -14,7 +14,7 @@ import click
 
 from ledger.values import time_text
 from mbi.cli import COMMANDS
-from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, asset_id, pass_session
+from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, asset_id
 from mbi.cli.keys import new_account
 from mbi.client import Json
 from mbi.wallet import units_text
@@ -39,7 +39,6 @@ def block() -> None:
 @block.command("show")
 @click.argument("reference", default="latest")
 @click.option("--transactions", is_flag=True, help="List its transactions.")
-@pass_session
 def block_show(session: Session, reference: str, transactions: bool) -> None:
     r"""Show one block by height, hash or "latest".
 
@@ -60,14 +59,12 @@ def block_show(session: Session, reference: str, transactions: bool) -> None:
 
 @block.command("list")
 @_limit
-@pass_session
 def block_list(session: Session, limit: int) -> None:
     """List the latest blocks, newest first."""
     _list(session, session.client().items("/v1/blocks", limit=limit, order="desc"), BLOCK_COLUMNS)
 
 
 @click.command(cls=MbiCommand)
-@pass_session
 def validators(session: Session) -> None:
     """List the validators of this epoch, and whether they can be reached."""
     consensus = session.client().consensus()
@@ -93,7 +90,6 @@ def _records(
 
     @group.command("list", help="List the first of them.")
     @_limit
-    @pass_session
     def _(session: Session, limit: int) -> None:
         _list(session, islice(filter(belongs, session.client().items(path)), limit))
 
@@ -103,7 +99,6 @@ def _records(
         help=f"Show one by its {searched}.\n\n\b\nExample:\n  mbi {name} show {example}",
     )
     @click.argument("identifier", metavar=searched.upper())
-    @pass_session
     def _(session: Session, identifier: str) -> None:
         if searched != "id":
             items = session.client().items(path)
@@ -179,7 +174,6 @@ account.add_command(new_account)
 @account.command("history", params=[*KEY_OPTIONS])
 @click.argument("address")
 @_limit
-@pass_session
 def account_history(session: Session, address: str, limit: int) -> None:
     """List the latest transactions that touched an account."""
     path = f"/v1/accounts/{session.address(address)}/transactions"

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 import click
 from click.shell_completion import get_completion_class
 
-from mbi.cli.base import MbiCommand, Session, pass_session
+from mbi.cli.base import MbiCommand, Session
 from mbi.cli.output import print_line
 from mbi.errors import OperationFailed, OutcomeUnknown, Unreachable, UsageError
 
@@ -28,7 +28,6 @@ DISK_FREE_BYTES_MIN: Final = 1024**3
 @click.command(cls=MbiCommand)
 @click.option("--ready", is_flag=True, help="Wait until the node is ready (the default).")
 @click.option("--height", type=click.IntRange(min=0), help="Wait until this height is executed.")
-@pass_session
 def wait(session: Session, ready: bool, height: int | None) -> None:
     r"""Wait until a node is ready, or has reached a height.
 
@@ -69,7 +68,6 @@ class Finding(NamedTuple):
 
 
 @click.command(cls=MbiCommand)
-@pass_session
 def doctor(session: Session) -> None:
     """Look for what could stop a node or this command from working, and say what to do."""
     findings = list(_findings(session))
@@ -122,7 +120,6 @@ def _node(session: Session) -> Finding:
 
 
 @click.command(cls=MbiCommand)
-@pass_session
 def version(session: Session) -> None:
     """Print the version of this software and of what it runs on."""
     machine = {"python": platform.python_version(), "platform": platform.platform()}
@@ -131,7 +128,7 @@ def version(session: Session) -> None:
 
 @click.command(cls=MbiCommand)
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
-def completions(shell: str) -> None:
+def completions(_: Session, shell: str) -> None:
     r"""Print a completion script for your shell.
 
     \b

@@ -39,16 +39,7 @@ from ledger.values import (
     parse_address,
     time_text,
 )
-from mbi.cli.base import (
-    HELP_SETTINGS,
-    KEY_OPTIONS,
-    MbiCommand,
-    MbiGroup,
-    Session,
-    any_path,
-    asset_id,
-    pass_session,
-)
+from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, any_path, asset_id
 from mbi.cli.output import print_line
 from mbi.errors import MbiError, OperationFailed, UsageError, command
 from mbi.wallet import Wallet, add_signatures, minor_units, signed_transaction
@@ -234,8 +225,7 @@ class _Operations(MbiGroup):
         """Return the command of an operation."""
         kind = OPERATIONS[name]
 
-        def run(**values: Any) -> None:
-            session = click.get_current_context().ensure_object(Session)
+        def run(session: Session, **values: Any) -> None:
             typed = {field: values.pop(field) for field in kind.__struct_fields__}
             operation = _made(session, kind, typed)
             operation.check()
@@ -254,8 +244,7 @@ class _Operations(MbiGroup):
             params=[*fields, *self._options],
             no_args_is_help=True,
             # Fields may be written as they are in JSON, too.
-            context_settings=HELP_SETTINGS
-            | {"token_normalize_func": lambda word: word.replace("_", "-")},
+            context_settings={"token_normalize_func": lambda word: word.replace("_", "-")},
         )
 
 
@@ -320,7 +309,6 @@ tx.add_command(_Operations("build", _build_one, [_sender, _memo, _out, _add_to, 
     metavar="PUBLIC_KEY",
     help="Who signs this draft later; repeatable.",
 )
-@pass_session
 def sign(
     session: Session,
     file: BinaryIO,
@@ -351,7 +339,6 @@ def sign(
 
 @tx.command(params=sending_options(is_signed=False))
 @_file
-@pass_session
 def submit(session: Session, /, file: BinaryIO, **sending: Any) -> None:
     r"""Send a signed transaction, or sign a draft and send it.
 
@@ -373,7 +360,6 @@ def submit(session: Session, /, file: BinaryIO, **sending: Any) -> None:
 
 @tx.command()
 @_file
-@pass_session
 def simulate(session: Session, file: BinaryIO) -> None:
     """Ask a node what a signed transaction would do now, without sending it."""
     _simulate(session, _load_signed(file))
@@ -381,7 +367,6 @@ def simulate(session: Session, file: BinaryIO) -> None:
 
 @tx.command(params=[_chain_id])
 @_file
-@pass_session
 def decode(session: Session, file: BinaryIO, chain_id: str | None) -> None:
     """Show what a signed transaction says; "-" stands for stdin in every such command."""
     wire = _load_signed(file)
@@ -391,7 +376,6 @@ def decode(session: Session, file: BinaryIO, chain_id: str | None) -> None:
 
 @tx.command()
 @click.argument("transaction_id", metavar="ID")
-@pass_session
 def status(session: Session, transaction_id: str) -> None:
     """Show where a transaction stands; exit code 0 whatever it is."""
     answer = session.client().transaction(transaction_id)
@@ -400,7 +384,6 @@ def status(session: Session, transaction_id: str) -> None:
 
 @tx.command("wait")
 @click.argument("transaction_id", metavar="ID")
-@pass_session
 def wait_final(session: Session, transaction_id: str) -> None:
     r"""Wait until a transaction is final; exit code 1 if it failed, 4 if the time ran out.
 
