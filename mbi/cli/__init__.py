@@ -19,7 +19,7 @@ from storage.errors import OpenError, StorageError
 __all__ = ["COMMANDS", "cli", "main", "run"]
 
 COMMANDS = {
-    "dev": ("mbi.cli.dev", "Run a local network until Ctrl-C."),
+    "dev": ("mbi.cli.localnet", "Run a local network until Ctrl-C."),
     "localnet": ("mbi.cli.localnet", "Make and run a network on this machine, in the background."),
     "node": ("mbi.cli.node", "Run and inspect one node."),
     "genesis": ("mbi.cli.genesis", "Make and check genesis files."),

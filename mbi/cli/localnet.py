@@ -1,9 +1,15 @@
-"""Commands for a persistent local network in the background: ``mbi localnet``."""
+"""Networks on this machine: ``mbi localnet`` keeps one running, ``mbi dev`` throws it away."""
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import json
+import shlex
+import shutil
 import signal
+import subprocess
+import tempfile
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -11,9 +17,12 @@ from typing import Any, Final
 
 import click
 
-from mbi.cli.base import MbiGroup, Session, any_path
+from mbi.cli.base import MbiCommand, MbiGroup, Session, any_path
+from mbi.cli.output import Output
 from mbi.errors import OperationFailed, UsageError, command
+from mbi.localnet import processes
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network
+from mbi.localnet.genesis import DEV_ASSET_DECIMALS
 from mbi.localnet.network import (
     NETWORK_FILE,
     PORT_DEFAULT,
@@ -23,26 +32,28 @@ from mbi.localnet.network import (
     demand_free,
     load_network,
     plan,
+    quorum_text,
 )
-from mbi.localnet.processes import (
-    READY_TIMEOUT_S,
-    log_tail,
-    process_of,
-    report_all,
-    send_signal,
-    start_node,
-    state_of,
-    stop_nodes,
-    wait_ready,
-)
+from mbi.wallet import units_text
+from node.keyfiles import replace_private_file
 
 DIRECTORY_DEFAULT: Final = Path("localnet")
 WATCH_S: Final = 1.0
 """Between two pictures: faster ones cannot be read."""
 FOLLOW_S: Final = 0.2
-"""Between two looks at a log file: the standard library cannot wait for a file to grow."""
+"""Between two looks at a log file that grows, or at children that may end."""
 LOG_LINES: Final = 50
 COLUMNS: Final = ("name", "role", "chamber", "state", "height", "pid", "http")
+
+NETWORK_OPTIONS: Final = (
+    click.Option(["--validators"], default=4, show_default=True, help="Nodes that vote."),
+    click.Option(["--observers"], default=1, show_default=True, help="Nodes that only follow."),
+    click.Option(
+        ["--port"], default=PORT_DEFAULT, show_default=True, help="First port; ten per node."
+    ),
+    click.Option(["--seed"], help="Any text: the same text gives the same keys and chain id."),
+)
+"""Of both commands that make a network."""
 
 Decorated = Callable[..., Any]
 
@@ -88,13 +99,9 @@ def localnet() -> None:
     """
 
 
-@localnet.command()
+@localnet.command(params=[*NETWORK_OPTIONS])
 @click.argument("directory", type=any_path(), default=DIRECTORY_DEFAULT)
-@click.option("--validators", default=4, show_default=True, help="Nodes that vote.")
 @click.option("--government", type=int, help="How many of them are government (default: half).")
-@click.option("--observers", default=1, show_default=True, help="Nodes that only follow.")
-@click.option("--port", default=PORT_DEFAULT, show_default=True, help="First port; ten per node.")
-@click.option("--seed", help="Any text: the same text gives the same keys and chain id.")
 @click.option(
     "--containers",
     is_flag=True,
@@ -137,7 +144,7 @@ def init(
 @click.option("--no-wait", is_flag=True, help="Do not wait until the nodes are ready.")
 def start(session: Session, network: Network, no_wait: bool) -> None:
     """Start every node that is not running, and wait until all are ready."""
-    _start([node for node in network.nodes if not process_of(node)])
+    _start([node for node in network.nodes if not processes.process_of(node)])
     if not no_wait:
         _wait_ready(session, network.nodes)
     _show(session, network)
@@ -147,10 +154,9 @@ def start(session: Session, network: Network, no_wait: bool) -> None:
 @network_argument
 def stop(session: Session, network: Network) -> None:
     """Stop every node."""
-    running = [node.name for node in network.nodes if process_of(node)]
+    running = [node.name for node in network.nodes if processes.process_of(node)]
     killed = _stop(session, network.nodes)
-    session.output.document({"stopped": running, "killed": killed})
-    session.output.text(f"stopped {len(running)} nodes")
+    session.output.answer({"stopped": running, "killed": killed}, f"stopped {len(running)} nodes")
 
 
 @localnet.command()
@@ -178,7 +184,7 @@ def logs(session: Session, name: str, network: Network, follow: bool, lines: int
       mbi localnet logs -f gov-1
     """
     path = network.node(name).log_path
-    for line in log_tail(path, lines):
+    for line in processes.log_tail(path, lines):
         click.echo(line)
     if not follow:
         return
@@ -217,9 +223,9 @@ def running_node(function: Callable[[Session, NodeEntry], str]) -> Decorated:
     @network_option
     def with_node(session: Session, name: str, network: Network) -> None:
         node = network.node(name)
-        process = process_of(node)
+        process = processes.process_of(node)
         if process is None:
-            raise OperationFailed(f"node {name} is {state_of(node)}, not running")
+            raise OperationFailed(f"node {name} is {processes.state_of(node)}, not running")
         state = function(session, node)
         session.output.document({"name": name, "state": state, "pid": process.pid})
         session.output.text(f"node {name} {state}")
@@ -240,8 +246,8 @@ def node_stop(session: Session, node: NodeEntry) -> str:
 @running_node
 def node_kill(_: Session, node: NodeEntry) -> str:
     """Kill one node without warning (SIGKILL)."""
-    send_signal(node, signal.SIGKILL)
-    stop_nodes([node])
+    processes.send_signal(node, signal.SIGKILL)
+    processes.stop_nodes([node])
     return "killed"
 
 
@@ -249,7 +255,7 @@ def node_kill(_: Session, node: NodeEntry) -> str:
 @running_node
 def node_pause(_: Session, node: NodeEntry) -> str:
     """Freeze one node (SIGSTOP); `node start` lets it go on."""
-    send_signal(node, signal.SIGSTOP)
+    processes.send_signal(node, signal.SIGSTOP)
     return "paused"
 
 
@@ -260,7 +266,7 @@ def node_pause(_: Session, node: NodeEntry) -> str:
 def node_start(session: Session, name: str, network: Network, no_wait: bool) -> None:
     """Start one node, or let a paused one go on, and wait until it is ready."""
     node = network.node(name)
-    process, state = process_of(node), state_of(node)
+    process, state = processes.process_of(node), processes.state_of(node)
     if state == "running":
         raise OperationFailed(f"node {name} runs already")
     if process:
@@ -269,8 +275,7 @@ def node_start(session: Session, name: str, network: Network, no_wait: bool) -> 
         _start([node])
     if not no_wait:
         _wait_ready(session, [node])
-    session.output.document(report_all([node])[0])
-    session.output.text(f"node {name} started")
+    session.output.answer(processes.report_all([node])[0], f"node {name} started")
 
 
 @one_node.command("add")
@@ -292,7 +297,7 @@ def node_add(session: Session, name: str, network: Network, no_start: bool) -> N
     if not no_start:
         _start([node])
         _wait_ready(session, [node])
-    session.output.document(report_all([node])[0])
+    session.output.document(processes.report_all([node])[0])
     session.output.text(f"node {name} observes: {'not started' if no_start else node.http}")
     join = command("network", "propose", "change.json", "--join", node.home)
     session.output.note(f"to make it a validator, propose it: {join}")
@@ -301,23 +306,23 @@ def node_add(session: Session, name: str, network: Network, no_start: bool) -> N
 def _start(nodes: Sequence[NodeEntry]) -> None:
     demand_free(nodes)
     for node in nodes:
-        start_node(node)
+        processes.start_node(node)
 
 
 def _wait_ready(session: Session, nodes: Sequence[NodeEntry]) -> None:
     with session.output.busy("waiting until all is ready"):
-        wait_ready(nodes, session.wait_s(READY_TIMEOUT_S))
+        processes.wait_ready(nodes, session.wait_s(processes.READY_TIMEOUT_S))
 
 
 def _stop(session: Session, nodes: Sequence[NodeEntry]) -> list[str]:
     """Stop nodes; return the names of those that had to be killed."""
-    if killed := stop_nodes(nodes):
+    if killed := processes.stop_nodes(nodes):
         session.output.warn(f"did not stop in time and were killed: {', '.join(killed)}")
     return killed
 
 
 def _show(session: Session, network: Network, tell: Callable[[Any], None] | None = None) -> None:
-    reports = report_all(network.nodes)
+    reports = processes.report_all(network.nodes)
     directory = str(network.directory)
     document = {"chain_id": network.chain_id, "directory": directory, "nodes": reports}
     (tell or session.output.document)(document)
@@ -325,3 +330,112 @@ def _show(session: Session, network: Network, tell: Callable[[Any], None] | None
     for report in reports:
         if report.get("detail"):
             session.output.note(f"{report['name']}: {report['detail']}")
+
+
+# --- A network that lives as long as the command --------------------------------------------------
+
+
+@click.command(cls=MbiCommand, params=[*NETWORK_OPTIONS])
+@click.option("--keep", type=any_path(), metavar="DIR", help="Make it in DIR and keep it.")
+@click.option("--ready-file", type=any_path(), help="Write the JSON of --json here when ready.")
+def dev(
+    session: Session,
+    validators: int,
+    observers: int,
+    port: int,
+    seed: str | None,
+    keep: Path | None,
+    ready_file: Path | None,
+) -> None:
+    r"""Run a local network until Ctrl-C; its data is deleted at the end.
+
+    Validators alternate between the government and the commercial chamber. Everything listens on
+    127.0.0.1 only.
+
+    \b
+    Examples:
+      mbi dev
+      mbi dev --validators 7 --observers 2 --seed demo
+      mbi dev --json --ready-file ready.json &
+    """
+    nodes = plan(validators, observers, port)
+    demand_free(nodes)
+    _end_by_signal()
+    output, directory = session.output, keep or Path(tempfile.mkdtemp(prefix="mbi-dev-"))
+    try:
+        with output.busy("making keys, genesis and databases"):
+            network = build_network(directory, nodes, seed)
+        limit_s = session.wait_s(processes.READY_TIMEOUT_S)
+        with processes.running(network.nodes, limit_s, output.note) as children:
+            document = network.to_json({name: child.pid for name, child in children.items()})
+            if ready_file is not None:
+                replace_private_file(ready_file, (json.dumps(document, indent=2) + "\n").encode())
+            with contextlib.suppress(KeyboardInterrupt):
+                output.document(document)
+                _banner(output, network)
+                _report_deaths(output, network, children)
+    finally:
+        if keep is None:
+            shutil.rmtree(directory, ignore_errors=True)
+        if ready_file is not None:
+            ready_file.unlink(missing_ok=True)
+    if keep is not None:
+        output.note(f"kept in {keep}; run it again with: {command('localnet', 'start', keep)}")
+
+
+def _end_by_signal() -> None:
+    """Let the first signal interrupt us; whoever is impatient does not interrupt the stopping."""
+    numbers = [signal.SIGINT, signal.SIGTERM]
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+        # Under nohup the end of the terminal is to be ignored, and stays so.
+        numbers.append(signal.SIGHUP)
+
+    def interrupt(_number: int, _frame: object) -> None:
+        for number in numbers:
+            signal.signal(number, signal.SIG_IGN)
+        raise KeyboardInterrupt
+
+    for number in numbers:
+        signal.signal(number, interrupt)
+
+
+def _report_deaths(
+    output: Output, network: Network, children: dict[str, subprocess.Popen[bytes]]
+) -> None:
+    """Tell about nodes that end, until we are interrupted; the others go on."""
+    while True:
+        for name in [name for name, child in children.items() if child.poll() is not None]:
+            code = children.pop(name).returncode
+            how = f"exit code {code}" if code >= 0 else f"signal {signal.Signals(-code).name}"
+            output.warn(processes.last_words(network.node(name), f"ended with {how}"))
+            again = command("localnet", "node", "start", name, "--dir", network.directory)
+            output.note(f"start it again: {again}")
+        time.sleep(FOLLOW_S)
+
+
+def _banner(output: Output, network: Network) -> None:
+    size = [node.chamber for node in network.nodes].count
+    quorum = quorum_text(size("government"), size("commercial"))
+    output.text("MBI development network is ready", "bold green")
+    output.fields({"chain id": network.chain_id, "quorum": quorum, "data": network.directory})
+    output.text("")
+    output.table(
+        ("node", "role", "chamber", "http"),
+        ((node.name, node.role, node.chamber, node.http) for node in network.nodes),
+    )
+    output.text("")
+    output.text("Accounts for trying out; show a key with: mbi keys export NAME --reveal", "bold")
+    for account in network.accounts:
+        balance = units_text(int(account.balance), DEV_ASSET_DECIMALS)
+        output.text(f"  {account.name:9}{account.address}  {balance} {account.asset}")
+    first, second = network.accounts[0], network.accounts[1]
+    output.text("")
+    output.text("Try in another terminal:", "bold")
+    keys = shlex.quote(str(network.accounts_directory))
+    output.text(f"  export MBI_KEYS={keys} MBI_NODE={network.nodes[0].http}")
+    send = ("tx", "send", "--from", first.name, "--to", second.name, "--asset", first.asset)
+    output.text(f"  {command(*send, '--amount', 100, '--wait')}")
+    output.text(f"  {command('account', 'new', 'mary')}")
+    output.text("")
+    output.text("Ctrl-C stops everything.")
+    output.text(f"Open {network.nodes[0].http}", "bold green")
