@@ -11,7 +11,7 @@ import click
 import pytest
 
 import node.http.server  # noqa: F401 - registers the routes
-from mbi.cli import cli
+from mbi.cli import RECORDS, cli
 from node.config import NodeConfig
 from node.http.web import ROUTES
 from tests.unit.node.context import metrics_page
@@ -56,12 +56,13 @@ def test_guide_lists_every_command_with_its_options_and_no_other() -> None:
     words = dict(re.findall(r"^\| (\*\w+\*) \| (.+) \|$", page, re.MULTILINE))
     for word, options in words.items():
         page = page.replace(word, options)
-    rows = re.findall(r"^\| `(mbi [a-z -]+)` \| (.+) \|$", page, re.MULTILINE)
+    rows = re.findall(r"^\| `(mbi [\w -]+)` \| (.+) \|$", page, re.MULTILINE)
     listed = {name: set(re.findall(r"`(--[a-z0-9-]+)`", options)) for name, options in rows}
     there: dict[str, set[str]] = {}
     for name, options in COMMANDS.items():
-        # A row stands for all operations, with what they have in common.
+        # A row stands for all operations, or kinds of record, with what they have in common.
         family = re.sub(r"(?<=mbi tx )(op|build) .*", r"\1", name)
+        family = re.sub(rf"(?<=mbi )({'|'.join(RECORDS.keys() - {'account'})}) ", "KIND ", family)
         there[family] = there.get(family, {*options}) & options - GLOBAL_OPTIONS
     assert listed == there
 

@@ -6,6 +6,7 @@ import contextlib
 import importlib
 import os
 import sys
+from typing import cast
 
 import click
 
@@ -16,7 +17,18 @@ from node.errors import NodeError
 from p2p.errors import IdentityError
 from storage.errors import OpenError, StorageError
 
-__all__ = ["COMMANDS", "cli", "main", "run"]
+RECORDS = {
+    "account": ("Make accounts, show them and what they did.", "id", "alice"),
+    "asset": ("Show assets.", "id", "issuer/MYR"),
+    "organisation": ("Show members of the network.", "id", "issuer"),
+    "licence": ("Show licences of organisations.", "holder", "issuer"),
+    "title": ("Show titles to unique things.", "id", "land/LOTS:GRN-48213"),
+    "settlement": ("Show settlements.", "id", "5f0c..."),
+    "order": ("Show orders of agencies.", "id", "5f0c..."),
+    "anchor": ("Show anchored documents.", "reference", "invoice-17"),
+}
+"""What has ``mbi NAME list`` and ``show``: purpose, the field that ``show`` takes, and an example.
+Not taken from the classes: help would have to load the ledger, and not each is meant for people."""
 
 COMMANDS = {
     "dev": ("mbi.cli.localnet", "Run a local network until Ctrl-C."),
@@ -24,16 +36,9 @@ COMMANDS = {
     "node": ("mbi.cli.node", "Run and inspect one node."),
     "genesis": ("mbi.cli.genesis", "Make and check genesis files."),
     "keys": ("mbi.cli.keys", "Make and look after key files."),
-    "account": ("mbi.cli.queries", "Make accounts, show them and what they did."),
-    "asset": ("mbi.cli.queries", "Show assets."),
+    **{name: ("mbi.cli.queries", purpose) for name, (purpose, _, _) in RECORDS.items()},
     "block": ("mbi.cli.queries", "Show blocks."),
     "validators": ("mbi.cli.queries", "List who votes, and who can be reached."),
-    "organisation": ("mbi.cli.queries", "Show members of the network."),
-    "licence": ("mbi.cli.queries", "Show licences of organisations."),
-    "title": ("mbi.cli.queries", "Show titles to unique things."),
-    "settlement": ("mbi.cli.queries", "Show settlements."),
-    "order": ("mbi.cli.queries", "Show orders of agencies."),
-    "anchor": ("mbi.cli.queries", "Show anchored documents."),
     "tx": ("mbi.cli.tx", "Build, sign, send and follow transactions."),
     "network": ("mbi.cli.network", "Change validators, parameters, or what organisations may do."),
     "bench": ("mbi.cli.bench", "Measure throughput and latency to finality."),
@@ -56,8 +61,8 @@ class _Commands(MbiGroup):
         if cmd_name not in COMMANDS:
             return None
         module = importlib.import_module(COMMANDS[cmd_name][0])
-        command: click.Command = getattr(module, cmd_name)
-        return command
+        command = module.records(cmd_name) if cmd_name in RECORDS else getattr(module, cmd_name)
+        return cast("click.Command", command)
 
     def format_commands(self, _: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):

@@ -1,7 +1,6 @@
 """Commands that ask a node: blocks, validators, and every kind of record of the state.
 
-What a record shows follows from its class: a new instrument needs one line at the end of this file,
-and one in ``mbi.cli``.
+What a record shows follows from its class: a new kind needs one line in ``mbi.cli.RECORDS``.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from typing import Any, Final
 import click
 
 from ledger.values import time_text
-from mbi.cli import COMMANDS
+from mbi.cli import RECORDS
 from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, asset_id
 from mbi.cli.keys import new_account
 from mbi.client import Json
@@ -25,6 +24,14 @@ SHOWN_LENGTH: Final = 16
 
 BLOCK_COLUMNS: Final = ("height", "time_ms", "proposer", "transaction_count", "body_bytes", "hash")
 TRANSACTION_COLUMNS: Final = ("id", "height", "index", "status", "code", "sender", "memo")
+
+PARTS: Final[dict[str, tuple[str, Callable[[Json], bool]]]] = {
+    "asset": ("assets", lambda item: ":" not in item["id"]),
+    "title": ("assets", lambda item: ":" in item["id"]),
+    "settlement": ("settlements", lambda item: not item["is_order"]),
+    "order": ("settlements", lambda item: item["is_order"]),
+}
+"""Kinds that share a collection, and how to tell them apart."""
 
 _limit = click.option(
     "--limit", type=click.IntRange(min=1), default=20, show_default=True, help="How many to show."
@@ -72,21 +79,15 @@ def validators(session: Session) -> None:
     _table(session, consensus["validators"], ("name", "chamber", "organisation", "connected"))
 
 
-def _records(
-    name: str,
-    example: str,
-    belongs: Callable[[Json], bool] = lambda _: True,
-    collection: str = "",
-    *,
-    searched: str = "id",
-) -> click.Group:
+def records(name: str) -> click.Group:
     """Return ``mbi NAME list`` and ``mbi NAME show``.
 
-    ``belongs`` chooses from a collection that holds more than one kind. Of some kinds the node does
-    not give single records: there ``show`` lists those in which the ``searched`` field is the text.
+    The node gives single records by their id only; by another field ``show`` searches the list.
     """
-    group = MbiGroup(name, help=COMMANDS[name][1])
-    path = f"/v1/{collection or name + 's'}"
+    purpose, searched, example = RECORDS[name]
+    collection, belongs = PARTS.get(name, (f"{name}s", None))
+    further = [new_account, account_history] if name == "account" else []
+    group, path = MbiGroup(name, help=purpose, commands=further), f"/v1/{collection}"
 
     @group.command("list", help="List the first of them.")
     @_limit
@@ -105,7 +106,7 @@ def _records(
             _list(session, (item for item in items if item[searched] == identifier))
             return
         found = session.client().get(f"{path}/{_meant(session, path, identifier)}")
-        record = found.get(path.removeprefix("/v1/").removesuffix("s"), found)
+        record = found.get(collection.removesuffix("s"), found)
         session.output.document(found)
         session.output.fields({key: _shown(key, record) for key in record}, name.capitalize())
         if "balances" in found:
@@ -159,19 +160,7 @@ def _short(value: Any) -> Any:
     return f"{value[:SHOWN_LENGTH]}…" if is_hash else value
 
 
-account = _records("account", "alice")
-asset = _records("asset", "issuer/MYR", lambda item: ":" not in item["id"])
-title = _records("title", "land/LOTS:GRN-48213", lambda item: ":" in item["id"], "assets")
-organisation = _records("organisation", "issuer")
-licence = _records("licence", "issuer", searched="holder")
-anchor = _records("anchor", "invoice-17", searched="reference")
-settlement = _records("settlement", "5f0c...", lambda item: not item["is_order"])
-order = _records("order", "5f0c...", lambda item: item["is_order"], "settlements")
-
-account.add_command(new_account)
-
-
-@account.command("history", params=[*KEY_OPTIONS])
+@click.command("history", cls=MbiCommand, params=[*KEY_OPTIONS])
 @click.argument("address")
 @_limit
 def account_history(session: Session, address: str, limit: int) -> None:

@@ -12,6 +12,7 @@ from typing import Final
 
 import pytest
 
+from mbi.cli import RECORDS
 from storage.leveldb import LevelDBStore
 from tests.cluster.cluster import Cluster, free_port
 from tests.cluster.programs import COMMAND_S, MBI, run
@@ -30,16 +31,9 @@ WRONG: Final = {
     "node": "id",
     "genesis": "hash nowhere",
     "keys": "show nobody",
-    "account": "show",
-    "asset": "show MYR",
+    **dict.fromkeys(RECORDS, "show"),
     "block": "show --nonsense",
     "validators": "--timeout -1",
-    "organisation": "show",
-    "licence": "list --limit 0",
-    "title": "show MYR",
-    "settlement": "show",
-    "order": "show",
-    "anchor": "list --limit 0",
     "tx": "decode nowhere",
     "network": "submit nowhere",
     "bench": "run --rate 1 --closed 1",

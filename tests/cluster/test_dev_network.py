@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import pytest
 
+from mbi.cli import RECORDS
 from mbi.client import Client
 from mbi.localnet.processes import child_environment
 from tests.cluster.api import Api
@@ -121,7 +122,7 @@ def test_first_minutes_of_a_newcomer(dev: Dev, figures: Figures) -> None:
     for node in nodes:
         assert Client(node["http"]).wait_final(payment, 20).status == "finalized"
     assert "100.50" in mbi(dev, "account", "show", mary)
-    for kind in ("asset", "title", "organisation", "licence", "anchor", "settlement", "order"):
+    for kind in RECORDS:
         mbi(dev, kind, "list")
     assert json.loads(mbi(dev, "licence", "show", "issuer", "--json"))["items"]
     mbi(dev, "audit", "verify", nodes[4]["http"], "--json")

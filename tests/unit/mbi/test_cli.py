@@ -51,6 +51,8 @@ def test_every_command_has_help(mbi: Runner) -> None:
         "validators --timeout nan",
         "validators --timeout 2592001",
         "asset show MYR",
+        "title show MYR",
+        "anchor list --limit 0",
         "tx decode nofile",
         "keys show nobody",
         "keys export nobody",
