@@ -13,18 +13,17 @@ from __future__ import annotations
 
 import http.client
 import time
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from http import HTTPStatus
+from typing import Any, Final
 from urllib.parse import quote, urlencode, urlsplit
 
 import msgspec
 
 from mbi.errors import ApiProblem, OutcomeUnknown, Unreachable, UsageError
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    Tell = Callable[[str], None]
+Tell = Callable[[str], None]
 
 TIMEOUT_S: Final = 10.0
 """How long a client waits for an answer unless told otherwise."""
@@ -45,10 +44,6 @@ JSON: Final = "application/json"
 MSGPACK: Final = "application/msgpack"
 ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024
 """A node's largest answer is a page of whole blocks; more is no answer of a node."""
-HTTP_BAD: Final = 400
-HTTP_NOT_FOUND: Final = 404
-HTTP_SERVER_ERROR: Final = 500
-HTTP_UNAVAILABLE: Final = 503
 
 Json = dict[str, Any]
 """A JSON object: its shape is the API's, described in ``/openapi.json``."""
@@ -164,7 +159,7 @@ class Client:
         try:
             return _submit_answer(self.get(f"/v1/transactions/{quote(transaction_id, safe='')}"))
         except ApiProblem as problem:
-            if problem.status != HTTP_NOT_FOUND:
+            if problem.status != HTTPStatus.NOT_FOUND:
                 raise
             return SubmitAnswer(transaction_id, "unknown", {"status": "unknown"})
 
@@ -242,7 +237,7 @@ class Client:
             ) from error
         finally:
             connection.close()
-        if accept == MSGPACK and answer.status < HTTP_BAD:
+        if accept == MSGPACK and answer.status < HTTPStatus.BAD_REQUEST:
             return content
         return self._interpret(what, answer.status, answer.headers.get_content_type(), content)
 
@@ -262,19 +257,19 @@ class Client:
                     f"{self.url} sent an answer that cannot be decoded: {error}; try again",
                     may_have_arrived=True,
                 ) from error
-            if status < HTTP_BAD:
+            if status < HTTPStatus.BAD_REQUEST:
                 return document
             if isinstance(document, dict):
                 code = str(document.get("code", "error"))
                 detail = str(document.get("detail") or document.get("title") or "no detail given")
-                if status == HTTP_UNAVAILABLE:
+                if status == HTTPStatus.SERVICE_UNAVAILABLE:
                     raise NotReady(f"node {self.url} is not ready: {detail}")
                 raise ApiProblem(status, code, detail, str(document.get("request_id", "")))
         raise Unreachable(
             f"{self.url} answered {what} with HTTP {status} and {kind}, "
             "as no node does; check the URL and any proxy between",
             # A proxy answers so (502, 504) when it lost the node, perhaps after passing bytes on.
-            may_have_arrived=status >= HTTP_SERVER_ERROR,
+            may_have_arrived=status >= HTTPStatus.INTERNAL_SERVER_ERROR,
         )
 
 

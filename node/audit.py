@@ -10,6 +10,7 @@ node (``audit_home``), or what a running one shows (``mbi audit verify URL``).
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from itertools import zip_longest
 from pathlib import Path
@@ -221,8 +222,7 @@ def audit_home(home: Path, tell: Callable[[int], None]) -> Report:
         StoreCorrupt: a record cannot be read, whatever it is for.
     """
     genesis = read_genesis(home)
-    store = LevelDBStore.open(home / DATA)
-    try:
+    with closing(LevelDBStore.open(home / DATA)) as store:
         replay = Replay(genesis)
         identity = chain_id(genesis)
         read_identity(store, identity)
@@ -248,8 +248,6 @@ def audit_home(home: Path, tell: Callable[[int], None]) -> Report:
         for _record in store.iterate(LOWEST_KEY, HIGHEST_KEY):
             pass  # Reading verifies its checksum.
         return replay.finish()
-    finally:
-        store.close()
 
 
 def demand(found: object, expected: object, what: str) -> None:

@@ -18,6 +18,7 @@ validator's key could sign against what it signed before.
 from __future__ import annotations
 
 import secrets
+from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -258,15 +259,12 @@ def successor_of(home: Path, validators: tuple[Validator, ...]) -> Genesis:
     """
     genesis = read_genesis(home)
     identity = chain_id(genesis)
-    store = LevelDBStore.open(home / DATA)
-    try:
+    with closing(LevelDBStore.open(home / DATA)) as store:
         read_identity(store, identity)
         found = Records(store, identity)
         records = ((key, found.state.record(key)) for key in found.state.keys(b""))
         owned = ((key, record) for key, record in records if record is not None)
         return successor(genesis, owned, found.chain.head().header.time_ms, validators)
-    finally:
-        store.close()
 
 
 def new_nonce() -> bytes:

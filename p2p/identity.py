@@ -10,10 +10,12 @@ from __future__ import annotations
 
 import shlex
 import ssl
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from pathlib import Path
+from typing import Final, TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -22,10 +24,6 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from consensus.ports import PeerId
 from p2p.errors import ChannelError, IdentityError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
 
 WORLD_ACCESS: Final = 0o007
 

@@ -10,6 +10,7 @@ import json
 import re
 import secrets
 import sys
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +21,7 @@ from ledger.crypto import SigningKey
 from ledger.forms import operation_to_json
 from ledger.values import format_address
 from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, any_path
-from mbi.client import HTTP_NOT_FOUND, Json
+from mbi.client import Json
 from mbi.errors import ApiProblem, OperationFailed, UsageError, command
 from node.keyfiles import (
     KeyFileError,
@@ -254,7 +255,7 @@ def _ask_faucet(session: Session, public_key: str) -> None:
     try:
         gift = client.post("/dev/faucet", {"public_key": public_key, "amount": GIFT})
     except ApiProblem as problem:
-        if problem.status != HTTP_NOT_FOUND:
+        if problem.status != HTTPStatus.NOT_FOUND:
             raise
         raise UsageError(
             f"{client.url} makes no accounts, only nodes of development networks do; name the "

@@ -165,7 +165,7 @@ def stop(session: Session, network: Network) -> None:
 def status(session: Session, network: Network, watch: bool) -> None:
     """Show every node: state, process and height."""
     while watch:
-        session.output.clear()
+        click.clear()
         _show(session, network, session.output.stream_item)
         time.sleep(WATCH_S)
     _show(session, network)

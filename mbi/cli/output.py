@@ -97,10 +97,6 @@ class Output:
             if is_shown:
                 click.echo("\r\x1b[K", err=True, nl=False)
 
-    def clear(self) -> None:
-        """Clear the terminal before a repeated display; nothing elsewhere."""
-        click.clear()
-
 
 def print_line(text: str, *, err: bool = False) -> None:
     """Print in either mode; a reader who has seen enough (``| head``) ends the command well."""

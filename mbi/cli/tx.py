@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from hashlib import sha256
 from pathlib import Path
 from types import NoneType
-from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, Final, TypeVar, get_args, get_origin
+from typing import Annotated, Any, BinaryIO, Final, TypeVar, get_args, get_origin
 
 import click
 from msgspec import Meta, structs
@@ -41,11 +41,9 @@ from ledger.values import (
 )
 from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, any_path, asset_id
 from mbi.cli.output import print_line
+from mbi.client import Json, SubmitAnswer
 from mbi.errors import MbiError, OperationFailed, UsageError, command
 from mbi.wallet import Wallet, add_signatures, minor_units, signed_transaction
-
-if TYPE_CHECKING:
-    from mbi.client import Json, SubmitAnswer
 
 WAIT_S: Final = 30.0
 FILE_BYTES_MAX: Final = 4 * TRANSACTION_BYTES_MAX
