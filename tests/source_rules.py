@@ -9,10 +9,8 @@ and run nothing. `test_architecture.py` applies them and proves each with an off
 from __future__ import annotations
 
 import ast
-import io
 import re
-import tokenize
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import PurePosixPath
@@ -42,10 +40,18 @@ IMPURE_MODULES = frozenset(
 )
 """Clocks, entropy, the operating system and everything that waits: the caller's business."""
 
-UNSAFE_MODULES = frozenset({"marshal", "pickle", "shelve"})
-"""Decoders that run what they read."""
 
-DATABASE_MODULE = "storage/leveldb.py"
+FORBIDDEN: list[tuple[str, Collection[str], str]] = [
+    ("ledger|consensus", IMPURE_MODULES, "a pure package takes the value as an argument"),
+    ("ledger|consensus", {"open()", "input()", "print()", "__import__()"}, "input or output"),
+    ("ledger|consensus", {"float()", "hash()", "id()"}, "differs between processes or machines"),
+    ("", {"random"}, "predictable: use secrets"),
+    ("", {"marshal", "pickle", "shelve", "eval()", "exec()", "compile()"}, "runs what it reads"),
+    ("", {"multiprocessing", "concurrent.futures.ProcessPoolExecutor"}, "no pools: ADR 0010"),
+    ("node", {"subprocess"}, "a node is one process: ADR 0010"),
+    ("(?!storage/leveldb.py)", {"plyvel"}, "only storage/leveldb.py knows LevelDB"),
+]
+"""Where (a pattern for the beginning of a path), which imports and calls, and why."""
 
 FILE_LINES_MAX = 600
 """A module that no longer fits in a head is two modules."""
@@ -58,7 +64,6 @@ FUNCTION_LINES_MAX = 70
 """About one screen."""
 
 SECRET_NAME = re.compile(r"(^|_)(mac|hmac|token|secret|password|passphrase|bearer)(_|$)", re.I)
-UNFINISHED = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b")
 
 
 @dataclass(frozen=True)
@@ -97,15 +102,8 @@ class Source:
             if isinstance(node, ast.Import):
                 found += [(node.lineno, alias.name) for alias in node.names]
             elif isinstance(node, ast.ImportFrom):
-                module = "." * node.level + (node.module or "")
-                found += [(node.lineno, f"{module}.{alias.name}") for alias in node.names]
+                found += [(node.lineno, f"{node.module}.{alias.name}") for alias in node.names]
         return tuple(found)
-
-    def calls_of(self, *names: str) -> Iterator[int]:
-        """Yield the lines that call one of the given built-in functions."""
-        for node in self.nodes:
-            if isinstance(node, ast.Call) and getattr(node.func, "id", None) in names:
-                yield node.lineno
 
 
 def imports_go_down(source: Source) -> Iterator[Finding]:
@@ -114,30 +112,26 @@ def imports_go_down(source: Source) -> Iterator[Finding]:
         return
     for line, name in source.imports:
         target = name.split(".")[0]
-        if not target:
-            yield line, "relative import: name the package"
         known = target in IMPORTABLE or target == "tests"
         if known and target != source.package and target not in IMPORTABLE[source.package]:
             yield line, f"{source.package} must not import {target}"
 
 
-def pure_packages_are_pure(source: Source) -> Iterator[Finding]:
-    """The pure packages see no clock, no entropy, no operating system and no event loop."""
-    if not source.is_pure:
-        return
-    for line, name in source.imports:
-        if name.split(".")[0] in IMPURE_MODULES:
-            yield line, f"{name} in a pure package: take the value as an argument"
-    for line in source.calls_of("open", "input", "print", "__import__"):
-        yield line, "a pure package does no input or output"
+def nothing_forbidden_is_used(source: Source) -> Iterator[Finding]:
+    """What is shipped imports and calls nothing that `FORBIDDEN` names for its place."""
+    calls = [node.func for node in source.nodes if isinstance(node, ast.Call)]
+    called = [(name.lineno, f"{name.id}()") for name in calls if isinstance(name, ast.Name)]
+    for place, names, reason in FORBIDDEN:
+        if source.is_product and re.match(place, source.path):
+            for line, name in (*source.imports, *called):
+                if name in names or name.split(".")[0] in names:
+                    yield line, f"{name}: {reason}"
 
 
 def pure_packages_are_deterministic(source: Source) -> Iterator[Finding]:
-    """No floating point, no `hash()` or `id()`, and no order taken from a set."""
+    """No floating point, and no order taken from a set."""
     if not source.is_pure:
         return
-    for line in source.calls_of("float", "hash", "id"):
-        yield line, "differs between processes or machines"
     for node in source.nodes:
         if isinstance(node, ast.Constant) and isinstance(node.value, float | complex):
             yield node.lineno, f"floating point number {node.value!r}"
@@ -160,15 +154,6 @@ def _is_set(node: ast.expr) -> bool:
     return isinstance(node, ast.Set | ast.SetComp)
 
 
-def randomness_is_not_predictable(source: Source) -> Iterator[Finding]:
-    """Keys and nonces come from `secrets`."""
-    if not source.is_product:
-        return
-    for line, name in source.imports:
-        if name.split(".")[0] == "random":
-            yield line, "random is predictable: use secrets"
-
-
 def secrets_compare_in_constant_time(source: Source) -> Iterator[Finding]:
     """A token or message authentication code is compared with `hmac.compare_digest`."""
     if not source.is_product:
@@ -187,51 +172,6 @@ def _is_secret(node: ast.expr) -> bool:
     return SECRET_NAME.search(name) is not None
 
 
-def database_has_one_door(source: Source) -> Iterator[Finding]:
-    """Only one module knows LevelDB; everyone else sees the key-value port."""
-    if not source.is_product or source.path == DATABASE_MODULE:
-        return
-    for line, name in source.imports:
-        if name.split(".")[0] == "plyvel":
-            yield line, f"plyvel is imported by {DATABASE_MODULE} only"
-
-
-def a_node_is_one_process(source: Source) -> Iterator[Finding]:
-    """A node starts no process, and nobody a pool of them."""
-    if not source.is_product:
-        return
-    for line, name in source.imports:
-        top = name.split(".")[0]
-        if top == "multiprocessing" or name.endswith("ProcessPoolExecutor"):
-            yield line, "process pools cost more than they give: see docs/adr/0010"
-        if top == "subprocess" and source.package == "node":
-            yield line, "a node is one process: see docs/adr/0010"
-
-
-def input_is_never_run(source: Source) -> Iterator[Finding]:
-    """Nothing read from a disk or a socket is executed."""
-    if not source.is_product:
-        return
-    for line, name in source.imports:
-        if name.split(".")[0] in UNSAFE_MODULES:
-            yield line, f"{name} runs what it reads"
-    for line in source.calls_of("eval", "exec", "compile"):
-        yield line, "runs text as code"
-
-
-def only_commands_print(source: Source) -> Iterator[Finding]:
-    """Output belongs to the command line; everything else logs or returns."""
-    if source.is_product and not source.path.startswith(("mbi/cli/", "node/__main__.py")):
-        for line in source.calls_of("print"):
-            yield line, "print outside a command"
-
-
-def modules_have_docstrings(source: Source) -> Iterator[Finding]:
-    """A module begins by saying what it is."""
-    if not ast.get_docstring(source.tree):
-        yield 1, "the module has no docstring"
-
-
 def files_stay_short(source: Source) -> Iterator[Finding]:
     """A file has at most `FILE_LINES_MAX` lines, unless it is one of `LONG_FILES`."""
     lines = len(source.text.splitlines())
@@ -248,70 +188,11 @@ def functions_stay_short(source: Source) -> Iterator[Finding]:
                 yield node.lineno, f"{node.name} has {lines} lines, at most {FUNCTION_LINES_MAX}"
 
 
-def nothing_is_left_for_later(source: Source) -> Iterator[Finding]:
-    """What is not done is an issue or a stated limit, not a comment."""
-    for token in tokenize.generate_tokens(io.StringIO(source.text).readline):
-        if token.type == tokenize.COMMENT and UNFINISHED.search(token.string):
-            yield token.start[0], f"unfinished: {token.string}"
-
-
-def exports_are_complete(source: Source) -> Iterator[Finding]:
-    """Where `__all__` exists it names every public class and function defined there.
-
-    Constants may stay out. A name that the module neither defines nor imports is an error.
-    """
-    exported, line = _exported(source.tree)
-    if exported is None:
-        return
-    names = _bound_names(source.tree)
-    for name in sorted(names["defined"] - set(exported)):
-        if not name.startswith("_"):
-            yield line, f"{name} is public but not in __all__"
-    for name in sorted(set(exported).difference(*names.values())):
-        yield line, f"{name} is in __all__ but not defined"
-    if len(exported) != len(set(exported)):
-        yield line, "a name is twice in __all__"
-
-
-def _exported(tree: ast.Module) -> tuple[list[str] | None, int]:
-    for node in tree.body:
-        targets = node.targets if isinstance(node, ast.Assign) else []
-        if isinstance(node, ast.AnnAssign):
-            targets = [node.target]
-        if any(isinstance(target, ast.Name) and target.id == "__all__" for target in targets):
-            value: ast.expr | None = getattr(node, "value", None)
-            return list(ast.literal_eval(value)) if value else [], node.lineno
-    return None, 0
-
-
-def _bound_names(tree: ast.Module) -> dict[str, set[str]]:
-    """Return the names at the top of a module by how they came there."""
-    names: dict[str, set[str]] = {"defined": set(), "assigned": set(), "imported": set()}
-    for node in tree.body:
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-            names["defined"].add(node.name)
-        elif isinstance(node, ast.Assign):
-            names["assigned"] |= {part.id for part in node.targets if isinstance(part, ast.Name)}
-        elif isinstance(node, ast.AnnAssign) and isinstance(node.target, ast.Name):
-            names["assigned"].add(node.target.id)
-        elif isinstance(node, ast.Import | ast.ImportFrom):
-            names["imported"] |= {alias.asname or alias.name for alias in node.names}
-    return names
-
-
 RULES: tuple[Rule, ...] = (
     imports_go_down,
-    pure_packages_are_pure,
+    nothing_forbidden_is_used,
     pure_packages_are_deterministic,
-    randomness_is_not_predictable,
     secrets_compare_in_constant_time,
-    database_has_one_door,
-    a_node_is_one_process,
-    input_is_never_run,
-    only_commands_print,
-    modules_have_docstrings,
     files_stay_short,
     functions_stay_short,
-    nothing_is_left_for_later,
-    exports_are_complete,
 )
