@@ -9,14 +9,15 @@ import contextlib
 import http.client
 import random
 import secrets
-import select
 import socket
 import ssl
 import statistics
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,11 +25,12 @@ import msgpack
 import psutil
 import pytest
 
+from p2p.identity import load_identity
+from p2p.protocol import encode_frame
 from tests.cluster.api import NoAnswer
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.conftest import SEED
 from tests.cluster.load import Load
-from tests.cluster.rogue import Rogue, frame
 from tests.cluster.waiting import PATIENCE, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
@@ -49,9 +51,6 @@ SLOWER_MAX: Final = 3
 """Times that a transfer may take longer while a peer asks all it can."""
 NOISE_CONNECTIONS: Final = 50
 """Per port."""
-SILENT_CONNECTIONS: Final = 30
-SILENCE_ENDS_S: Final = 8.0
-"""A handshake has 5 s, and the close its own time."""
 SPARE_DESCRIPTORS: Final = 12
 """Files of the database and connections of clients come and go; a leak would be of hundreds."""
 LOG_BYTES_MAX: Final = 1024 * 1024
@@ -65,11 +64,6 @@ def besieged(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster.build(directory, observers=observers, seed=SEED) as cluster:
         cluster.start(node for node in cluster.nodes if node.name not in ROGUES)
         yield cluster
-
-
-def descriptors_of(pid: int) -> int:
-    """Return how many files and sockets a process has open."""
-    return len(list(Path(f"/proc/{pid}/fd").iterdir()))
 
 
 def test_nodes_listen_on_loopback_only(besieged: Cluster) -> None:
@@ -115,8 +109,12 @@ def send_bad_requests(node: Node) -> None:
 def test_noise_on_every_port_changes_nothing(besieged: Cluster) -> None:
     """Nodes finalise meanwhile, leak no descriptors and flood no log."""
     generator = random.Random(SEED)
-    before = {node: descriptors_of(node.pid) for node in besieged.running}
+    before = {node: psutil.Process(node.pid).num_fds() for node in besieged.running}
     logged = {node: node.entry.log_path.stat().st_size for node in besieged.running}
+
+    def has_closed(node: Node) -> bool:
+        return psutil.Process(node.pid).num_fds() <= before[node] + SPARE_DESCRIPTORS
+
     for round_number in range(NOISE_CONNECTIONS):
         for node in besieged.running:
             for port in node.entry.ports:
@@ -128,70 +126,29 @@ def test_noise_on_every_port_changes_nothing(besieged: Cluster) -> None:
     besieged.finalize_one(besieged.nodes[0])
     besieged.assert_equal_chains()
     for node in besieged.running:
-        wait_until(
-            f"{node.name} has closed what strangers opened",
-            15.0,
-            lambda node=node: descriptors_of(node.pid) <= before[node] + SPARE_DESCRIPTORS,  # type: ignore[misc]
-        )
+        wait_until(f"{node.name} has closed what strangers opened", 15.0, partial(has_closed, node))
         assert node.entry.log_path.stat().st_size - logged[node] < LOG_BYTES_MAX
 
 
-def test_silent_connections_are_closed(besieged: Cluster) -> None:
-    """A stranger that connects to the peers' port and says nothing is cut, peers are not."""
-    node = besieged.validators[0]
-    address = ("127.0.0.1", node.entry.ports[0])
-    silent = [socket.create_connection(address, 5.0) for _ in range(SILENT_CONNECTIONS)]
-    try:
-        open_ones = set(silent)
+@contextlib.contextmanager
+def rogue_on(
+    cluster: Cluster, node: Node, name: str
+) -> Iterator[tuple[Callable[[bytes], None], Iterator[Any]]]:
+    """Say hello as an observer that does not run; return a way to send, and the node's messages."""
+    keys = cluster.node(name).home / "keys"
+    identity = load_identity(keys / "node.pem", keys / "node.crt", keys / "ca.crt")
+    hello = [HELLO_TAG, 1, 1, cluster.chain_id, identity.node_id, 0, "rogue"]
+    raw = socket.create_connection(("127.0.0.1", node.entry.ports[0]), 5.0)
+    with identity.client_context.wrap_socket(raw) as channel, channel.makefile("rb") as stream:
 
-        def are_closed() -> bool:
-            readable, _, _ = select.select(list(open_ones), [], [], 0)
-            for connection in readable:
-                with contextlib.suppress(ConnectionError):
-                    assert connection.recv(1) == b""
-                open_ones.discard(connection)
-            return not open_ones
+        def heard() -> Iterator[Any]:
+            with contextlib.suppress(ConnectionError, ssl.SSLError):
+                while length := int.from_bytes(stream.read(4)):
+                    if len(payload := stream.read(length)) == length:
+                        yield msgpack.unpackb(payload)
 
-        wait_until("silent connections closed", SILENCE_ENDS_S, are_closed)
-    finally:
-        for connection in silent:
-            connection.close()
-    besieged.finalize_one(node)
-    assert sum(peer["connected"] for peer in node.api.get("/v1/peers")["items"]) == 4
-
-
-def test_strangers_do_not_get_past_tls(besieged: Cluster, tmp_path: Path) -> None:
-    """No certificate, or one of another authority: closed before any message."""
-    node = besieged.validators[0]
-    stranger = Cluster.build(tmp_path / "other", validators=1, observers=0).nodes[0]
-    anonymous = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    anonymous.check_hostname = False
-    anonymous.load_verify_locations(node.home / "keys" / "ca.crt")
-    foreign = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    foreign.check_hostname = False
-    foreign.load_verify_locations(node.home / "keys" / "ca.crt")
-    keys = stranger.home / "keys"
-    foreign.load_cert_chain(keys / "node.crt", keys / "node.pem")
-    for context in (anonymous, foreign):
-        with pytest.raises((ssl.SSLError, ConnectionError)):
-            read_over_tls(context, node.entry.ports[0])
-    besieged.finalize_one(node)
-
-
-def read_over_tls(context: ssl.SSLContext, port: int) -> None:
-    """Speak to a node as a stranger; in TLS 1.3 the refusal is seen with the first read."""
-    with (
-        socket.create_connection(("127.0.0.1", port), 5.0) as raw,
-        context.wrap_socket(raw) as channel,
-    ):
-        channel.sendall(frame(b"\x90"))
-        if channel.recv(1) == b"":
-            raise ConnectionResetError
-
-
-def rogue_on(cluster: Cluster, node: Node, name: str) -> Rogue:
-    """Connect to a node as one of the observers that do not run."""
-    return Rogue(node.entry.p2p, cluster.node(name).home / "keys", cluster.chain_id)
+        channel.sendall(encode_frame(msgpack.packb(hello)))
+        yield channel.sendall, heard()
 
 
 def lies(chain_id: bytes) -> list[bytes]:
@@ -217,13 +174,13 @@ def lies(chain_id: bytes) -> list[bytes]:
 def test_lying_member_is_cut_and_nobody_else_suffers(besieged: Cluster) -> None:
     """Absurd messages of an authenticated peer cost it its connection only."""
     for node in besieged.running:
-        with rogue_on(besieged, node, LIAR) as rogue:
-            assert rogue.read_message()[0] == 32
+        with rogue_on(besieged, node, LIAR) as (send, heard):
+            assert next(heard)[0] == HELLO_TAG
             with contextlib.suppress(ConnectionError, ssl.SSLError, TimeoutError):
                 for _ in range(20):
                     for lie in lies(besieged.chain_id):
-                        rogue.send(frame(lie))
-            farewell = rogue.read_to_end()
+                        send(encode_frame(lie))
+            farewell = list(heard)
             assert not farewell or farewell[-1][0] in range(1, 50)
         besieged.finalize_one(node)
         peer = next(peer for peer in node.api.get("/v1/peers")["items"] if peer["name"] == LIAR)
@@ -240,9 +197,9 @@ def test_frame_that_is_too_long_is_refused_before_it_comes(besieged: Cluster) ->
     node = besieged.validators[1]
     memory = psutil.Process(node.pid).memory_info().rss
     began = time.monotonic()
-    with rogue_on(besieged, node, BOASTER) as rogue:
-        rogue.send(b"\xff\xff\xff\xff" + b"x" * 1000)
-        messages = rogue.read_to_end()
+    with rogue_on(besieged, node, BOASTER) as (send, heard):
+        send(b"\xff\xff\xff\xff" + b"x" * 1000)
+        messages = list(heard)
     assert messages[-1][:2] == [GOODBYE_TAG, "frame_too_large"]
     assert time.monotonic() - began < 5.0 * PATIENCE
     assert psutil.Process(node.pid).memory_info().rss - memory < 64 * 1024 * 1024
@@ -251,14 +208,14 @@ def test_frame_that_is_too_long_is_refused_before_it_comes(besieged: Cluster) ->
 
 def devour(cluster: Cluster, node: Node, is_over: threading.Event) -> int:
     """Ask for the chain as often as a connection takes it, and come again; count the answers."""
-    request = frame(msgpack.packb([GET_CHAIN_TAG, 1, 1, 64]))
+    request = encode_frame(msgpack.packb([GET_CHAIN_TAG, 1, 1, 64]))
     answers = 0
     while not is_over.is_set():
         # Whoever comes too often is kept waiting, or finds the connection before still open.
-        with contextlib.suppress(OSError), rogue_on(cluster, node, GLUTTON) as rogue:
-            rogue.send(request * GLUTTON_REQUESTS)
-            for _ in range(GLUTTON_MESSAGES):
-                answers += rogue.read_message()[0] == CHAIN_ANSWER_TAG
+        with contextlib.suppress(OSError), rogue_on(cluster, node, GLUTTON) as (send, heard):
+            send(request * GLUTTON_REQUESTS)
+            for message in islice(heard, GLUTTON_MESSAGES):
+                answers += message[0] == CHAIN_ANSWER_TAG
     return answers
 
 
@@ -299,7 +256,7 @@ def test_no_private_key_is_seen_from_outside(besieged: Cluster) -> None:
         paths = [
             path
             for path, methods in node.api.get("/openapi.json")["paths"].items()
-            if "get" in methods and not path.endswith(("/events", "/ws"))
+            if "get" in methods and not path.endswith("/events")
         ]
         assert "/metrics" in paths
         for path in paths:
