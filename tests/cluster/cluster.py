@@ -18,11 +18,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from ledger.crypto import SigningKey
+from ledger.instrument import Operation
 from ledger.values import Digest
 from mbi.localnet.builder import build_network
+from mbi.localnet.genesis import DEV_ASSET
 from mbi.localnet.network import Network, NodeEntry, plan, taken_ports
 from mbi.localnet.processes import last_words, start_node, state_of, wait_ready
-from mbi.wallet import Wallet
+from mbi.wallet import Wallet, operation
 from tests.cluster.api import Api
 from tests.cluster.programs import MBI, run
 from tests.cluster.secrets_watch import SecretsWatch
@@ -236,11 +238,14 @@ class Cluster:
         """The asset that the accounts hold."""
         return self.network.accounts[0].asset
 
-    def transfer(
-        self, amount: int = 1, sender: str = "alice", to: str = "bob"
-    ) -> tuple[str, bytes]:
+    def payment(self, **changed: str) -> Operation:
+        """Return a transfer of 1 to bob, with some fields of our choice."""
+        fields = {"asset": self.asset, "to": self.address("bob"), "amount": "1"}
+        return operation("transfer", fields | changed)
+
+    def transfer(self, amount: int = 1) -> tuple[str, bytes]:
         """Return id and bytes of a new transfer."""
-        signed = self.wallet(sender).transfer(self.asset, self.address(to), amount)
+        signed = self.wallet().sign([self.payment(amount=str(amount))])
         return signed.id, signed.wire
 
     def finalize_one(self, node: Node, deadline_s: float = 10.0) -> str:
@@ -250,6 +255,19 @@ class Cluster:
         assert answer.status in (200, 202), f"{answer.status} {answer.body!r}"
         self.wait_final(identifier, [node], deadline_s)
         return identifier
+
+    def seconds_to_final(self, node: Node) -> float:
+        """Return how long a transfer takes from the post to the answer that it is final."""
+        _, wire = self.transfer()
+        began = time.monotonic()
+        answer = node.api.submit(wire, "?wait=finalized&timeout=10")
+        assert (answer.status, answer.document["status"]) == (200, "finalized")
+        return time.monotonic() - began
+
+    def balance(self, node: Node, name: str, asset: str = DEV_ASSET) -> int:
+        """Return how much a funded account holds, as a node sees it."""
+        balances = node.api.get(f"/v1/accounts/{self.address(name)}")["balances"]
+        return sum(int(item["amount"]) for item in balances if item["asset"] == asset)
 
     def wait_final(
         self, identifier: str, nodes: Iterable[Node] | None = None, deadline_s: float = 10.0

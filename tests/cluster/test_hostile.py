@@ -226,21 +226,13 @@ def test_who_connects_again_still_owes(besieged: Cluster) -> None:
         load.wait_more(GLUTTON_FOOD)
     besieged.wait_converged()
     node, is_over = besieged.validators[2], threading.Event()
-    idle = [seconds_to_final(besieged, node) for _ in range(TRANSFERS)]
+    idle = [besieged.seconds_to_final(node) for _ in range(TRANSFERS)]
     with ThreadPoolExecutor() as pool:
         meal = pool.submit(devour, besieged, node, is_over)
-        busy = [seconds_to_final(besieged, node) for _ in range(3 * TRANSFERS)]
+        busy = [besieged.seconds_to_final(node) for _ in range(3 * TRANSFERS)]
         is_over.set()
         assert meal.result() > 0
     assert statistics.median(busy) < SLOWER_MAX * statistics.median(idle)
-
-
-def seconds_to_final(cluster: Cluster, node: Node) -> float:
-    """Return how long a transfer takes from the post to the final answer."""
-    _, wire = cluster.transfer()
-    began = time.monotonic()
-    assert node.api.submit(wire, "?wait=finalized").document["status"] == "finalized"
-    return time.monotonic() - began
 
 
 def test_no_private_key_is_seen_from_outside(besieged: Cluster) -> None:

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import json
-import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 import pytest
 
 from ledger.crypto import SigningKey
 from ledger.values import SIGNATURE_BYTES
-from mbi.wallet import operation
-from tests.cluster.api import MSGPACK, Api
-from tests.cluster.cluster import Cluster, Node
+from tests.cluster.api import MSGPACK
+from tests.cluster.cluster import Cluster
 from tests.cluster.waiting import PATIENCE
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
@@ -32,48 +29,16 @@ REFUSED_S: Final = 0.02
 """To take in and refuse a megabyte."""
 
 
-class Latecomer:
-    """A customer whose transactions end while they are on their way."""
-
-    def __init__(self, cluster: Cluster, nodes: list[Node]) -> None:
-        fields = {"asset": cluster.asset, "to": cluster.address("alice"), "amount": "1"}
-        self.posted = 0
-        self._transfer = operation("transfer", fields)
-        self._wallet = cluster.wallet("bob")
-        self._apis = [Api(node.entry.http) for node in nodes]
-        self._stop = threading.Event()
-        self._error: BaseException | None = None
-
-    @contextmanager
-    def posting(self) -> Iterator[None]:
-        """Post for as long as the block runs."""
-        thread = threading.Thread(target=self._guarded, daemon=True)
-        thread.start()
-        try:
-            yield
-        finally:
-            self._stop.set()
-            thread.join(30.0)
-        assert self._error is None, repr(self._error)
-
-    def _guarded(self) -> None:
-        try:
-            self._post()
-        except BaseException as error:
-            self._error = error
-
-    def _post(self) -> None:
-        due = time.monotonic()
-        while not self._stop.wait(max(0.0, due - time.monotonic())):
-            api = self._apis[self.posted // LATE_BATCH % len(self._apis)]
-            signed = [
-                self._wallet.sign([self._transfer], valid_for_s=LATE_S) for _ in range(LATE_BATCH)
-            ]
-            api.submit_batch([item.wire for item in signed])
-            self.posted += LATE_BATCH
-            due += LATE_BATCH / LATE_RATE
-        for api in self._apis:
-            api.close()
+def post_late(cluster: Cluster) -> int:
+    """Be a customer whose transactions end while they are on their way; return how many."""
+    wallet, pay = cluster.wallet("bob"), [cluster.payment(to=cluster.address("alice"))]
+    began, posted = time.monotonic(), 0
+    while (elapsed := time.monotonic() - began) < LATE_FOR_S:
+        time.sleep(max(0.0, posted / LATE_RATE - elapsed))
+        wires = [wallet.sign(pay, valid_for_s=LATE_S).wire for _ in range(LATE_BATCH)]
+        cluster.validators[posted // LATE_BATCH % 2].api.submit_batch(wires)
+        posted += LATE_BATCH
+    return posted
 
 
 def accused(cluster: Cluster) -> dict[tuple[str, str], Any]:
@@ -88,17 +53,13 @@ def accused(cluster: Cluster) -> dict[tuple[str, str], Any]:
 
 def test_nobody_is_charged_for_what_ends_on_its_way(cluster: Cluster) -> None:
     """A peer cannot know when it is heard: it answers for its bytes, not for the time."""
-    late, waits = Latecomer(cluster, cluster.validators[:2]), []
-    with late.posting():
-        end = time.monotonic() + LATE_FOR_S
-        while time.monotonic() < end:
-            _, wire = cluster.transfer()
-            began = time.monotonic()
-            answer = cluster.validators[2].api.submit(wire, "?wait=finalized&timeout=10")
-            waits.append(time.monotonic() - began)
-            assert answer.document["status"] == "finalized"
+    waits = []
+    with ThreadPoolExecutor() as pool:
+        late = pool.submit(post_late, cluster)
+        while not late.done():
+            waits.append(cluster.seconds_to_final(cluster.validators[2]))
     assert accused(cluster) == {}
-    assert late.posted > LATE_RATE * LATE_FOR_S / 2, "too few to show anything"
+    assert late.result() > LATE_RATE * LATE_FOR_S / 2, "too few to show anything"
     assert max(waits) < FINAL_S * PATIENCE
     cluster.assert_equal_chains()
 

@@ -10,7 +10,7 @@ from typing import Final
 
 import pytest
 
-from mbi.wallet import SignedTransaction, operation
+from mbi.wallet import SignedTransaction
 from tests.cluster.clock import WallClock
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.programs import MBI, run
@@ -27,8 +27,7 @@ ENDED_S: Final = 3.0
 
 def short_lived(cluster: Cluster, valid_for_s: float) -> SignedTransaction:
     """Return a transfer that ends so soon, or has ended."""
-    fields = {"asset": cluster.asset, "to": cluster.address("bob"), "amount": "1"}
-    return cluster.wallet().sign([operation("transfer", fields)], valid_for_s=valid_for_s)
+    return cluster.wallet().sign([cluster.payment()], valid_for_s=valid_for_s)
 
 
 def time_of(node: Node, height: object = "latest") -> float:

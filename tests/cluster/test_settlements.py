@@ -47,9 +47,7 @@ def outcome(node: Node, signed: SignedTransaction) -> str:
 
 def balances(node: Node, cluster: Cluster, asset: str) -> list[int]:
     """Return what each of them has of an asset: alice, who sells, then bob, carol and dave."""
-    accounts = [node.api.get(f"/v1/accounts/{cluster.address(name)}") for name in PEOPLE]
-    held = [{item["asset"]: int(item["amount"]) for item in each["balances"]} for each in accounts]
-    return [each.get(asset, 0) for each in held]
+    return [cluster.balance(node, name, asset) for name in PEOPLE]
 
 
 def test_of_two_buyers_on_two_nodes_one_gets_the_title(cluster: Cluster) -> None:

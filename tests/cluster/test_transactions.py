@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-import http.client
 import json
+import re
 import secrets
 import statistics
 import time
 from collections.abc import Callable
-from datetime import timedelta
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import pytest
 
 from ledger.crypto import SigningKey
 from ledger.instrument import Operation
-from mbi.wallet import SignedTransaction, Wallet, operation
+from mbi.wallet import Wallet
 from tests.cluster.api import MSGPACK, Api
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.conftest import SEED
@@ -27,7 +26,7 @@ from tests.vectors import independent
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
 SAMPLES: Final = 30
-IDLE_FOR: Final = timedelta(milliseconds=200)
+IDLE_MS: Final = 200
 P50_MS: Final = 100.0
 """From POST to the final answer, four validators on an idle machine with two cores."""
 DUPLICATES: Final = 2_000
@@ -61,17 +60,12 @@ def test_independent_transaction_is_final_on_all_nodes(cluster: Cluster, form: s
     """A transaction written from the document alone is accepted and final on every node."""
     identifier, wire = independent_transfer(cluster)
     node = cluster.validators[0]
-    connection = http.client.HTTPConnection(node.api.host, node.api.port, timeout=20)
     if form == "msgpack":
         body, kind = wire, MSGPACK
     else:
         body, kind = json.dumps({"tx": wire.hex()}).encode(), "application/json"
-    connection.request(
-        "POST", "/v1/transactions?wait=finalized&timeout=10", body, {"Content-Type": kind}
-    )
-    response = connection.getresponse()
-    document = json.loads(response.read())
-    connection.close()
+    response = node.api.request("POST", "/v1/transactions?wait=finalized", body, Content_Type=kind)
+    document = response.document
     assert response.status == 200, document
     assert (document["id"], document["status"]) == (identifier, "finalized")
     cluster.wait_final(identifier)
@@ -85,18 +79,8 @@ def test_independent_transaction_is_final_on_all_nodes(cluster: Cluster, form: s
 def is_idle(node: Node) -> bool:
     """Tell whether nothing is under way and the last block is twice the usual interval old."""
     status = node.api.status()
-    now, last = (timedelta(milliseconds=status[name]) for name in ("now_ms", "time_ms"))
-    return now - last >= IDLE_FOR and not node.api.get("/v1/consensus")["active"]
-
-
-def post_and_wait_ms(cluster: Cluster, node: Node) -> float:
-    """Return how long it takes from a POST to the answer that the transaction is final."""
-    _, wire = cluster.transfer()
-    began = time.perf_counter()
-    answer = node.api.submit(wire, "?wait=finalized&timeout=10")
-    elapsed_ms = (time.perf_counter() - began) * 1000
-    assert (answer.status, answer.document["status"]) == (200, "finalized")
-    return elapsed_ms
+    age_ms = int(status["now_ms"] - status["time_ms"])
+    return age_ms >= IDLE_MS and not node.api.get("/v1/consensus")["active"]
 
 
 def test_time_to_finality_on_the_idle_network(cluster: Cluster, figures: Figures) -> None:
@@ -106,8 +90,8 @@ def test_time_to_finality_on_the_idle_network(cluster: Cluster, figures: Figures
     times_ms = []
     for _ in range(SAMPLES):
         wait_until("idle", 10.0, lambda: is_idle(node))
-        times_ms.append(post_and_wait_ms(cluster, node))
-    in_a_row_ms = [post_and_wait_ms(cluster, node) for _ in range(SAMPLES)]
+        times_ms.append(1000 * cluster.seconds_to_final(node))
+    in_a_row_ms = [1000 * cluster.seconds_to_final(node) for _ in range(SAMPLES)]
     median = statistics.median(times_ms)
     figures["POST to final, network idle, p50 / max of 30 (ms)"] = (
         f"{median:.1f} / {max(times_ms):.1f}"
@@ -123,7 +107,7 @@ def test_time_to_finality_on_the_idle_network(cluster: Cluster, figures: Figures
 def test_duplicates_execute_once_even_across_a_restart(cluster: Cluster) -> None:
     """2,000 copies of a final transaction, on all nodes and after a restart, change nothing."""
     identifier, wire = cluster.transfer(amount=7)
-    before = balance(cluster.nodes[0], cluster.address("bob"))
+    before = cluster.balance(cluster.nodes[0], "bob")
     cluster.nodes[0].api.submit(wire)
     cluster.wait_final(identifier)
     share = DUPLICATES // (2 * len(cluster.nodes))
@@ -142,18 +126,16 @@ def test_duplicates_execute_once_even_across_a_restart(cluster: Cluster) -> None
     cluster.assert_equal_chains()
     for node in cluster.nodes:
         assert [item for item, _ in cluster.final_on(node)].count(identifier) == 1
-        assert balance(node, cluster.address("bob")) == before + 7
+        assert cluster.balance(node, "bob") == before + 7
 
 
 def test_one_nonce_with_two_bodies_executes_once(cluster: Cluster) -> None:
     """Two transfers with one nonce, handed to two nodes at once: one executes, everywhere."""
     wallet = cluster.wallet()
-    before = balance(cluster.nodes[0], cluster.address("bob"))
+    before = cluster.balance(cluster.nodes[0], "bob")
     nonce = secrets.randbits(64)
     amounts = (1, 2)
-    rivals = [
-        wallet.sign([transfer(cluster, amount=str(amount))], nonce=nonce) for amount in amounts
-    ]
+    rivals = [wallet.sign([cluster.payment(amount=str(amount))], nonce=nonce) for amount in amounts]
     for node, rival in zip(cluster.nodes, rivals, strict=False):
         node.api.submit(rival.wire)
 
@@ -171,64 +153,18 @@ def test_one_nonce_with_two_bodies_executes_once(cluster: Cluster) -> None:
     cluster.assert_equal_chains()
     for node in cluster.nodes:
         # The transfer of 1 that proves progress is counted too.
-        assert balance(node, cluster.address("bob")) == before + amount + 1
+        assert cluster.balance(node, "bob") == before + amount + 1
         codes = {node.api.transaction(rival.id)["status"] for rival in rivals}
         assert codes <= {"finalized", "rejected", "unknown"}
 
 
-def balance(node: Node, address: str) -> int:
-    """Return how much of the development asset an account holds."""
-    account = node.api.get(f"/v1/accounts/{address}")
-    held = {item["asset"]: int(item["amount"]) for item in account["balances"]}
-    return held["issuer/MYR"]
-
-
-def transfer(cluster: Cluster, **changed: str) -> Operation:
-    """Return a transfer with some fields of our choice."""
-    fields: dict[str, Any] = {"asset": cluster.asset, "to": cluster.address("bob"), "amount": "1"}
-    return operation("transfer", fields | changed)
-
-
-def signed_by_stranger(cluster: Cluster) -> SignedTransaction:
-    """Return a transfer of an account that does not exist."""
-    stranger = Wallet(cluster.chain_id, [SigningKey.from_seed(secrets.token_bytes(32))])
-    return stranger.sign([transfer(cluster)])
-
-
-def stranger_address() -> str:
-    """Return an address without an account."""
-    key = SigningKey.from_seed(secrets.token_bytes(32))
-    return independent.bech32m(independent.address_of(key.public_key))
-
-
 FAILING: Final[dict[str, Callable[[Cluster], Operation]]] = {
-    "asset_unknown": lambda c: transfer(c, asset="issuer/NONE"),
-    "insufficient_balance": lambda c: transfer(c, amount=str(10**18)),
-    "self_transfer": lambda c: transfer(c, to=c.address("alice")),
-    "account_unknown": lambda c: transfer(c, to=stranger_address()),
+    "asset_unknown": lambda c: c.payment(asset="issuer/NONE"),
+    "insufficient_balance": lambda c: c.payment(amount=str(10**18)),
+    "self_transfer": lambda c: c.payment(to=c.address("alice")),
+    "account_unknown": lambda c: c.payment(to=independent.bech32m(bytes(20))),
 }
 """Well-formed transfers that execution must record as failed, by the code they get."""
-
-REFUSED: Final[dict[str, Callable[[Cluster], bytes]]] = {
-    "expired": lambda c: c.wallet().sign([transfer(c)], valid_for_s=-3600).wire,
-    "valid_until_too_far": lambda c: c.wallet().sign([transfer(c)], valid_for_s=100_000).wire,
-    "account_unknown": lambda c: signed_by_stranger(c).wire,
-    "invalid_signature": lambda c: with_flipped_bit(c.wallet().sign([transfer(c)]).wire),
-    "malformed_encoding": lambda c: c.wallet().sign([transfer(c)]).wire[:-1],
-    "non_canonical_encoding": lambda c: with_wide_version(c.wallet().sign([transfer(c)]).wire),
-}
-"""What no node admits, by the code of the answer."""
-
-
-def with_flipped_bit(wire: bytes) -> bytes:
-    """Return the bytes with another signature."""
-    return wire[:-1] + bytes([wire[-1] ^ 1])
-
-
-def with_wide_version(wire: bytes) -> bytes:
-    """Return the bytes with the integer 1 written in two bytes."""
-    assert wire[1] == 1
-    return wire[:1] + b"\xcc\x01" + wire[2:]
 
 
 def height_of_failed(api: Api, identifier: str) -> int:
@@ -269,16 +205,25 @@ def test_failing_transactions_are_recorded_whoever_leads(cluster: Cluster) -> No
             assert (status["status"], status["code"]) == ("failed", code), node.name
 
 
-@pytest.mark.parametrize("code", REFUSED)
-def test_inadmissible_transaction_is_refused_with_its_code(cluster: Cluster, code: str) -> None:
-    """A stable code on every node, nothing pending, nothing stops."""
-    wire = REFUSED[code](cluster)
-    for node in cluster.nodes:
-        answer = node.api.submit(wire)
-        assert answer.status in (400, 422), answer.body
-        assert answer.document["code"] == code
-        assert answer.content_type == "application/problem+json"
-        assert node.api.get("/v1/mempool")["transactions"] == 0
+def test_inadmissible_transaction_is_refused_with_its_code(cluster: Cluster) -> None:
+    """A stable code on every node, addresses and times as people read them, nothing pending."""
+    alice, stranger = cluster.wallet(), Wallet(cluster.chain_id, [SigningKey.from_seed(bytes(32))])
+    pay, (_, good) = [cluster.payment()], cluster.transfer()
+    for wire, code, words in (
+        (alice.sign(pay, valid_for_s=-3600).wire, "expired", ""),
+        (alice.sign(pay, valid_for_s=10**5).wire, "valid_until_too_far", r"until 20[\d-]+T\S+Z, "),
+        (stranger.sign(pay).wire, "account_unknown", r"account mbi1\w{38} is not registered"),
+        (good[:-1] + bytes([good[-1] ^ 1]), "invalid_signature", ""),
+        (good[:-1], "malformed_encoding", ""),
+        (good[:1] + b"\xcc" + good[1:], "non_canonical_encoding", ""),  # the version in two bytes
+    ):
+        for node in cluster.nodes:
+            answer = node.api.submit(wire)
+            assert answer.status in (400, 422), answer.body
+            assert answer.document["code"] == code
+            assert re.search(words, answer.document["detail"])
+            assert answer.content_type == "application/problem+json"
+            assert node.api.get("/v1/mempool")["transactions"] == 0
 
 
 def test_malleated_copy_is_refused_and_the_original_confirms_once(cluster: Cluster) -> None:
@@ -315,7 +260,10 @@ def test_transactions_of_another_network_are_refused(cluster: Cluster, tmp_path:
                 results = node.api.submit_batch(wires[start : start + BATCH_MAX])
                 codes = {(item["status"], item["code"]) for item in results}
                 assert codes == {("rejected", "invalid_signature")}
-            assert node.api.submit(wires[-1], "?wait=finalized").status == 422
+            answer = node.api.submit(wires[-1], "?wait=finalized")
+            assert answer.status == 422
+            assert "signed for another chain" in answer.document["detail"]
+            assert other.network.chain_id in answer.document["detail"]
             assert node.api.height() == 0
         other.finalize_one(other.nodes[-1])
         assert other.assert_equal_chains() >= 1
