@@ -5,13 +5,13 @@ from __future__ import annotations
 import itertools
 import threading
 import time
-from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from tests.cluster.api import Api
-from tests.cluster.cluster import Cluster, Node
+from tests.cluster.cluster import Cluster
 from tests.cluster.waiting import wait_until
 
 RATE: Final = 500
@@ -34,39 +34,26 @@ class Load:
         """``rate``: transactions per second."""
         self.finalized: dict[str, int] = {}
         """Height at which a node called each transaction final."""
-        self.accepted: set[str] = set()
-        self.results: Counter[str] = Counter()
-        """Results of submissions by status or code."""
-        self.unreachable: Counter[str] = Counter()
-        """Submissions without an answer, by node."""
         self.growth: list[tuple[float, int]] = []
         """When each greater height was first seen."""
         self.paused: set[str] = set()
         """Names of nodes to leave alone."""
         self._cluster = cluster
         self._rate = rate
-        self._wallets = [cluster.wallet(name) for name in SENDERS]
-        self._addresses = [cluster.address(name) for name in SENDERS]
         self._stop = threading.Event()
-        self._errors: list[BaseException] = []
-        self._threads = [
-            threading.Thread(target=self._guarded, args=(work,), daemon=True)
-            for work in (self._send, self._follow)
-        ]
 
     @contextmanager
     def running(self) -> Iterator[Load]:
         """Send for as long as the block runs; it begins when the first transactions are final."""
-        for thread in self._threads:
-            thread.start()
-        try:
-            wait_until("first transactions final", 15.0, lambda: len(self.finalized) >= BATCH)
-            yield self
-        finally:
-            self._stop.set()
-            for thread in self._threads:
-                thread.join(30.0)
-        assert not self._errors, f"the load generator failed: {self._errors[0]!r}"
+        with ThreadPoolExecutor() as pool:
+            threads = [pool.submit(self._send), pool.submit(self._follow)]
+            try:
+                self.wait_more(BATCH, 15.0)
+                yield self
+            finally:
+                self._stop.set()
+        for thread in threads:
+            thread.result()
 
     def wait_more(self, transactions: int, deadline_s: float = 20.0) -> None:
         """Wait until so many more are final than now."""
@@ -80,64 +67,34 @@ class Load:
 
     # ------------------------------------------------------------------ threads
 
-    def _guarded(self, work: object) -> None:
-        try:
-            assert callable(work)
-            work()
-        except BaseException as error:
-            self._errors.append(error)
-
-    def _targets(self, apis: dict[str, Api]) -> Iterator[tuple[Node, Api]]:
-        """Yield the nodes in turn, for ever, without those that cannot answer."""
-        for node in itertools.cycle(self._cluster.nodes):
-            if self._stop.is_set():
-                return
-            if node.is_running and node.name not in self.paused:
-                yield node, apis[node.name]
-            else:
-                self._stop.wait(0.001)
-
-    def _apis(self) -> dict[str, Api]:
-        return {node.name: Api(node.entry.http, ANSWER_TIMEOUT_S) for node in self._cluster.nodes}
+    def _targets(self) -> Iterator[Api]:
+        """Yield connections to the nodes that can answer, in turn, until the end."""
+        apis = {node: Api(node.entry.http, ANSWER_TIMEOUT_S) for node in self._cluster.nodes}
+        turns = itertools.cycle(apis)
+        while not self._stop.wait(0.001):
+            if (node := next(turns)).is_running and node.name not in self.paused:
+                yield apis[node]
+        for api in apis.values():
+            api.close()
 
     def _send(self) -> None:
-        apis = self._apis()
-        due = time.monotonic()
-        for number, (node, api) in enumerate(self._targets(apis)):
+        cluster, due = self._cluster, time.monotonic()
+        pairs = itertools.pairwise(itertools.cycle(SENDERS))
+        for api, (sender, to) in zip(self._targets(), pairs, strict=False):
             self._stop.wait(max(0.0, due - time.monotonic()))
             # After a stall the rate is kept from now on: no burst makes up for lost time.
             due = max(due, time.monotonic() - 1.0) + BATCH / self._rate
-            sender = number % len(SENDERS)
-            to = self._addresses[(sender + 1) % len(SENDERS)]
-            signed = [
-                self._wallets[sender].transfer(self._cluster.asset, to, 1) for _ in range(BATCH)
-            ]
-            try:
-                results = api.submit_batch([item.wire for item in signed])
-            except OSError:
-                self.unreachable[node.name] += 1
-                continue
-            for item, result in zip(signed, results, strict=True):
-                self.results[result["code"] or result["status"]] += 1
-                if result["status"] in ("accepted", "known", "finalized"):
-                    self.accepted.add(item.id)
-        for api in apis.values():
-            api.close()
+            wallet, pay = cluster.wallet(sender), [cluster.payment(to=cluster.address(to))]
+            with suppress(OSError):
+                api.submit_batch([wallet.sign(pay).wire for _ in range(BATCH)])
 
     def _follow(self) -> None:
-        apis = self._apis()
         seen = self._cluster.began
-        for _, api in self._targets(apis):
-            try:
-                height = api.height()
-                for missing in range(seen + 1, height + 1):
-                    ids = api.block_ids(missing)
-                    for identifier in ids:
-                        self.finalized.setdefault(identifier, missing)
-                    seen = missing
-                    self.growth.append((time.monotonic(), missing))
-            except OSError:
-                continue
-            self._stop.wait(FOLLOW_INTERVAL_S)
-        for api in apis.values():
-            api.close()
+        for api in self._targets():
+            with suppress(OSError):
+                for height in range(seen + 1, api.height() + 1):
+                    for identifier in api.block_ids(height):
+                        self.finalized.setdefault(identifier, height)
+                    seen = height
+                    self.growth.append((time.monotonic(), height))
+                self._stop.wait(FOLLOW_INTERVAL_S)
