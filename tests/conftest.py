@@ -44,7 +44,12 @@ settings.register_profile(
 )
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "dev"))
 
-pytest_plugins = ("tests.cluster.figures",)
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Show what the cluster tests measured: it is in the reports of their teardown."""
+    for report in terminalreporter.getreports(""):
+        for name, value in report.user_properties:
+            terminalreporter.write_line(f"measured: {name}: {value}")
 
 
 def scope_of(nodeid: str) -> str:

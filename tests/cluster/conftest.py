@@ -8,7 +8,9 @@ from typing import Any, Final
 import pytest
 
 from tests.cluster.cluster import Cluster
-from tests.cluster.figures import FIGURES, Figures
+
+Figures = dict[str, float | str]
+"""Name, with unit, and value."""
 
 SEED: Final = "cluster tests"
 """A network with the same seed but another topology has the same accounts on another chain."""
@@ -41,7 +43,9 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, Any]:
     return report
 
 
-@pytest.fixture(scope="session")
-def figures(pytestconfig: pytest.Config) -> Figures:
-    """Return what was measured in this run, by name; shown at its end."""
-    return pytestconfig.stash[FIGURES]
+@pytest.fixture
+def figures(request: pytest.FixtureRequest) -> Iterator[Figures]:
+    """What a test has measured; shown at the end of the run, whatever its result."""
+    measured: Figures = {}
+    yield measured
+    request.node.user_properties += measured.items()

@@ -10,7 +10,7 @@ from typing import Final
 import pytest
 
 from tests.cluster.cluster import STOP_S, Cluster, Node
-from tests.cluster.figures import Figures
+from tests.cluster.conftest import Figures
 from tests.cluster.load import RATE, Load
 from tests.cluster.waiting import PATIENCE, wait_until
 

@@ -19,7 +19,7 @@ from mbi.client import Client
 from mbi.localnet.processes import child_environment
 from tests.cluster.api import Api
 from tests.cluster.cluster import READY_S, free_port
-from tests.cluster.figures import Figures
+from tests.cluster.conftest import Figures
 from tests.cluster.programs import MBI, has_ended, run
 from tests.cluster.waiting import PATIENCE, wait_until
 

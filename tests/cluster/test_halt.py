@@ -10,7 +10,7 @@ import pytest
 
 from tests.cluster.api import NoAnswer
 from tests.cluster.cluster import READY_S, Cluster, Node
-from tests.cluster.figures import Figures
+from tests.cluster.conftest import Figures
 from tests.cluster.waiting import wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]

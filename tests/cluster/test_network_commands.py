@@ -17,7 +17,7 @@ import pytest
 from mbi.localnet.network import load_network
 from mbi.localnet.processes import child_environment, stop_nodes
 from tests.cluster.cluster import free_port
-from tests.cluster.figures import Figures
+from tests.cluster.conftest import Figures
 from tests.cluster.membership import EPOCH_S
 from tests.cluster.programs import COMMAND_S
 from tests.cluster.waiting import PATIENCE, wait_until

@@ -11,7 +11,7 @@ import pytest
 
 from ledger.crypto import SigningKey
 from tests.cluster.cluster import Cluster, Node
-from tests.cluster.figures import Figures
+from tests.cluster.conftest import Figures
 from tests.cluster.load import Load
 from tests.cluster.membership import (
     EPOCH_S,

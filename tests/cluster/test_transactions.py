@@ -18,8 +18,7 @@ from ledger.instrument import Operation
 from mbi.wallet import Wallet
 from tests.cluster.api import MSGPACK, Api
 from tests.cluster.cluster import Cluster, Node
-from tests.cluster.conftest import SEED
-from tests.cluster.figures import Figures
+from tests.cluster.conftest import SEED, Figures
 from tests.cluster.waiting import PATIENCE, wait_until
 from tests.vectors import independent
 
