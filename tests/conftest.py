@@ -20,7 +20,7 @@ from xdist.scheduler import LoadScopeScheduling
 UNDER_LOAD = "tests/cluster/test_{}.py"
 LOADED = (
     *("benchmark", "crash", "halt", "hostile", "intake", "last_word", "lost_disk"),
-    *("monitoring", "process", "set_changes", "settlements", "transactions"),
+    *("monitoring", "set_changes", "settlements", "transactions"),
 )
 """Modules whose tests share a network, load the machine, or measure time."""
 MEMORY = Path("/dev/shm")

@@ -239,3 +239,13 @@ def test_printed_commands_can_be_pasted(tmp_path: Path) -> None:
     finally:
         stopped = run(*MBI, "localnet", "stop", str(directory))
     assert "stopped 5 nodes" in stopped.stdout
+
+
+def test_second_process_on_a_home_is_refused(cluster: Cluster) -> None:
+    """The database is locked; one line says so, and the first process goes on."""
+    node = cluster.validators[0]
+    second = node.run("start")
+    assert second.returncode == 2
+    assert second.stderr.splitlines()[-1].startswith("store_locked:")
+    assert "Traceback" not in second.stderr
+    cluster.finalize_one(node)
