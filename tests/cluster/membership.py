@@ -6,17 +6,20 @@ import time
 from collections.abc import Iterable
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from ledger.crypto import SigningKey
 from ledger.forms import from_json
 from ledger.network import Change, ChangeNetwork, SetValidators, approve
 from ledger.validators import Chamber, Validator, ValidatorSet
 from ledger.values import PublicKey, TimeMs
-from mbi.localnet.genesis import KeySource, admin_label
-from mbi.wallet import Wallet
+from mbi.cli.node import node_key
+from mbi.localnet.genesis import KeySource
 from node.keyfiles import read_key, write_key
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.waiting import wait_until
 
+SEED: Final = "keys of who joins"
 VALID_MS: Final = 600_000
 FINAL_S: Final = 10
 EPOCH_S: Final = 15.0
@@ -24,11 +27,11 @@ EPOCH_S: Final = 15.0
 
 
 class Membership:
-    """The validators of a network that was built from a seed; all that run sign everything."""
+    """The validators of a network; all that run sign everything."""
 
-    def __init__(self, cluster: Cluster, seed: str) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._source = KeySource(seed)
+        self._source = KeySource(SEED)
 
     # ------------------------------------------------------------------ changes
 
@@ -49,7 +52,7 @@ class Membership:
 
     def send(self, operation: ChangeNetwork) -> Any:
         """Submit a change; return the final status document."""
-        signed = self._sender().sign([operation])
+        signed = self._cluster.wallet().sign([operation])
         api = self._cluster.running[0].api
         answer = api.submit(signed.wire, f"?wait=finalized&timeout={FINAL_S}")
         assert answer.status in (200, 202), f"{answer.status} {answer.body!r}"
@@ -58,15 +61,11 @@ class Membership:
 
     def simulate(self, operation: ChangeNetwork) -> Any:
         """Return what a node says that a change would do."""
-        signed = self._sender().sign([operation])
+        signed = self._cluster.wallet().sign([operation])
         api = self._cluster.running[0].api
         kind = "application/msgpack"
         answer = api.request("POST", "/v1/transactions/simulate", signed.wire, Content_Type=kind)
         return answer.document
-
-    def _sender(self) -> Wallet:
-        label = admin_label(self._cluster.validators[0].name)
-        return Wallet(self._cluster.chain_id, [self._source.key(label)])
 
     # ------------------------------------------------------------------ members
 
@@ -77,19 +76,15 @@ class Membership:
         staying = [validator_of(item) for item in present if item["name"] not in leaving]
         return SetValidators(ValidatorSet([*staying, *joining]).members)
 
-    def joiner(self, node: Node, organisation: str, key: SigningKey) -> Validator:
-        """Return what an observer is as a validator of an organisation."""
-        node_key = SigningKey.from_seed(read_key(node.home / "keys" / "node.pem", None))
-        chamber = Chamber.GOVERNMENT if organisation.startswith("gov") else Chamber.COMMERCIAL
-        return Validator(node.name, organisation, chamber, key.public_key, node_key.public_key)
-
     def admit(self, node: Node, organisation: str) -> None:
         """Make a running observer a validator: give it a key, and let all sign."""
         label = f"validator/{node.name}"
         path = node.home / "keys" / "validator.pem"
         if not path.exists():
             write_key(path, self._source.seed(label), None)
-        member = self.joiner(node, organisation, self._source.key(label))
+        chamber = Chamber.GOVERNMENT if organisation.startswith("gov") else Chamber.COMMERCIAL
+        keys = self._source.key(label).public_key, PublicKey(node_key(node.home))
+        member = Validator(node.name, organisation, chamber, *keys)
         self._carry(self.with_members(member))
 
     def rotate(self, node: Node) -> PublicKey:
@@ -98,8 +93,7 @@ class Membership:
         label = f"validator/{node.name}/next"
         key = self._source.key(label)
         write_key(node.home / "keys" / "validator-next.pem", self._source.seed(label), None)
-        place = before.name, before.organisation, before.chamber
-        after = Validator(*place, key.public_key, before.node_key)
+        after = replace(before, consensus_key=key.public_key)
         self._carry(self.with_members(after, without=[node.name]))
         return key.public_key
 
@@ -138,11 +132,6 @@ def validator_of(item: dict[str, Any]) -> Validator:
 def members(node: Node) -> dict[str, dict[str, Any]]:
     """Return the validators of the present epoch by name."""
     return {item["name"]: item for item in node.api.get("/v1/consensus")["validators"]}
-
-
-def consensus_key(node: Node, name: str) -> str:
-    """Return the key with which a validator votes in the present epoch, as a node sees it."""
-    return str(members(node)[name]["consensus_key"])
 
 
 def epoch(node: Node) -> int:

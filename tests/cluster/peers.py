@@ -27,12 +27,7 @@ def connected(node: Node) -> set[str]:
 def set_address(node: Node, name: str, address: str) -> None:
     """Give one peer on a node's list another address."""
     path = node.home / "config.toml"
-    head, *peers = re.split(r"(?=^\[\[p2p\.peers\]\]$)", path.read_text(), flags=re.MULTILINE)
-    changed = [
-        re.sub(r'address = ".*"', f'address = "{address}"', peer)
-        if f'name = "{name}"' in peer
-        else peer
-        for peer in peers
-    ]
-    assert changed != peers, f"{name} is no peer with an address"
-    path.write_text(head + "".join(changed))
+    entry = rf'(name = "{name}"\n.*\naddress = ).*'
+    text, count = re.subn(entry, rf'\1"{address}"', path.read_text())
+    assert count == 1, f"{name} is no peer with an address"
+    path.write_text(text)

@@ -173,7 +173,7 @@ def check_that_only_the_culprit_pays(twins: Twins) -> None:
     for node in twins.honest:
         what = f"{node.name} has the evidence"
         wait_until(what, PROVEN_S, partial(is_proven, node, twins.culprit))
-    Membership(cluster, SEED).dismiss(twins.culprit)
+    Membership(cluster).dismiss(twins.culprit)
     remaining = sorted(node.name for node in twins.honest if node.is_validator)
     wait_members(twins.honest, remaining)
 

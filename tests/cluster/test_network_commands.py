@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import subprocess
-import sys
+import shlex
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,12 +13,12 @@ from typing import Any, Final
 import pytest
 
 from mbi.localnet.network import load_network
-from mbi.localnet.processes import child_environment, stop_nodes
+from mbi.localnet.processes import stop_nodes
 from tests.cluster.cluster import free_port
 from tests.cluster.conftest import Figures
 from tests.cluster.membership import EPOCH_S
-from tests.cluster.programs import COMMAND_S
-from tests.cluster.waiting import PATIENCE, wait_until
+from tests.cluster.programs import MBI, run
+from tests.cluster.waiting import wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -40,33 +38,14 @@ class Shell:
 
     def __init__(self, directory: Path, port: int) -> None:
         self.directory = directory
-        # The command of this environment, whatever else is installed.
-        folder = directory / "bin"
-        folder.mkdir()
-        (folder / "mbi").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m mbi "$@"\n')
-        (folder / "mbi").chmod(0o700)
-        self._environment = child_environment(exit_with_parent=False) | {
-            "PATH": f"{folder}{os.pathsep}{os.environ['PATH']}",
-            "PYTHONPATH": str(GUIDE.parents[1]),
-            "MBI_NODE": f"http://127.0.0.1:{port + 1}",
-            "MBI_KEYS": "demo/accounts",
-        }
+        self._settings = {"MBI_NODE": f"http://127.0.0.1:{port + 1}", "MBI_KEYS": "demo/accounts"}
 
     def run(self, command: str, exit_code: int = 0) -> str:
-        """Run one line; return what it printed, on either stream."""
-        done = subprocess.run(
-            command,
-            shell=True,
-            cwd=self.directory,
-            env=self._environment,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=COMMAND_S * PATIENCE,
-            check=False,
-        )
-        assert done.returncode == exit_code, f"{command}\n{done.stdout}"
-        return done.stdout
+        """Run one line that calls ``mbi``; return what it printed, on either stream."""
+        words = shlex.split(command.removeprefix("mbi "), comments=True)
+        done = run(*MBI, *words, directory=self.directory, settings=self._settings)
+        assert done.returncode == exit_code, f"{command}\n{done.stdout}{done.stderr}"
+        return done.stdout + done.stderr
 
     def document(self, command: str) -> Any:
         """Return the JSON document of a command."""

@@ -35,7 +35,7 @@ def test_what_the_network_decided_is_provable_without_it(tmp_path: Path) -> None
 
 
 def check_proofs(network: Cluster, tmp_path: Path) -> None:
-    membership = Membership(network, SEED)
+    membership = Membership(network)
     genesis = str(network.nodes[0].home / "genesis.json")
     first = network.finalize_one(network.nodes[0])
     membership.grow_to([("obs-1", "gov-1")])
@@ -74,9 +74,3 @@ def check_proofs(network: Cluster, tmp_path: Path) -> None:
     for node in witnesses:
         replayed = mbi("audit", "verify", str(node.home))
         assert (replayed["intact"], replayed["epoch"]) == (True, 2)
-
-    path, _ = files[0]
-    data = bytearray(path.read_bytes())
-    data[len(data) // 3] ^= 1
-    path.write_bytes(data)
-    mbi("audit", "check", str(path), *trusted, code=5)

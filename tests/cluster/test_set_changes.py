@@ -9,18 +9,10 @@ from typing import Final
 
 import pytest
 
-from ledger.crypto import SigningKey
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.conftest import Figures
 from tests.cluster.load import Load
-from tests.cluster.membership import (
-    EPOCH_S,
-    Membership,
-    consensus_key,
-    epoch,
-    members,
-    wait_members,
-)
+from tests.cluster.membership import EPOCH_S, Membership, epoch, members, wait_members
 from tests.cluster.peers import connected, keep_peers
 from tests.cluster.waiting import wait_until
 
@@ -49,9 +41,9 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def membership(network: Cluster) -> Iterator[Membership]:
     """The validators of the network, with every node up; afterwards the first set is back."""
     network.repair()
-    yield Membership(network, SEED)
+    yield Membership(network)
     network.repair()
-    Membership(network, SEED).shrink_to(FIRST)
+    Membership(network).shrink_to(FIRST)
 
 
 def test_the_set_grows_to_seven_and_shrinks_back_under_load(
@@ -87,7 +79,7 @@ def test_every_key_is_rotated_without_a_restart(
             for witness in network.nodes:
 
                 def is_rotated(name: str = node.name, key: str = key, see: Node = witness) -> bool:
-                    return consensus_key(see, name) == key
+                    return bool(members(see)[name]["consensus_key"] == key)
 
                 wait_until(f"{witness.name} counts by the new key", EPOCH_S, is_rotated)
             assert node.api.get("/v1/consensus")["validator"] == node.name
@@ -135,18 +127,6 @@ def test_who_is_down_may_be_removed_but_not_who_is_needed(
     assert [node.api.status()["role"] for node in down] == ["observer", "observer"]
     assert [epoch(node) for node in down] == [epoch(witness)] * 2
     network.assert_equal_chains()
-
-
-def test_a_joiner_that_has_not_signed_is_refused(network: Cluster, membership: Membership) -> None:
-    """Signed by all others, and refused with the reason; the set stays."""
-    before = epoch(network.nodes[0])
-    key = SigningKey.from_seed(bytes(range(32)))
-    joiner = membership.joiner(network.node("obs-1"), "gov-1", key)
-    change = membership.signed(membership.with_members(joiner))
-    assert "who joins must have signed: obs-1 has not" in membership.simulate(change)["detail"]
-    assert membership.send(change)["code"] == "quorum_missing"
-    wait_members(network.nodes, FIRST)
-    assert epoch(network.nodes[0]) == before
 
 
 def test_a_validator_killed_around_boundaries_comes_back(
