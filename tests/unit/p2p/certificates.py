@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -12,9 +12,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from consensus.ports import PeerId
-
-if TYPE_CHECKING:
-    from pathlib import Path
+from mbi.localnet.builder import make_certificate
 
 BOTH_USES = (ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH)
 DAY = timedelta(days=1)
@@ -32,25 +30,14 @@ class Files:
 class Authority:
     """A certificate authority."""
 
-    def __init__(self, name: str = "Test network CA") -> None:
+    def __init__(self) -> None:
         self.key = Ed25519PrivateKey.generate()
-        self.name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-        now = datetime.now(UTC)
-        self.certificate = (
-            x509.CertificateBuilder()
-            .subject_name(self.name)
-            .issuer_name(self.name)
-            .public_key(self.key.public_key())
-            .serial_number(x509.random_serial_number())
-            .not_valid_before(now - 30 * DAY)
-            .not_valid_after(now + 30 * DAY)
-            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .sign(self.key, None)
-        )
+        self._certificate = make_certificate(self.key.private_bytes_raw())
+        self.name = x509.load_pem_x509_certificate(self._certificate).subject
 
-    def write(self, directory: Path, name: str = "ca") -> Path:
-        path = directory / f"{name}.crt"
-        path.write_bytes(self.certificate.public_bytes(Encoding.PEM))
+    def write(self, directory: Path) -> Path:
+        path = directory / "ca.crt"
+        path.write_bytes(self._certificate)
         return path
 
     def issue(
@@ -58,14 +45,13 @@ class Authority:
         directory: Path,
         name: str,
         *,
-        key: Ed25519PrivateKey | None = None,
         uses: tuple[x509.ObjectIdentifier, ...] = BOTH_USES,
         valid_from: timedelta = -DAY,
         valid_to: timedelta = DAY,
         self_signed: bool = False,
     ) -> Files:
         """Write NAME.pem and NAME.crt; times are relative to now."""
-        key = key or Ed25519PrivateKey.generate()
+        key = Ed25519PrivateKey.generate()
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         now = datetime.now(UTC)
         certificate = (

@@ -4,28 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from contextlib import AbstractContextManager, asynccontextmanager, nullcontext, suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import (
+    AbstractContextManager,
+    AsyncExitStack,
+    nullcontext,
+    suppress,
+)
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, cast
+from pathlib import Path
+from typing import Any, cast
 
-from ledger.values import Digest
+import pytest
+
+from consensus.ports import PeerId
+from ledger.values import Digest, PublicKey
 from p2p.identity import load_identity
 from p2p.messages import Goodbye, Hello, Message, Ping, decode_message
 from p2p.network import Network
 from p2p.peers import Peer, PeerConfig
 from p2p.protocol import FRAME_BYTES_MAX, FrameParser, Limits, frame_of
 from tests.unit.p2p.certificates import Authority, Files
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
-    from pathlib import Path
-
-    from consensus.ports import PeerId
-    from p2p.messages import Priority
+from tests.unit.waiting import DEADLINE_S, until
 
 GENESIS = Digest(b"\x11" * 32)
-OTHER_GENESIS = Digest(b"\x22" * 32)
-DEADLINE_S = 15.0
 FAST = Limits(
     tls_handshake_s=0.5,
     hello_s=0.5,
@@ -36,16 +38,6 @@ FAST = Limits(
     backoff_refused_s=0.2,
     silent_heartbeats=10,
 )
-
-
-async def wait_until(condition: Callable[[], bool], what: str = "the condition") -> None:
-    """Poll a condition until it holds; fail after the deadline."""
-    try:
-        async with asyncio.timeout(DEADLINE_S):
-            while not condition():  # noqa: ASYNC110 - the condition is any state, not an event
-                await asyncio.sleep(0.005)
-    except TimeoutError:
-        raise AssertionError(f"{what} did not come true in {DEADLINE_S} s") from None
 
 
 class Recorder:
@@ -89,6 +81,10 @@ class Node:
         self.network.stop()
         await self.task
 
+    async def end(self) -> None:
+        if not self.task.done():
+            await self.stop()
+
     def refused(self, code: str) -> int:
         """Return how many connections ended for this reason before they were up."""
         return self.network.refusals[f"{code} from 127.0.0.1"]
@@ -105,12 +101,14 @@ class Node:
 class Lab:
     """A CA, its nodes and the connections between them."""
 
-    def __init__(self, directory: Path, limits: Limits = FAST) -> None:
+    def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.limits = limits
+        self.limits = FAST
+        """Of the nodes that start from now on."""
         self.authority = Authority()
         self.ca_path = self.authority.write(directory)
-        self.nodes: list[Node] = []
+        self.ends = AsyncExitStack()
+        """Closes connections and stops nodes."""
 
     def issue(self, name: str) -> Files:
         return self.authority.issue(self.directory, name)
@@ -121,19 +119,46 @@ class Lab:
         peers: list[PeerConfig],
         *,
         port: int = 0,
-        limits: Limits | None = None,
-        genesis: Digest = GENESIS,
         measure: Callable[[], AbstractContextManager[None]] = nullcontext,
     ) -> Node:
         seen = Recorder()
         identity = load_identity(files.key_path, files.certificate_path, self.ca_path)
-        chosen = limits or self.limits
-        network = Network(identity, genesis, "127.0.0.1", port, seen, chosen, measure)
+        network = Network(identity, GENESIS, "127.0.0.1", port, seen, self.limits, measure)
         network.update_peers(peers)
         network.bind()
         node = Node(files, network, seen, asyncio.create_task(network.run()))
-        self.nodes.append(node)
+        self.ends.push_async_callback(node.end)
         return node
+
+    def limit(self, **changes: Any) -> None:
+        self.limits = replace(FAST, **changes)
+
+    async def pair(self) -> tuple[Node, Node]:
+        """Run two connected nodes; the second dials the first."""
+        two = self.issue("two")
+        first = self.start(self.issue("one"), [listed(two)])
+        second = self.start(two, [at(first)])
+        await until(lambda: bool(first.seen.connected and second.seen.connected))
+        return first, second
+
+    async def connect(self, node: Node, files: Files, tls: ssl.SSLContext | None = None) -> RawPeer:
+        """Connect to a node with these files and no further behaviour."""
+        streams = await asyncio.open_connection(
+            "127.0.0.1", node.port, ssl=tls or self.client_context(files), ssl_shutdown_timeout=0.5
+        )
+        peer = RawPeer(files.node_id, *streams)
+        self.ends.push_async_callback(peer.close)
+        return peer
+
+    async def by_hand(self, node: Node | None = None) -> tuple[Node, RawPeer]:
+        """Give a node, or a new one, a peer that is up and whose side a test plays from then on."""
+        node, files = node or self.start(self.issue("one"), []), self.issue("hand")
+        node.network.update_peers([*(peer.config for peer in node.network.peers()), listed(files)])
+        peer = await self.connect(node, files)
+        peer.send(hello_of(files))
+        assert isinstance(await peer.receive(), Hello)
+        await until(lambda: peer.id in node.network.connected())
+        return node, peer
 
     def client_context(self, files: Files | None) -> ssl.SSLContext:
         """Return a TLS client's context, with the certificate if one is given."""
@@ -143,21 +168,6 @@ class Lab:
         if files is not None:
             context.load_cert_chain(files.certificate_path, files.key_path)
         return context
-
-    async def stop(self) -> None:
-        for node in self.nodes:
-            if not node.task.done():
-                await node.stop()
-
-
-@asynccontextmanager
-async def lab(directory: Path, limits: Limits = FAST) -> AsyncIterator[Lab]:
-    """Run a lab and stop every node in the end."""
-    made = Lab(directory, limits)
-    try:
-        yield made
-    finally:
-        await made.stop()
 
 
 def listed(files: Files, name: str = "peer") -> PeerConfig:
@@ -170,22 +180,9 @@ def at(node: Node, name: str = "peer") -> PeerConfig:
     return PeerConfig(name, node.id, "127.0.0.1", node.port)
 
 
-@asynccontextmanager
-async def pair(directory: Path, limits: Limits = FAST) -> AsyncIterator[tuple[Node, Node]]:
-    """Run two connected nodes; the second dials the first."""
-    async with lab(directory, limits) as place:
-        one, two = place.issue("one"), place.issue("two")
-        first = place.start(one, [listed(two)])
-        second = place.start(two, [at(first)])
-        await wait_until(lambda: bool(first.seen.connected and second.seen.connected), "a link")
-        yield first, second
-
-
-def hello_of(
-    files: Files, *, genesis: Digest = GENESIS, versions: tuple[int, int] = (1, 1)
-) -> Hello:
+def hello_of(files: Files) -> Hello:
     """Return a hello that fits the lab."""
-    return Hello(versions[0], versions[1], genesis, files.node_id, 0, "test")  # type: ignore[arg-type]
+    return Hello(1, 1, GENESIS, PublicKey(files.node_id), 0, "test")
 
 
 class RawPeer:
@@ -249,37 +246,9 @@ class RawPeer:
             await self.writer.wait_closed()
 
 
-@asynccontextmanager
-async def raw_peer(
-    place: Lab, node: Node, files: Files, context: ssl.SSLContext | None = None
-) -> AsyncIterator[RawPeer]:
-    """Connect to a node with these files and no further behaviour."""
-    reader, writer = await asyncio.open_connection(
-        "127.0.0.1",
-        node.port,
-        ssl=context or place.client_context(files),
-        ssl_shutdown_timeout=0.5,
-    )
-    peer = RawPeer(files.node_id, reader, writer)
-    try:
-        yield peer
-    finally:
-        await peer.close()
-
-
-@asynccontextmanager
-async def by_hand(directory: Path, limits: Limits = FAST) -> AsyncIterator[tuple[Node, RawPeer]]:
-    """Run a node with one peer, which is up and whose side a test plays from then on."""
-    async with lab(directory, limits) as place:
-        two = place.issue("two")
-        node = place.start(place.issue("one"), [listed(two)])
-        async with raw_peer(place, node, two) as peer:
-            peer.send(hello_of(two))
-            assert isinstance(await peer.receive(), Hello)
-            await wait_until(lambda: node.network.connected() == [two.node_id])
-            yield node, peer
-
-
-def with_limits(**changes: float | dict[Priority, tuple[int, int]]) -> Limits:
-    """Return the fast limits with some changed."""
-    return replace(FAST, **changes)  # type: ignore[arg-type]
+@pytest.fixture
+async def lab(tmp_path: Path) -> AsyncIterator[Lab]:
+    """A lab in which nothing runs yet, nor after the test."""
+    made = Lab(tmp_path)
+    async with made.ends:
+        yield made
