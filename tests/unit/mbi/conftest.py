@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.unit.mbi.commands import Runner
-from tests.unit.mbi.fake_node import FakeNode, serving_in_thread
+from tests.unit.mbi.fake_node import FakeNode, in_thread, serving
+from tests.unit.waiting import wait_until
 
 
 @pytest.fixture
@@ -29,8 +31,15 @@ def mbi(
 @pytest.fixture
 def node() -> Iterator[FakeNode]:
     """A running fake node."""
-    with serving_in_thread(FakeNode()) as running:
-        yield running
+    fake = FakeNode()
+
+    async def serve() -> None:
+        async with serving(fake):
+            await asyncio.Future()
+
+    with in_thread(serve()):
+        wait_until(lambda: bool(fake.url))
+        yield fake
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -53,13 +53,10 @@ class FakeNode:
     """Paths at which something else answers, and its status."""
 
 
-def problem(status: int, code: str, detail: str, **extra: Any) -> web.Response:
+def problem(status: int, code: str, detail: str) -> web.Response:
     """Return a problem document."""
-    body = {"status": status, "code": code, "detail": detail, "request_id": "r-1", **extra}
-    headers = {"Retry-After": str(extra["retry_after"])} if "retry_after" in extra else None
-    return web.json_response(
-        body, status=status, content_type="application/problem+json", headers=headers
-    )
+    body = {"status": status, "code": code, "detail": detail, "request_id": "r-1"}
+    return web.json_response(body, status=status, content_type="application/problem+json")
 
 
 async def answer(node: FakeNode, request: web.Request) -> web.StreamResponse:
@@ -81,42 +78,44 @@ async def answer(node: FakeNode, request: web.Request) -> web.StreamResponse:
     if request.method == "POST":
         return _take(node, request, body)
     if path == "/readyz" and not node.ready:
-        return problem(503, "not_ready", "peers: 1", checks=_checks(node))
+        return problem(503, "not_ready", "peers: 1")
     height = path.removeprefix("/v1/blocks/").removesuffix("/ids")
     ids = node.blocks.get(int(height)) if height.isdigit() else None
     if ids is not None and request.headers["Accept"] == "application/msgpack":
         packed = msgspec.msgpack.encode([int(height), 1000 * int(height), ids])
         return web.Response(body=packed, content_type="application/msgpack")
     found = _document(node, path, request.query)
-    return problem(404, "not_found", f"nothing at {path}") if found is None else _json(found)
+    return (
+        problem(404, "not_found", f"nothing at {path}")
+        if found is None
+        else web.json_response(found)
+    )
 
 
 def _take(node: FakeNode, request: web.Request, body: bytes) -> web.Response:
     """Answer a POST."""
     if request.path == "/v1/transactions/simulate":
         node.simulated.append(body)
-        return _json(node.outcome)
+        return web.json_response(node.outcome)
     if request.path == "/dev/faucet" and node.is_development:
         node.gifts.append(msgspec.json.decode(body))
-        return _json({"outcome": node.documents.get(request.path, {"status": "finalized"})})
+        return web.json_response(
+            {"outcome": node.documents.get(request.path, {"status": "finalized"})}
+        )
     if request.path != "/v1/transactions":
         return problem(404, "not_found", f"nothing at {request.path}")
     node.queries.append(request.query_string)
     node.submitted.append(body)
     status, document = node.on_submit(body)
     if status >= 400:
-        return problem(status, str(document.pop("code")), "refused by the test", **document)
-    return _json(document, status)
-
-
-def _checks(node: FakeNode) -> list[dict[str, Any]]:
-    return [{"name": "peers", "ok": node.ready, "value": "1", "limit": "3"}]
+        return problem(status, document["code"], "refused by the test")
+    return web.json_response(document, status=status)
 
 
 def _document(node: FakeNode, path: str, query: Mapping[str, str]) -> Any:
     """Return what is to be read at a path; None if there is nothing."""
     if path == "/readyz":
-        return {"ready": True, "checks": _checks(node)}
+        return {"ready": True}
     if path == "/v1/status":
         return {
             "chain_id": CHAIN_ID,
@@ -139,10 +138,6 @@ def _document(node: FakeNode, path: str, query: Mapping[str, str]) -> Any:
     return {"items": found, "next_cursor": None} if isinstance(found, list) else found
 
 
-def _json(document: Any, status: int = 200) -> web.Response:
-    return web.json_response(document, status=status)
-
-
 @asynccontextmanager
 async def serving(node: FakeNode) -> AsyncIterator[FakeNode]:
     """Serve on a free loopback port, on the running loop."""
@@ -161,21 +156,15 @@ async def serving(node: FakeNode) -> AsyncIterator[FakeNode]:
 
 
 @contextmanager
-def serving_in_thread(node: FakeNode) -> Iterator[FakeNode]:
-    """Serve from another thread, for blocking clients."""
-    started, stop = threading.Event(), threading.Event()
-
-    async def main() -> None:
-        async with serving(node):
-            started.set()
-            await asyncio.to_thread(stop.wait)
-
-    thread = threading.Thread(target=asyncio.run, args=(main(),))
-    thread.start()
-    try:
-        if not started.wait(10):
-            raise TimeoutError("the fake node did not start")
-        yield node
-    finally:
-        stop.set()
-        thread.join()
+def in_thread(server: Coroutine[Any, Any, None]) -> Iterator[None]:
+    """Run a server in another thread, for blocking clients; it is cancelled in the end."""
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        loop = runner.get_loop()
+        task = loop.create_task(server)
+        thread = threading.Thread(target=loop.run_until_complete, args=(asyncio.wait([task]),))
+        thread.start()
+        try:
+            yield
+        finally:
+            loop.call_soon_threadsafe(task.cancel)
+            thread.join()
