@@ -7,22 +7,20 @@ observer through the published port, to the others from inside their containers.
 from __future__ import annotations
 
 import contextlib
-import http.client
 import json
 import os
-import random
-import socket
 import subprocess
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
+
+from tests.cluster.api import Answer, Api
+from tests.cluster.cluster import free_port
 
 ROOT: Final = Path(__file__).parent.parent.parent
 IMAGE: Final = "mbi-node:compose-test"
 VALIDATORS: Final = ("gov-1", "com-1", "gov-2", "com-2")
 OBSERVER: Final = "obs-1"
 NODES: Final = (*VALIDATORS, OBSERVER)
-PORTS: Final = (28_000, 31_000)
 COMMAND_TIMEOUT_S: Final = 120.0
 BUILD_TIMEOUT_S: Final = 900.0
 
@@ -34,14 +32,6 @@ answer = connection.getresponse()
 print(answer.status, answer.read().decode())
 """
 """Run inside a container: nothing outside can reach a validator."""
-
-
-@dataclass(frozen=True, slots=True)
-class Answer:
-    """Status and document of one HTTP answer."""
-
-    status: int
-    document: Any
 
 
 def run(
@@ -91,35 +81,18 @@ def compose_command() -> tuple[str, ...]:
     return ()
 
 
-def free_port() -> str:
-    """Return a port that nothing listens on, below those that systems take for connections."""
-    for port in random.sample(range(*PORTS), 100):
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind(("127.0.0.1", port))
-            return str(port)
-    raise AssertionError("no free port")
-
-
 class ComposeNetwork:
     """The services of a compose file; ``name`` keeps them apart from other networks."""
 
-    def __init__(
-        self,
-        name: str,
-        *,
-        directory: Path = ROOT,
-        nodes: tuple[str, ...] = NODES,
-        port: str | None = None,
-        **variables: str,
-    ) -> None:
+    def __init__(self, name: str, *, directory: Path = ROOT, **variables: str) -> None:
         """Describe a network of the ``docker-compose.yml`` in ``directory``; nothing runs yet.
 
-        ``variables`` are those of the compose file; ``port`` is where the first observer's HTTP
-        interface is published.
+        ``variables`` are those of the compose file.
         """
         self.name = name
-        self.nodes = nodes
-        self.port = port or free_port()
+        self.nodes = NODES
+        self.port = str(free_port(1))
+        """Where the observer's HTTP interface is published."""
         self.directory = directory
         self.variables = {"MBI_HTTP_PORT": self.port, "MBI_IMAGE": IMAGE, **variables}
         self._compose = (*compose_command(), "-p", name)
@@ -179,7 +152,7 @@ class ComposeNetwork:
     def ask(self, service: str, path: str) -> Answer:
         """Get a path of a node's HTTP API from inside its container."""
         status, _, body = self.python(service, ASK, path).partition(" ")
-        return Answer(int(status), json.loads(body))
+        return Answer(int(status), "application/json", body.encode())
 
     def is_ready(self, service: str) -> bool:
         """Tell whether a node says that it is ready."""
@@ -187,15 +160,8 @@ class ComposeNetwork:
 
     def get(self, path: str) -> Answer:
         """Get a path of the observer's HTTP API through the published port."""
-        connection = http.client.HTTPConnection("127.0.0.1", int(self.port), timeout=5)
-        try:
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return Answer(response.status, json.loads(response.read()))
-        except (http.client.HTTPException, ValueError) as error:
-            raise OSError(f"GET {path}: {error!r}") from error
-        finally:
-            connection.close()
+        with contextlib.closing(Api(f"http://127.0.0.1:{self.port}", 5)) as api:
+            return api.request("GET", path)
 
     def network_file(self) -> Any:
         """Return ``network.json``: chain id and funded accounts with their keys."""

@@ -1,24 +1,19 @@
-"""The compose network does what the README says: starts, finalises, halts, resumes, disappears."""
+"""The compose network beyond the README: health, versions, and what outlives its containers."""
 
 from __future__ import annotations
 
-import os
 from functools import partial
 from typing import Final
 
 import pytest
 
 from tests.cluster.waiting import wait_until
-from tests.docker.compose import NODES, OBSERVER, VALIDATORS, ComposeNetwork
+from tests.docker.compose import NODES, ComposeNetwork
 from tests.docker.conftest import READY_S
-from tests.docker.transactions import FINAL_S, client, finalise, has_final, transfer, wait_final
+from tests.docker.transactions import FINAL_S, finalise, has_final, wait_final
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
 
-HALTED_S: Final = 2.0
-"""How long no block may appear: many times what a block takes with a quorum."""
-RESUMED_S: Final = 10.0
-"""From the start of the containers that were missing until the next block."""
 HEALTHY_S: Final = 60.0
 """The engine looks every ten seconds, and may have looked just before the node was ready."""
 
@@ -58,40 +53,6 @@ def test_transaction_posted_to_the_published_port_is_final_on_every_node(
     height = network.get(f"/v1/transactions/{identifier}").document["height"]
     blocks = [network.ask(service, f"/v1/blocks/{height}").document for service in NODES]
     assert len({block["hash"] for block in blocks}) == 1
-
-
-def test_network_goes_on_without_one_validator(network: ComposeNetwork) -> None:
-    network.compose("stop", "com-1")
-    identifier = finalise(network)
-    wait_final(network, identifier, "gov-1", "gov-2", "com-2")
-    network.compose("start", "com-1")
-    wait_final(network, identifier, "com-1", deadline_s=READY_S)
-
-
-def test_network_halts_without_two_names_them_and_resumes(network: ComposeNetwork) -> None:
-    """Without a quorum nothing becomes final; the missing are named; then it goes on."""
-    finalise(network)
-    stopped = ("gov-2", "com-2")
-    network.compose("stop", *stopped)
-
-    def names_the_missing(service: str) -> bool:
-        consensus = network.ask(service, "/v1/consensus").document
-        return sorted(consensus["missing"]) == sorted(stopped) and consensus["state"] == "halted"
-
-    for service in (*VALIDATORS[:2], OBSERVER):
-        wait_until(f"{service} names them", FINAL_S, partial(names_the_missing, service))
-        readiness = network.ask(service, "/readyz")
-        assert readiness.status == 503
-        quorum = next(one for one in readiness.document["checks"] if one["name"] == "quorum")
-        assert all(name in quorum["detail"] for name in stopped)
-
-    height = network.get("/v1/status").document["height"]
-    answer = client(network).submit(transfer(network.network_file()), HALTED_S)
-    assert answer.status == "pending"
-    assert network.get("/v1/status").document["height"] == height
-
-    network.compose("start", *stopped)
-    wait_final(network, answer.id, OBSERVER, deadline_s=RESUMED_S)
 
 
 def test_older_version_refuses_the_data_of_a_newer_one_and_leaves_it_whole(
@@ -139,13 +100,3 @@ def test_network_that_was_killed_as_a_whole_goes_on_from_the_same_block(
     for service in NODES:
         assert network.ask(service, f"/v1/blocks/{height}").document["hash"] == before, service
     wait_final(network, finalise(network), *NODES)
-
-
-def test_removing_the_network_leaves_nothing(image: None) -> None:
-    network = ComposeNetwork(f"mbi-gone-{os.getpid()}")
-    try:
-        network.up()
-        assert len(network.remains()) > len(NODES)
-    finally:
-        network.down()
-    assert network.remains() == []

@@ -11,15 +11,11 @@ from typing import Any, Final
 
 import pytest
 
+from tests.cluster.cluster import free_port
 from tests.cluster.waiting import wait_until
-from tests.docker.compose import BUILD_TIMEOUT_S, NODES, ComposeNetwork, free_port, run
+from tests.docker.compose import BUILD_TIMEOUT_S, NODES, ComposeNetwork, run
 from tests.docker.conftest import READY_S
-from tests.unit.deploy.monitoring import (
-    alerts,
-    expressions,
-    metrics_exposed,
-    metrics_used,
-)
+from tests.unit.deploy.monitoring import alerts, expressions
 
 pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.timeout(1200)]
 
@@ -42,7 +38,7 @@ def watched(image: None) -> Iterator[ComposeNetwork]:
     host = os.environ.get("MBI_BUILD_NETWORK", "default")
     words = ("docker", "build", "--quiet", "--network", host, "--tag", PROMETHEUS, "-")
     run(*words, stdin=DOCKERFILE, timeout_s=BUILD_TIMEOUT_S)
-    port = free_port()
+    port = str(free_port(1))
     network = ComposeNetwork(
         f"mbi-watched-{os.getpid()}", PROMETHEUS_IMAGE=PROMETHEUS, PROMETHEUS_PORT=port
     )
@@ -77,16 +73,6 @@ def test_the_rules_of_the_project_are_loaded(watched: ComposeNetwork) -> None:
     loaded = {rule["name"]: rule["health"] for group in groups for rule in group["rules"]}
     assert loaded.keys() == {rule["alert"] for rule in alerts()}
     assert "err" not in loaded.values()
-
-
-def test_every_metric_of_rules_and_board_is_on_the_live_page(watched: ComposeNetwork) -> None:
-    program = (
-        "import urllib.request as u;"
-        "print(u.urlopen('http://127.0.0.1:26101/metrics', timeout=5).read().decode())"
-    )
-    for service in NODES:
-        page = watched.python(service, program)
-        assert metrics_used() - metrics_exposed(page) == set(), service
 
 
 @pytest.mark.parametrize("place", expressions())

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,14 +13,7 @@ from typing import Final
 import pytest
 
 from tests.cluster.waiting import wait_until
-from tests.docker.compose import (
-    BUILD_TIMEOUT_S,
-    IMAGE,
-    ROOT,
-    ComposeNetwork,
-    compose_command,
-    run,
-)
+from tests.docker.compose import BUILD_TIMEOUT_S, ROOT, ComposeNetwork, compose_command, run
 from tests.docker.transactions import FINAL_S, wait_final
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
@@ -48,31 +40,15 @@ class Shell:
         self.directory = directory
         self.network = network
 
-    def __call__(self, command: str, *, may_fail: bool = False) -> str:
+    def __call__(self, command: str) -> str:
         """Run a command and return what it prints."""
         words = " ".join(compose_command())
-        text = command.replace("docker-compose", words).replace(f":{PORT}/", f":{self._port}/")
-        done = subprocess.run(
-            ["bash", "-o", "pipefail", "-c", text],
-            cwd=self.directory,
-            env=os.environ
-            | {
-                "COMPOSE_PROJECT_NAME": self.network.name,
-                "MBI_HTTP_PORT": self._port,
-                "MBI_IMAGE": IMAGE,
-            },
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=BUILD_TIMEOUT_S,
-            check=False,
+        text = command.replace("docker-compose", words).replace(
+            f":{PORT}/", f":{self.network.port}/"
         )
-        assert may_fail or done.returncode == 0, f"{text}\n{done.stdout}\n{done.stderr[-2000:]}"
-        return done.stdout
-
-    @property
-    def _port(self) -> str:
-        return self.network.port
+        variables = self.network.variables | {"COMPOSE_PROJECT_NAME": self.network.name}
+        bash = ("bash", "-o", "pipefail", "-c", text)
+        return run(*bash, timeout_s=BUILD_TIMEOUT_S, directory=self.directory, **variables)
 
 
 @pytest.fixture
@@ -124,5 +100,8 @@ def test_commands_of_the_readme_do_what_it_says(shell: Shell) -> None:
     posted = json.loads(shell(blocks()[1]))
     assert posted["status"] == "finalized"
 
+    wait_final(network, posted["id"], *network.nodes, deadline_s=READY_S)
+
+    assert len(network.remains()) > len(network.nodes)
     shell(down)
     assert network.remains() == []

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from ledger.crypto import SigningKey
 from ledger.values import Digest
@@ -15,23 +15,14 @@ from tests.docker.compose import ComposeNetwork
 FINAL_S: Final = 10.0
 
 
-def client(network: ComposeNetwork) -> Client:
-    """Return a client of the published port."""
-    return Client(f"http://127.0.0.1:{network.port}")
-
-
-def transfer(document: Any) -> bytes:
-    """Sign a transfer from the first funded account of a ``network.json`` to the second."""
+def finalise(network: ComposeNetwork) -> str:
+    """Post a transfer to the published port and return its id when the observer has it final."""
+    document = network.network_file()
     sender, receiver = document["accounts"][:2]
     key = SigningKey.from_seed(bytes.fromhex(sender["private_key"]))
     wallet = Wallet(Digest(bytes.fromhex(document["chain_id"])), [key])
-    return wallet.transfer(sender["asset"], receiver["address"], 1).wire
-
-
-def finalise(network: ComposeNetwork, document: Any = None) -> str:
-    """Post a transfer to the published port and return its id when the observer has it final."""
-    wire = transfer(document or network.network_file())
-    answer = client(network).submit_and_wait(wire, FINAL_S)
+    wire = wallet.transfer(sender["asset"], receiver["address"], 1).wire
+    answer = Client(f"http://127.0.0.1:{network.port}").submit_and_wait(wire, FINAL_S)
     assert answer.status == "finalized", answer.document
     return answer.id
 
