@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from types import TracebackType
 
 from consensus.messages import Certificate, certificate_hash
 from consensus.rules import leader, leader_order
@@ -60,8 +59,6 @@ class StoredChain:
         self.certified_every = 1
         """Only every so many blocks have a finalization of their own."""
         self.lag = lag
-        self.is_everybody_there = True
-        """Otherwise another member misses each certificate."""
         self.honours_schedules = True
         """Whether boundary blocks come where they are due."""
         self.ids: list[Digest] = []
@@ -71,12 +68,7 @@ class StoredChain:
     def __enter__(self) -> StoredChain:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.store.close()
 
     @property
@@ -179,11 +171,10 @@ class StoredChain:
         """Return a certificate of the members over a block of the present epoch."""
         members = self.members
         value = Value(View(header.view - 1), block_hash(self.chain_id, header))
-        away = None if self.is_everybody_there else header.height % len(members)
         return certify(
             self.chain_id,
             members,
-            [index for index in range(len(members)) if index != away],
+            list(range(len(members))),
             (kind, header.epoch, header.view, value),
             lambda member, message: key_of(member).sign(message),
         )
