@@ -8,7 +8,7 @@ nothing about large ones, so only those that use the present size raise it (RFC 
 
 A block also costs every validator as much as 50 to 60 transactions, however few it has. With time
 to spare that does not matter. Otherwise timers of the event loop are late, and the leader lets a
-block grow before it builds it (ADR 0029). All of this is a leader's own choice within the
+block grow before it builds it (ADR 0022). All of this is a leader's own choice within the
 limits of the network and no rule of the protocol.
 """
 

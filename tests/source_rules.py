@@ -47,8 +47,8 @@ FORBIDDEN: list[tuple[str, Collection[str], str]] = [
     ("ledger|consensus", {"float()", "hash()", "id()"}, "differs between processes or machines"),
     ("", {"random"}, "predictable: use secrets"),
     ("", {"marshal", "pickle", "shelve", "eval()", "exec()", "compile()"}, "runs what it reads"),
-    ("", {"multiprocessing", "concurrent.futures.ProcessPoolExecutor"}, "no pools: ADR 0010"),
-    ("node", {"subprocess"}, "a node is one process: ADR 0010"),
+    ("", {"multiprocessing", "concurrent.futures.ProcessPoolExecutor"}, "no pools: ADR 0030"),
+    ("node", {"subprocess"}, "a node is one process: ADR 0030"),
     ("(?!storage/leveldb.py)", {"plyvel"}, "only storage/leveldb.py knows LevelDB"),
 ]
 """Where (a pattern for the beginning of a path), which imports and calls, and why."""
