@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import re
 import socket
@@ -213,3 +214,23 @@ def test_what_comes_before_the_answer_to_a_post_is_answered_after_it(
 def test_silence_after_a_plain_post_is_cut(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "SILENCE_S", 0.5)
     assert served.exchange(post(b"x")).startswith(b"HTTP/1.1 400 ")
+
+
+@pytest.mark.parametrize("header", [b"", b"Via: a proxy\r\n"])
+def test_a_request_ends_with_its_connection(
+    served: Served, monkeypatch: pytest.MonkeyPatch, header: bytes
+) -> None:
+    """Only connections are counted: who hangs up again and again must leave nothing waiting."""
+    waiting: list[object] = []
+
+    async def wait(wires: object) -> None:
+        waiting.append(wires)
+        try:
+            await asyncio.Event().wait()
+        finally:
+            waiting.clear()
+
+    monkeypatch.setattr(served.node.intake, "submit", wait)
+    with served.connect(post(b"x", header)):
+        wait_until(lambda: bool(waiting))
+    wait_until(lambda: not waiting)
