@@ -105,10 +105,16 @@ class Verifier:
         self._urgent, self._others = Worker(node, "signature"), Worker(node, "signature")
 
     async def verify(self, items: Sequence[SignatureItem], *, urgent: bool = False) -> list[bool]:
-        """Return for each signature whether it holds."""
+        """Return for each signature whether it holds; for those who ask one after the other."""
         if len(items) <= SIGNATURES_ON_LOOP:
             with self._node.costs.measure("signature"):
                 return verify_many(items)
+        return await self.in_thread(items, urgent=urgent)
+
+    async def in_thread(
+        self, items: Sequence[SignatureItem], *, urgent: bool = False
+    ) -> list[bool]:
+        """Do the same without holding the loop, however many ask at once."""
         return await (self._urgent if urgent else self._others).do(partial(verify_many, items))
 
     def close(self) -> None:

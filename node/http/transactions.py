@@ -402,7 +402,7 @@ async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     """Try a signed transaction on the present state; changes nothing."""
     transaction, time_ms = decode_transaction(node.chain_id, body), now_ms()
     Admission(node.state, time_ms, node.chain.head().header.time_ms).check(transaction)
-    if not all(await node.verifier.verify(transaction.signature_items())):
+    if not all(await node.verifier.in_thread(transaction.signature_items())):
         raise InvalidSignature(f"transaction {transaction.id.hex()}: a signature is not valid")
     receipt, detail = simulate(node.state, transaction, time_ms)
     return Simulation(
