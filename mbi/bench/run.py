@@ -42,7 +42,7 @@ DOWN_S: Final = 5.0
 HTTP_OK: Final = 200
 HTTP_ACCEPTED: Final = 202
 
-_HEADER: Final = re.compile(rb"\r\n(content-length|retry-after): *(\d+)")
+_HEADER: Final = re.compile(rb"\r\n(content-length|retry-after|connection): *(\w+)")
 
 
 class Answer(NamedTuple):
@@ -58,6 +58,8 @@ class Listener(asyncio.Protocol):
     """Puts answers together from what comes over one socket."""
 
     answer: asyncio.Future[Answer] | None = None
+    is_last = False
+    """The server takes no more requests on it."""
     _data = b""
 
     def data_received(self, data: bytes) -> None:
@@ -67,7 +69,7 @@ class Listener(asyncio.Protocol):
         headers = dict(_HEADER.findall(head.lower()))
         is_whole = end and len(body) >= int(headers.get(b"content-length", 0))
         if is_whole and self.answer is not None and not self.answer.done():
-            self._data = b""
+            self._data, self.is_last = b"", headers.get(b"connection") == b"close"
             retry_after_s = int(headers.get(b"retry-after", 0))
             self.answer.set_result(Answer(int(head[9:12]), body, retry_after_s))
 
@@ -111,6 +113,8 @@ class Connection:
                 return await self._listener.answer
             finally:
                 deadline.cancel()
+                if self._listener.is_last:
+                    self.close()
         except OSError as error:
             raise Unreachable(f"{place.netloc} did not answer {path}: {error!r}") from error
 
