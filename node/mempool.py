@@ -193,8 +193,7 @@ class Mempool:
     def add(self, transaction: DecodedTransaction, organisation: str, now_ms: TimeMs) -> None:
         """Put in a checked transaction; none with its sender and nonce may be pending.
 
-        Whether there is room was asked before its signature was checked, and is not asked again:
-        the bounds may be exceeded by what is being checked at a time.
+        Whether there is room is asked for a whole group: the bounds may be exceeded by so many.
         """
         entry, body = Entry(transaction, organisation, now_ms), transaction.transaction
         self._by_hash[transaction.wire_hash] = entry
