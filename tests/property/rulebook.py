@@ -4,15 +4,15 @@ Written from the text, as plainly as possible. It is handed operations as they w
 shares no rule, record or arithmetic with the ledger: ``test_instruments`` plays both and compares.
 """
 
-from __future__ import annotations
-
-import re
 from collections import namedtuple
+from functools import partialmethod
 from hashlib import sha256
 from typing import Any
 
 from msgspec.msgpack import encode
 from msgspec.structs import replace
+
+from ledger.values import name_of
 
 DAY = 86_400_000
 LAND, MEMBERSHIP, ENFORCEMENT = 6, 10, 11
@@ -28,13 +28,9 @@ Deal = namedtuple("Deal", "legs waiting witnesses lock until is_order")
 Leg = namedtuple("Leg", "giver receiver asset amount")
 
 
-class Refused(Exception):
-    """The code of what is forbidden."""
-
-
 def need(condition: object, code: str) -> None:
     if not condition:
-        raise Refused(code)
+        raise PermissionError(code)
 
 
 def address_of(op: Any) -> bytes:
@@ -66,9 +62,8 @@ class Rulebook:
                 self.who = operation.source or transaction.sender
                 self.actor = actors[self.who]
                 need(self.has_signed(self.actor), "insufficient_signatures")
-                name = re.sub("(?<!^)(?=[A-Z])", "_", type(operation).__name__).lower()
-                getattr(self, name)(operation)
-        except Refused as refusal:
+                getattr(self, name_of(type(operation)))(operation)
+        except PermissionError as refusal:
             self.state = before
             return str(refusal)
         return "ok"
@@ -79,11 +74,8 @@ class Rulebook:
         need((kind, name) in self.state, f"{kind}_unknown")
         return self.state[kind, name]
 
-    def account(self, who: bytes) -> Any:
-        return self.find("account", who)
-
-    def asset(self, name: str) -> Any:
-        return self.find("asset", name)
+    account = partialmethod(find, "account")
+    asset = partialmethod(find, "asset")
 
     def holding(self, who: bytes, asset: str) -> Any:
         return self.state.get(("holding", who, asset), Holding())
@@ -93,11 +85,10 @@ class Rulebook:
         self.state[kind, name] = record
 
     def change(self, *name: Any, **fields: Any) -> None:
-        self.state[name] = self.state[name]._replace(**fields)
+        self.state[name] = self.state.get(name, Holding())._replace(**fields)
 
     def add(self, who: bytes, asset: str, amount: int) -> None:
-        had = self.holding(who, asset)
-        self.state["holding", who, asset] = had._replace(amount=had.amount + amount)
+        self.change("holding", who, asset, amount=self.holding(who, asset).amount + amount)
 
     # --- what rules ask for (4.1) ---
 
@@ -105,8 +96,7 @@ class Rulebook:
         weight = sum(key.weight for key in account.control.keys if key.public_key in self.signers)
         return bool(weight >= getattr(account.control, threshold))
 
-    def is_ruled(self, account: Any) -> bool:
-        return self.has_signed(account, "admin_threshold")
+    is_ruled = partialmethod(has_signed, threshold="admin_threshold")
 
     def admin_of(self, organisation: str, licence: int = 0) -> Any:
         need(self.is_ruled(self.actor), "insufficient_signatures")
@@ -162,6 +152,7 @@ class Rulebook:
 
     def spend(self, name: str, amount: int) -> None:
         policy, had = self.asset(name).policy, self.holding(self.who, name)
+        need(self.has_memo or not policy.memo_required, "memo_required")
         need(had.amount >= amount, "insufficient_balance")
         self.add(self.who, name, -amount)
         if self.who != self.asset(name).issuer:
@@ -212,8 +203,7 @@ class Rulebook:
     def adopt_account(self, op: Any) -> None:
         self.admin_of(op.organisation, MEMBERSHIP)
         account = self.account(op.account)
-        former = self.state["organisation", account.organisation]
-        need(former.admin != op.account, "admin_lockout")
+        need(self.find("organisation", account.organisation).admin != op.account, "admin_lockout")
         need(self.is_ruled(account), "insufficient_signatures")
         self.change("account", op.account, organisation=op.organisation, is_active=True)
 
@@ -261,7 +251,6 @@ class Rulebook:
             sandbox = self.state["licence", home(op.asset), asset.kind].sandbox
             need(not sandbox or asset.holders < sandbox.holders_max, "sandbox_exceeded")
             self.change("asset", op.asset, holders=asset.holders + 1)
-        self.add(op.holder, op.asset, 0)
         self.change("holding", op.holder, op.asset, is_authorised=op.is_authorised)
 
     def register_title(self, op: Any) -> None:
@@ -347,8 +336,6 @@ class Rulebook:
         for leg in deal.legs:
             if leg.giver == self.who and self.who in deal.waiting:
                 self.may_receive(leg.receiver, leg.asset)
-                policy = self.asset(leg.asset).policy
-                need(self.has_memo or not policy.memo_required, "memo_required")
                 self.spend(leg.asset, leg.amount)
         self.change("settlement", name, waiting=deal.waiting - {self.who})
         if not deal.waiting - {self.who} and not deal.lock:
