@@ -1,0 +1,135 @@
+package main
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	dbm "github.com/cometbft/cometbft-db"
+	"github.com/cometbft/cometbft/config"
+	"github.com/cometbft/cometbft/crypto/ed25519"
+	"github.com/cometbft/cometbft/libs/log"
+	cometnode "github.com/cometbft/cometbft/node"
+	"github.com/cometbft/cometbft/p2p"
+	"github.com/cometbft/cometbft/privval"
+	"github.com/cometbft/cometbft/proxy"
+	"github.com/cometbft/cometbft/types"
+)
+
+type comet struct {
+	keys     []ed25519.PrivKey
+	accounts [][]byte
+}
+
+func newComet() (c comet) {
+	for range senders {
+		key := ed25519.GenPrivKey()
+		c.keys = append(c.keys, key)
+		c.accounts = append(c.accounts, key.PubKey().Bytes())
+	}
+	return c
+}
+
+// cometConfig lifts the limits and shortens the waits that are meant for the open internet.
+func cometConfig(node int) *config.Config {
+	c := config.DefaultConfig().SetRoot(fmt.Sprint("node", node))
+	c.RPC.ListenAddress = fmt.Sprint("tcp://127.0.0.1:", rpcPort(node))
+	c.RPC.MaxRequestBatchSize = 1000
+	c.RPC.MaxBodyBytes = 10_000_000
+	c.P2P.ListenAddress = fmt.Sprint("tcp://127.0.0.1:", p2pPort(node))
+	c.P2P.AddrBookStrict = false
+	c.P2P.AllowDuplicateIP = true
+	c.P2P.SendRate = 50_000_000
+	c.P2P.RecvRate = 50_000_000
+	c.P2P.FlushThrottleTimeout = 10 * time.Millisecond
+	c.P2P.MaxPacketMsgPayloadSize = 16384
+	c.P2P.PexReactor = false
+	c.Mempool.Size = 30_000
+	c.Mempool.CacheSize = 200_000
+	c.Mempool.Recheck = false
+	c.Consensus.TimeoutCommit = 50 * time.Millisecond
+	c.Consensus.PeerGossipSleepDuration = 10 * time.Millisecond
+	c.Consensus.CreateEmptyBlocks = false
+	c.TxIndex.Indexer = "kv" // The default: our node finds a transaction by its hash, too.
+	return c
+}
+
+func (c comet) start() (pids []int) {
+	genesis := types.GenesisDoc{
+		ChainID:         "peer",
+		GenesisTime:     time.Now().UTC(),
+		ConsensusParams: types.DefaultConsensusParams(),
+		AppState:        must(json.Marshal(c.accounts)),
+	}
+	genesis.ConsensusParams.Block.MaxBytes = 4 << 20
+	var addresses []string
+	for node := range *validators {
+		home := cometConfig(node)
+		config.EnsureRoot(home.RootDir)
+		signer := privval.GenFilePV(home.PrivValidatorKeyFile(), home.PrivValidatorStateFile())
+		signer.Save()
+		validator := types.GenesisValidator{PubKey: signer.Key.PubKey, Power: 1}
+		genesis.Validators = append(genesis.Validators, validator)
+		id := must(p2p.LoadOrGenNodeKey(home.NodeKeyFile())).ID()
+		addresses = append(addresses, p2p.IDAddressString(id, home.P2P.ListenAddress))
+	}
+	for node := range *validators {
+		check(genesis.SaveAs(cometConfig(node).GenesisFile()))
+		command := spawn("./peers cometbft-node -port %d -whole-blocks=%t %d %s",
+			*firstPort, *wholeBlocks, node, strings.Join(addresses, " "))
+		pids = append(pids, command.Process.Pid)
+	}
+	for node := range *validators {
+		var network struct{ Peers []any }
+		await("all connections", func() bool {
+			return call(node, &network, "net_info") && len(network.Peers) == *validators-1
+		})
+	}
+	return pids
+}
+
+func serveComet(node int, addresses []string) {
+	c := cometConfig(node)
+	c.P2P.PersistentPeers = strings.Join(slices.Delete(addresses, node, node+1), ",")
+	app := newBank(must(dbm.NewDB("app", dbm.GoLevelDBBackend, c.DBDir())))
+	server := must(cometnode.NewNode(c,
+		privval.LoadFilePV(c.PrivValidatorKeyFile(), c.PrivValidatorStateFile()),
+		must(p2p.LoadNodeKey(c.NodeKeyFile())),
+		proxy.NewConnSyncLocalClientCreator(app), // The pool does not wait for consensus.
+		cometnode.DefaultGenesisDocProviderFunc(c),
+		config.DefaultDBProvider,
+		cometnode.DefaultMetricsProvider(c.Instrumentation),
+		log.NewFilter(log.NewTMLogger(os.Stdout), log.AllowError()),
+	))
+	check(server.Start())
+	server.Wait()
+}
+
+func (c comet) transfer(from, to, nonce int) (string, object) {
+	tx := slices.Concat(c.accounts[from], c.accounts[to])
+	tx = binary.BigEndian.AppendUint64(tx, 1)
+	tx = binary.BigEndian.AppendUint64(tx, uint64(nonce))
+	tx = append(tx, must(c.keys[from].Sign(tx))...)
+	id := base64.StdEncoding.EncodeToString(tx)
+	return id, request("broadcast_tx_async", id)
+}
+
+func (comet) block(node, height int) (block, bool) {
+	var got struct {
+		ID    struct{ Hash string } `json:"block_id"`
+		Block struct {
+			Header struct {
+				Parent struct{ Hash string } `json:"last_block_id"`
+			}
+			Data struct{ Txs []string }
+		}
+	}
+	ok := call(node, &got, "block", fmt.Sprint(height))
+	parent := got.Block.Header.Parent.Hash
+	return block{hash: got.ID.Hash, parent: parent, transfers: got.Block.Data.Txs}, ok
+}

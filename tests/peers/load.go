@@ -1,0 +1,169 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"log"
+	"os"
+	"runtime"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// A load is a closed loop: a request goes out when blocks have made room for it.
+type load struct {
+	ledger
+	bodies    [][]byte       // the requests, signed and encoded before the clock runs
+	requestOf map[string]int // by the id of a transfer
+	began     time.Time
+	sentAt    []float64 // by request
+	inFlight  atomic.Int64
+	allSent   atomic.Bool
+	chain     []block // as the first node has it, from height 1
+	replaced  int
+}
+
+func measure(name string, subject ledger) {
+	l := load{ledger: subject, requestOf: map[string]int{}}
+	l.sign()
+	pids := l.start()
+	await("a third block on all nodes", func() bool {
+		l.follow()
+		return len(l.chain) >= 3 && l.agreed()
+	})
+	runtime.GC()
+
+	cpuBefore := cpuSeconds(pids)
+	l.began = time.Now()
+	go l.send()
+	for !l.allSent.Load() {
+		l.follow()
+		time.Sleep(10 * time.Millisecond)
+	}
+	await("transfers that are in no block, or nodes that disagree", func() bool {
+		l.follow()
+		// CometBFT commits to the state one block later, so an empty one must follow.
+		return l.inFlight.Load() == 0 && len(l.head().transfers) == 0 && l.agreed()
+	})
+	l.report(name, cpuSeconds(pids)-cpuBefore)
+}
+
+func (l *load) now() float64 { return time.Since(l.began).Seconds() }
+func (l *load) head() block  { return l.chain[len(l.chain)-1] }
+
+func (l *load) sign() {
+	for index := range *total / *batch {
+		var posts []object
+		for range *batch {
+			number := len(l.requestOf)
+			id, post := l.transfer(number%senders, (7*number+1)%senders, number/senders)
+			post["id"] = number
+			posts = append(posts, post)
+			l.requestOf[id] = index
+		}
+		var body any = posts
+		if *batch == 1 {
+			body = posts[0]
+		}
+		l.bodies = append(l.bodies, must(json.Marshal(body)))
+	}
+}
+
+func (l *load) send() {
+	connections := make(chan struct{}, 64)
+	for l.now() < *duration {
+		if l.inFlight.Load() > int64(*closed-*batch) {
+			time.Sleep(time.Millisecond)
+			continue
+		}
+		index := len(l.sentAt)
+		if index == len(l.bodies) {
+			log.Fatalf("out of transfers after %.1f s: raise -total", l.now())
+		}
+		l.sentAt = append(l.sentAt, l.now())
+		l.inFlight.Add(int64(*batch))
+		connections <- struct{}{}
+		go func() {
+			submit(index%*validators, l.bodies[index])
+			<-connections
+		}()
+	}
+	l.allSent.Store(true)
+}
+
+func submit(node int, body []byte) {
+	response := must(post(node, body))
+	defer response.Body.Close()
+	// Searched, not decoded: the generator shares its cores with the nodes.
+	answer := must(io.ReadAll(response.Body))
+	if _, reason, refused := bytes.Cut(answer, []byte(`"error":`)); refused {
+		log.Fatalf("node %d refused a transfer: %.200s", node, reason)
+	}
+}
+
+// follow reads the new blocks. Clique takes blocks back; their transfers are in flight again.
+func (l *load) follow() {
+	for {
+		next, ok := l.block(0, len(l.chain)+1)
+		if !ok {
+			return
+		}
+		if len(l.chain) > 0 && next.parent != l.head().hash {
+			l.inFlight.Add(int64(len(l.head().transfers)))
+			l.chain = l.chain[:len(l.chain)-1]
+			l.replaced++
+			continue
+		}
+		next.seen = l.now()
+		l.chain = append(l.chain, next)
+		l.inFlight.Add(-int64(len(next.transfers)))
+	}
+}
+
+func (l *load) agreed() bool {
+	for node := range *validators {
+		if theirs, _ := l.block(node, len(l.chain)); theirs.hash != l.head().hash {
+			return false
+		}
+	}
+	return true
+}
+
+// report uses the steady window of mbi/bench/result.py, so that the figures compare.
+func (l *load) report(name string, cpu float64) {
+	warmUp := min(5, *duration/5)
+	steady := 0
+	var latencies []float64
+	for _, block := range l.chain {
+		if warmUp < block.seen && block.seen <= *duration {
+			steady += len(block.transfers)
+		}
+		for _, id := range block.transfers {
+			index, ok := l.requestOf[id]
+			if !ok {
+				log.Fatalf("block %s has an unknown or repeated transfer", block.hash)
+			}
+			delete(l.requestOf, id)
+			if l.sentAt[index] >= warmUp {
+				latencies = append(latencies, block.seen-l.sentAt[index])
+			}
+		}
+	}
+	if len(latencies) == 0 {
+		log.Fatal("nothing was sent in the steady window: raise -duration or change -closed")
+	}
+	slices.Sort(latencies)
+	sent := len(l.sentAt) * *batch
+	check(json.NewEncoder(os.Stdout).Encode(object{
+		"ledger":                 name,
+		"validators":             *validators,
+		"sent":                   sent,
+		"finalized_per_s":        int(float64(steady) / (*duration - warmUp)),
+		"p50_ms":                 int(1000 * latencies[len(latencies)/2]),
+		"p99_ms":                 int(1000 * latencies[len(latencies)*99/100]),
+		"cpu_us_per_tx_and_node": int(1e6*cpu) / sent / *validators,
+		"replaced_blocks":        l.replaced,
+	}))
+}

@@ -1,0 +1,131 @@
+// Peers starts another ledger in the current directory and measures it. See ./run for its use.
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"log"
+	"net/http"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+const (
+	senders  = 1000
+	patience = time.Minute
+)
+
+var (
+	validators  = flag.Int("validators", 4, "nodes")
+	closed      = flag.Int("closed", 4000, "transfers in flight")
+	batch       = flag.Int("batch", 250, "transfers in a request")
+	duration    = flag.Float64("duration", 12, "seconds of load")
+	total       = flag.Int("total", 200_000, "transfers signed beforehand")
+	firstPort   = flag.Int("port", 31000, "the first port")
+	wholeBlocks = flag.Bool("whole-blocks", false, "CometBFT checks a block as one batch")
+
+	client = http.Client{Timeout: patience, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
+)
+
+type object = map[string]any
+
+// A ledger is all that the load generator knows of what it measures.
+type ledger interface {
+	start() (pids []int)
+	transfer(from, to, nonce int) (id string, post object)
+	block(node, height int) (found block, ok bool)
+}
+
+type block struct {
+	hash, parent string
+	transfers    []string
+	seen         float64 // seconds after the load began
+}
+
+func main() {
+	name := os.Args[1]
+	check(flag.CommandLine.Parse(os.Args[2:]))
+	switch name {
+	case "cometbft":
+		measure(name, newComet())
+	case "geth":
+		measure(name, geth{newEthereum()})
+	case "anvil":
+		*validators = 1
+		measure(name, anvil{newEthereum()})
+	case "cometbft-node":
+		serveComet(must(strconv.Atoi(flag.Arg(0))), flag.Args()[1:])
+	}
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+func await(what string, happened func() bool) {
+	for began := time.Now(); !happened(); time.Sleep(10 * time.Millisecond) {
+		if time.Since(began) > patience {
+			log.Fatal("waited in vain for ", what)
+		}
+	}
+}
+
+func rpcPort(node int) int { return *firstPort + 2*node }
+func p2pPort(node int) int { return rpcPort(node) + 1 }
+
+// spawn starts a process that the kernel ends with this one, however this one ends.
+func spawn(format string, values ...any) *exec.Cmd {
+	words := strings.Fields(fmt.Sprintf(format, values...))
+	command := exec.Command(words[0], words[1:]...)
+	command.Stderr = os.Stderr
+	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	check(command.Start())
+	return command
+}
+
+func cpuSeconds(pids []int) float64 {
+	const userField, systemField, ticksPerSecond = 13, 14, 100
+	ticks := 0
+	for _, pid := range pids {
+		stat := strings.Fields(string(must(os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)))))
+		ticks += must(strconv.Atoi(stat[userField])) + must(strconv.Atoi(stat[systemField]))
+	}
+	return float64(ticks) / ticksPerSecond
+}
+
+func request(method string, params ...any) object {
+	return object{"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
+}
+
+func post(node int, body []byte) (*http.Response, error) {
+	url := fmt.Sprintf("http://127.0.0.1:%d", rpcPort(node))
+	return client.Post(url, "application/json", bytes.NewReader(body))
+}
+
+// call tells whether there was a result: a node may be starting, or lack a block as yet.
+func call[T any](node int, result *T, method string, params ...any) bool {
+	response, err := post(node, must(json.Marshal(request(method, params...))))
+	if err != nil {
+		return false
+	}
+	defer response.Body.Close()
+	var answer struct{ Result *T }
+	check(json.NewDecoder(response.Body).Decode(&answer))
+	if answer.Result != nil {
+		*result = *answer.Result
+	}
+	return answer.Result != nil
+}
