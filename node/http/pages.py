@@ -20,6 +20,7 @@ from node.http.web import Answer, Text, get
 from node.node import Node
 
 FILES: Final = files("node.http").joinpath("explorer")
+FILE_NAME: Final = re.compile(r"([\w-]+/)*[\w-]+\.\w+", re.ASCII)
 TYPES: Final = {
     ".css": "text/css",
     ".html": "text/html",
@@ -49,7 +50,7 @@ PathRest = Annotated[str, Text(str, "What the page is about.")]
 async def explorer_file(node: Node, name: str) -> web.Response:
     """Return a file of the explorer."""
     place, suffix = FILES.joinpath(name), name[name.rfind(".") :]
-    if ".." in name or suffix not in TYPES or not place.is_file():
+    if not FILE_NAME.fullmatch(name) or suffix not in TYPES or not place.is_file():
         raise NotFound(f"the explorer has no file {name}")
     return web.Response(
         body=place.read_bytes(), content_type=TYPES[suffix], charset="utf-8", headers=PAGE_HEADERS

@@ -8,6 +8,7 @@ import re
 import socket
 from contextlib import suppress
 from http.client import HTTPResponse
+from pathlib import Path
 
 import pytest
 
@@ -53,6 +54,11 @@ def test_explorer_may_load_nothing_from_elsewhere(served: Served) -> None:
         head = connection.recv(65536).decode()
     assert "default-src 'none'; script-src 'self'" in head
     assert "unsafe" not in head
+
+
+def test_explorer_serves_no_file_from_elsewhere(served: Served, tmp_path: Path) -> None:
+    (tmp_path / "private.html").write_text("not for everybody")
+    assert served.api.request("GET", f"/explorer/{tmp_path}/private.html").status == 404
 
 
 @pytest.mark.parametrize("sent", [b"", b"GET /heal", GET])
