@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from importlib.resources import files
-from itertools import islice
+from itertools import chain, islice
 from typing import Annotated, Final
 
 from aiohttp import web
 
+from ledger.accounts import Account
 from ledger.assets import Asset
-from ledger.errors import LedgerError
 from ledger.organisations import Organisation
-from ledger.values import Digest, parse_address
+from ledger.values import Address, Digest, format_address
 from node.http.problems import NotFound, ProblemKind, problem_kinds
+from node.http.records import LOOKED_AT_MAX
 from node.http.web import Answer, Text, get
 from node.node import Node
+from storage.schema import TRANSACTION
 
 FILES: Final = files("node.http").joinpath("explorer")
 FILE_NAME: Final = re.compile(r"([\w-]+/)*[\w-]+\.\w+", re.ASCII)
@@ -27,7 +28,9 @@ TYPES: Final = {
     ".js": "text/javascript",
     ".svg": "image/svg+xml",
 }
-PAGES: Final = "tx|account|block|asset|title|settlement|orders|organisations|developers|problems"
+PAGES: Final = (
+    "tx|account|block|asset|title|settlement|orders|organisations|validators|developers|problems"
+)
 """First part of the paths that the explorer draws."""
 PAGE_HEADERS: Final = {
     "Server": "mbi",
@@ -41,6 +44,7 @@ PAGE_HEADERS: Final = {
 }
 """Everything comes from this node, nothing from elsewhere."""
 FOUND_MAX: Final = 8
+BECH32: Final = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 
 
 PathRest = Annotated[str, Text(str, "What the page is about.")]
@@ -84,7 +88,7 @@ class Found(Answer):
 @get("/v1/search")
 async def search(node: Node, q: str) -> dict[str, list[Found]]:
     """Find blocks, transactions, accounts, organisations, assets and titles by beginnings."""
-    found = islice(_matches(node, q.strip()), FOUND_MAX)
+    found = islice(dict.fromkeys(_matches(node, q.strip())), FOUND_MAX)
     return {"items": [Found(kind=kind, name=name, page=page) for kind, name, page in found]}
 
 
@@ -95,7 +99,7 @@ def _matches(node: Node, text: str) -> Iterator[tuple[str, str, str]]:
     if re.fullmatch("[0-9a-f]{64}", text):
         digest = Digest(bytes.fromhex(text))
         height = node.chain.height_of(digest)
-        if node.chain.transaction(digest) or node.mempool.get_by_id(digest):
+        if node.mempool.get_by_id(digest):
             yield "Transaction", text, f"/tx/{text}"
     if height is not None and height <= node.progress.height:
         yield "Block", f"Block {height:,}", f"/block/{height}"
@@ -106,16 +110,24 @@ def _matches(node: Node, text: str) -> Iterator[tuple[str, str, str]]:
     for address, name in node.home.config.http.names.items():
         if _fits(text, name):
             yield "Account", name, f"/account/{address}"
-    for key in node.state.keys(Asset.key(text)):
-        asset = key[1:].decode()
-        yield "Title" if ":" in asset else "Asset", asset, f"/asset/{asset}"
-    with suppress(LedgerError):
-        if node.state.account(parse_address(text)) is not None:
-            yield "Account", text, f"/account/{text}"
+    first = islice(node.state.keys(Asset.prefix), LOOKED_AT_MAX)
+    exact = [Asset.key(text)] if node.state.asset(text) else []
+    for key in chain(exact, islice(node.state.keys(Asset.key(text)), FOUND_MAX), first):
+        if _fits(text, asset := key[1:].decode()):
+            yield "Title" if ":" in asset else "Asset", asset, f"/asset/{asset}"
+    if re.fullmatch(f"mbi1[{BECH32}]{{4,38}}", text):
+        lowest = sum(BECH32.index(letter) << 155 - 5 * at for at, letter in enumerate(text[4:36]))
+        for key in islice(node.state.keys(Account.prefix, lowest.to_bytes(20)[:-1]), FOUND_MAX):
+            if (address := format_address(Address(key[1:]))).startswith(text):
+                yield "Account", address, f"/account/{address}"
+    if re.fullmatch("[0-9a-f]{6,64}", text):
+        low, high = (TRANSACTION + bytes.fromhex(text.ljust(64, digit)) for digit in "0f")
+        for key, _ in node.home.store.iterate(low, high + b"\0", limit=FOUND_MAX):
+            yield "Transaction", key[1:].hex(), f"/tx/{key[1:].hex()}"
 
 
 def _fits(wanted: str, name: str) -> bool:
-    return any(word.startswith(wanted.lower()) for word in name.lower().split())
+    return re.search(rf"\b{re.escape(wanted)}", name, re.IGNORECASE) is not None
 
 
 # --- Texts that explain an answer -----------------------------------------------------------------

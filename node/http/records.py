@@ -359,6 +359,13 @@ async def organisation(node: Node, id: str) -> Organisation:
     return found
 
 
+@get("/v1/organisations/{id}/accounts")
+async def organisation_accounts(node: Node, id: str, page: PageRequest) -> Page[Account]:
+    """List the accounts that a member sponsors; a page may be short, or empty, before the last."""
+    found = records_of(node, Account, page)
+    return Page([one for one in found.items if one.organisation == id], found.last)
+
+
 class SettlementDetail(Answer):
     """A settlement, with who takes part."""
 

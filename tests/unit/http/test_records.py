@@ -96,3 +96,23 @@ def test_all_that_holders_have_is_the_supply(served: Served) -> None:
     assert name not in {one for one, _, _ in aside()}
     waiting_in = parts(served.node.home.store, Topic.account(served.alice.sender))
     assert bytes.fromhex(name) not in list(waiting_in), "what has ended would crowd out the rest"
+
+
+def test_accounts_of_an_organisation_are_those_that_it_sponsors(served: Served) -> None:
+    own = [one for one in everything(served, "/v1/accounts?") if one["organisation"] == "issuer"]
+    assert len(own) > 2
+    assert everything(served, "/v1/organisations/issuer/accounts?") == own
+
+
+def test_search_finds_what_pages_show_by_its_beginning(served: Served) -> None:
+    wanted = {
+        f"/tx/{served.payment}": [served.payment, served.payment[:7]],
+        f"/account/{served.bob}": [served.bob, served.bob[:9], "Bob"],
+        f"/asset/{MYR}": [MYR, "issuer/M", "myr"],
+        "/asset/gov-2/LAND:GRN-1024": ["GRN-10", "gov-2/LAND:"],
+        "/organisations#com-1": ["bank+on"],
+    }
+    for page, texts in wanted.items():
+        for text in texts:
+            found = [one["page"] for one in served.api.get(f"/v1/search?q={text}")["items"]]
+            assert found == [page], text
