@@ -207,13 +207,13 @@ def openapi_document() -> Schema:
     """Return the document of all routes."""
     schemas = Schemas()
     problem = {"application/problem+json": {"schema": schemas.of(ProblemDocument)}}
+    wait = {"description": "Seconds until it is worth asking again.", "schema": schemas.of(int)}
+    refusal = {"description": "refused", "headers": {"Retry-After": wait}, "content": problem}
     paths: dict[str, Schema] = {}
     for route in ROUTES:
         if route.media_type not in FOR_BROWSERS:
-            path = re.sub(
-                r":[^}]*", "", route.path
-            )  # what the value looks like is its schema's matter
-            paths.setdefault(path, {})[route.method.lower()] = _operation(route, schemas, problem)
+            path = re.sub(r":[^}]*", "", route.path)  # the form of a value is its schema's matter
+            paths.setdefault(path, {})[route.method.lower()] = _operation(route, schemas, refusal)
     return {
         "openapi": "3.1.0",
         "info": {
@@ -228,7 +228,7 @@ def openapi_document() -> Schema:
     }
 
 
-def _operation(route: Route, schemas: Schemas, problem: Schema) -> Schema:
+def _operation(route: Route, schemas: Schemas, refusal: Schema) -> Schema:
     success: Schema = {"description": "ok"}
     if isinstance(route.answer, type) and issubclass(route.answer, web.StreamResponse):
         success["content"] = {route.media_type: {}}
@@ -238,7 +238,7 @@ def _operation(route: Route, schemas: Schemas, problem: Schema) -> Schema:
         "operationId": route.function.__name__,
         "summary": inspect.getdoc(route.function),
         "parameters": [*_parameters(route, schemas)],
-        "responses": {"200": success, "default": {"description": "refused", "content": problem}},
+        "responses": {"200": success, "default": refusal},
     }
     if get_origin(route.answer) is Reply:
         operation["responses"]["202"] = {**success, "description": "accepted, not final yet"}
