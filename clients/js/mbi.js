@@ -1,4 +1,4 @@
-// Client of the MBI ledger for browsers and Node: keys, addresses, transactions, and checks of what a
+// Client of the MBI ledger for browsers and Node: keys, addresses and transactions; verify.js checks what a
 // node says. How operations are written on the wire comes from the node itself (GET /v1/schema).
 import * as ed25519 from "./vendor/noble-ed25519.js";
 
@@ -22,8 +22,9 @@ function join(...parts) {
   return all;
 }
 
-/** SHA-256 of a domain tag, padded to 16 bytes, and what follows it. */
-const taggedHash = (tag, ...parts) => digest("SHA-256", join(text.encode(tag.padEnd(16, "\0")), ...parts));
+/** A domain tag, padded to 16 bytes, and what follows it: all that is hashed or signed looks like this. */
+export const tagged = (tag, ...parts) => join(text.encode(tag.padEnd(16, "\0")), ...parts);
+export const taggedHash = (tag, ...parts) => digest("SHA-256", tagged(tag, ...parts));
 
 export const hashFile = async (file) => hex(await digest("SHA-256", new Uint8Array(await file.arrayBuffer())));
 
@@ -37,7 +38,7 @@ function head(value, fixed, limit, codes) {
   return Uint8Array.of(codes[width], ...bytes);
 }
 
-/** Encode null, booleans, integers from 0 (number or BigInt), texts, Uint8Arrays and arrays of them. */
+/** Encode null, booleans, integers from -1 (number or BigInt), texts, Uint8Arrays and arrays of them. */
 export function pack(value) {
   if (value === null) return Uint8Array.of(0xc0);
   if (typeof value === "boolean") return Uint8Array.of(value ? 0xc3 : 0xc2);
@@ -46,6 +47,43 @@ export function pack(value) {
   if (Array.isArray(value)) return join(head(value.length, 0x90, 16, { 2: 0xdc, 4: 0xdd }), ...value.map(pack));
   const bytes = text.encode(value);
   return join(head(bytes.length, 0xa0, 32, { 1: 0xd9, 2: 0xda, 4: 0xdb }), bytes);
+}
+
+/** Decode what `pack` writes, and nothing else; integers beyond 2^53 are BigInts. */
+export function unpack(bytes) {
+  let at = 0;
+  function take(size) {
+    if (size > bytes.length - at) throw new Error("the bytes end within a value");
+    at += size;
+    return bytes.subarray(at - size, at);
+  }
+  function integer(width) {
+    const found = BigInt(`0x${hex(take(width))}`);
+    return found > Number.MAX_SAFE_INTEGER ? found : Number(found);
+  }
+  function list(length) {
+    const items = [];
+    while (items.length < length) items.push(value());
+    return items;
+  }
+  const words = (size) => new TextDecoder("utf-8", { ignoreBOM: true }).decode(take(size));
+  function value() {
+    const [code] = take(1);
+    if (code < 0x80) return code;
+    if (code === 0xff) return -1; // in a receipt: no operation has failed
+    if (code >= 0x90 && code < 0xa0) return list(code - 0x90);
+    if (code >= 0xa0 && code < 0xc0) return words(code - 0xa0);
+    if (code === 0xc0) return null;
+    if (code === 0xc2 || code === 0xc3) return code === 0xc3;
+    if (code >= 0xc4 && code <= 0xc6) return take(integer(1 << (code - 0xc4)));
+    if (code >= 0xcc && code <= 0xcf) return integer(1 << (code - 0xcc));
+    if (code >= 0xd9 && code <= 0xdb) return words(integer(1 << (code - 0xd9)));
+    if (code === 0xdc || code === 0xdd) return list(integer(2 << (code - 0xdc)));
+    throw new Error(`no value begins with byte ${code}`);
+  }
+  const found = value();
+  if (hex(pack(found)) !== hex(bytes)) throw new Error("the bytes are not one value in its shortest form");
+  return found;
 }
 
 // --- Addresses: bech32m with the prefix mbi ---------------------------------------------------------
@@ -126,7 +164,7 @@ export async function sign(schema, chainId, key, { sender, nonce, until_ms: unti
   const union = { kind: "union", members: schema.operations };
   const written = operations.map((operation) => toWire(operation, union));
   const body = [1, parseAddress(sender), BigInt(nonce), until, written, memo, [unhex(key.publicKey)]];
-  const preimage = join(text.encode("MBI-TX-v1".padEnd(16, "\0")), unhex(chainId), pack(body));
+  const preimage = tagged("MBI-TX-v1", unhex(chainId), pack(body));
   const signature = await ed25519.signAsync(preimage, unhex(key.secret));
   return { id: hex(await digest("SHA-256", preimage)), tx: hex(pack([...body, [signature]])) };
 }
@@ -162,41 +200,4 @@ export class Client {
   submit(signed) {
     return this.ask("/v1/transactions?wait=finalized", { tx: signed.tx });
   }
-}
-
-// --- Checking a block -----------------------------------------------------------------------------
-
-/**
- * Check that a quorum of the validators signed a block: each signature, and the rule of both chambers.
- * `block` is the answer of /v1/blocks/N, `chainId` the network's. Returns { isFinal, text }.
- */
-export async function verifyBlock(block, chainId) {
-  const refuse = (text) => ({ isFinal: false, text });
-  const { certificate, header_bytes: header } = block;
-  const hash = hex(await taggedHash("MBI-HEAD-v1", unhex(chainId), unhex(header)));
-  if (hash !== block.hash) return refuse("The header is not the one of this hash.");
-  if (!certificate) return refuse("No certificate is stored yet: ask again after the next block.");
-  if (certificate.block_hash !== hash) return refuse(`Block ${certificate.height} has its certificate: verify it there.`);
-  const place = new DataView(new ArrayBuffer(25));
-  place.setBigUint64(0, BigInt(certificate.epoch));
-  place.setBigUint64(8, BigInt(certificate.view));
-  place.setUint8(16, 3); // a vote to finalize
-  place.setBigUint64(17, BigInt(certificate.parent_view));
-  const tag = text.encode("MBI-VOTE-v1".padEnd(16, "\0"));
-  const message = join(tag, unhex(chainId), new Uint8Array(place.buffer), unhex(hash));
-  const signed = { government: 0, commercial: 0 };
-  const total = { government: 0, commercial: 0 };
-  for (const { name, chamber, consensus_key: key, signature } of certificate.validators) {
-    total[chamber] += 1;
-    if (!signature) continue;
-    const isGenuine = await ed25519.verifyAsync(unhex(signature), message, unhex(key));
-    if (!isGenuine) return refuse(`The signature of ${name} is not genuine.`);
-    signed[chamber] += 1;
-  }
-  const all = signed.government + signed.commercial;
-  const isQuorum = 3 * all > 2 * (total.government + total.commercial)
-    && 2 * signed.government >= total.government && 2 * signed.commercial >= total.commercial;
-  const found = `${all} signatures are genuine, ${signed.government} government and ${signed.commercial} commercial`;
-  if (!isQuorum) return refuse(`${found}, but that is no quorum.`);
-  return { isFinal: true, text: `Verified here: ${found}. That is a quorum of both chambers.` };
 }

@@ -80,7 +80,8 @@ class Signer(Answer):
     organisation: str
     organisation_name: str
     chamber: Chamber
-    consensus_key: str
+    consensus_key: bytes
+    node_key: bytes
     signature: str | None
 
 
@@ -192,7 +193,6 @@ def _certificate(node: Node, height: Height) -> Certificate | None:
             Signer.of(
                 member,
                 organisation_name=name_of_organisation(node, member.organisation),
-                consensus_key=member.consensus_key.hex(),
                 signature=None if vote is None else vote.signature.hex(),
             )
         )

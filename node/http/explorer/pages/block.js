@@ -1,7 +1,6 @@
 // One block: who signed it, what is in it, and a check that needs no trust in this node.
 import { html, useState } from "../vendor/preact-htm.js";
 import { ask, useAnswer, useList, useLive } from "../live.js";
-import { verifyBlock } from "../client/mbi.js";
 import {
   CHAMBERS, Facts, Id, Missing, More, Part, Transactions, capital, count, day, membersOf, number, when,
 } from "../parts.js";
@@ -50,18 +49,23 @@ function Signatures({ block }) {
             </span></li>`)}</ul>
       </section>`;
     })}</div>
-    <${Verify} block=${block}/><//>`;
+    <${Verify} key=${block.hash} block=${block}/><//>`;
 }
 
-/** Nothing here is taken from the node's word but the set of validators, which the genesis file names. */
+/** Who the validators are is the node's word; a proof file needs not even that. */
 function Verify({ block }) {
   const [said, setSaid] = useState(null);
   const verify = async () => {
     setSaid({ text: "Checking each signature…" });
-    await new Promise((drawn) => setTimeout(drawn, 30));
-    const found = await ask("/v1/status").then(({ chain_id }) => verifyBlock(block, chain_id))
-      .catch((error) => ({ isFinal: false, text: error.message }));
-    setSaid({ text: found.text, kind: found.isFinal ? "state good" : "state bad" });
+    try {
+      const { verifyBlock } = await import("../client/verify.js");
+      const blockAt = (height) => ask(`/v1/blocks/${height}`);
+      const { government, commercial } = await verifyBlock(block, (await ask("/v1/status")).chain_id, blockAt);
+      const text = `Verified here: ${government} government and ${commercial} commercial signatures are genuine.`;
+      setSaid({ kind: "state good", text: `${text} That is a quorum of both chambers.` });
+    } catch (error) {
+      setSaid({ kind: "state bad", text: error.message });
+    }
   };
   return html`<div class="verify">
     ${!said?.kind && html`<button class="button main" type="button" disabled=${said !== null} onClick=${verify}>
