@@ -1,21 +1,13 @@
 // The shell around every page: where one is, how the network is, and the way to anything by its name.
 import { html, render, useRef, useState } from "./vendor/preact-htm.js";
 import { ask, follow, live, useLive } from "./live.js";
-import { asSentence, copyText, number, when } from "./parts.js";
-import { account } from "./pages/account.js";
-import { asset } from "./pages/asset.js";
-import { block } from "./pages/block.js";
-import { developers } from "./pages/developers.js";
-import { orders } from "./pages/orders.js";
-import { organisations } from "./pages/organisations.js";
-import { overview } from "./pages/overview.js";
-import { problem } from "./pages/problem.js";
-import { settlement } from "./pages/settlement.js";
-import { transaction } from "./pages/transaction.js";
+import { Missing, asSentence, copyText, number, when } from "./parts.js";
 
+/** For the first part of a path, the module in pages/ that draws it; each is loaded when it is first shown. */
 const PAGES = {
-  "": overview, tx: transaction, account, block, asset, title: asset, settlement, orders, organisations, developers,
-  problems: problem,
+  "": "overview", tx: "transaction", account: "account", block: "block", asset: "asset", title: "asset",
+  settlement: "settlement", orders: "orders", organisations: "organisations", validators: "organisations",
+  developers: "developers", problems: "problem",
 };
 const MENU = [["/", "Overview"], ["/organisations", "Organisations"],
   ["/orders", "Orders"], ["/developers", "Developers"]];
@@ -120,26 +112,30 @@ function Footer() {
 // --- Ways -----------------------------------------------------------------------------------------
 
 /** Show another page without losing the event stream. */
-export function go(href) {
+async function go(href) {
   history.pushState(null, "", href);
-  draw();
+  await draw();
   scrollTo(0, 0);
   document.getElementById("content").focus({ preventScroll: true }); // a screen reader goes on from there
 }
 
-function App({ path }) {
+function App({ path, Page }) {
   const { isStale } = useLive();
   const [name, ...rest] = path.slice(1).split("/").map(decodeURIComponent);
-  const Page = PAGES[name] ?? problem;
   return html`<${Shell} path=${path}/>
     <main id="content" class=${isStale ? "stale" : ""} tabindex="-1">
       <${Page} key=${path} id=${rest.join("/")} kind=${name}/></main>
     <${Footer}/>`;
 }
 
-function draw() {
-  render(html`<${App} path=${location.pathname}/>`, document.body);
+async function draw() {
+  const path = location.pathname;
+  const name = PAGES[path.split("/")[1]] ?? "problem";
+  const Page = await import(`./pages/${name}.js`).then((module) => module[name], () => Unreachable);
+  if (path === location.pathname) render(html`<${App} path=${path} Page=${Page}/>`, document.body);
 }
+
+const Unreachable = () => html`<${Missing} error=${{ detail: "This node did not answer. Load the page again." }}/>`;
 
 /** The heading of a page is its title; it may come with an answer, and change with the next. */
 new MutationObserver(() => {

@@ -1,5 +1,5 @@
 // What the node says now: one event stream for all pages, and requests that remember names.
-import { useEffect, useRef, useState } from "./vendor/preact-htm.js";
+import { useEffect, useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
 
 const SILENCE_MS = 5000; // without a word for so long, figures are old
 const BLOCKS_KEPT = 40;
@@ -24,7 +24,7 @@ export async function ask(path, options) {
 /** Ask when a page is shown and whenever `when` changes: { data, error }. */
 export function useAnswer(path, when) {
   const [answer, setAnswer] = useState({});
-  useEffect(() => {
+  useLayoutEffect(() => { // asks at once, not a frame later
     let isShown = true;
     const keep = (next) => isShown && setAnswer((now) => ({ ...now, path, ...next }));
     if (path) ask(path).then((data) => keep({ data, error: null }), (error) => keep({ error }));
@@ -55,28 +55,36 @@ export function useLive() {
   useEffect(() => {
     const watch = () => redraw((count) => count + 1);
     watchers.add(watch);
+    watch(); // news may have come since it was drawn
     return () => watchers.delete(watch);
   }, []);
   return live;
 }
 
-/** Count up when there is news, but once a second at most: a busy chain must not be asked with every block. */
+/** Follow news, but once a second at most: a busy chain must not be asked with every block. */
 export function useSecond(news) {
-  const [second, setSecond] = useState(0);
-  const last = useRef(0);
+  const [shown, setShown] = useState(news);
+  const last = useRef(Date.now());
   useEffect(() => {
-    const isFirst = !last.current; // the page has just asked
-    if (isFirst) last.current = Date.now();
-    const wait = Math.max(0, last.current + 1000 - Date.now());
-    const timer = !isFirst && setTimeout(() => { last.current = Date.now(); setSecond((now) => now + 1); }, wait);
-    return () => wait || clearTimeout(timer);
+    if (news === shown) return undefined;
+    const timer = setTimeout(() => {
+      last.current = Date.now();
+      setShown(news);
+    }, last.current + 1000 - Date.now());
+    return () => clearTimeout(timer);
   }, [news]);
-  return second;
+  return shown;
 }
 
+let frame = null;
+
+/** Pages are drawn once per frame at most; a hidden tab has no frames, so nothing may pile up for one. */
 function tell(changes) {
   Object.assign(live, changes);
-  for (const watch of watchers) watch();
+  frame ??= requestAnimationFrame(() => {
+    frame = null;
+    for (const watch of watchers) watch();
+  });
 }
 
 function addBlocks(blocks) {
@@ -88,15 +96,7 @@ function addBlocks(blocks) {
 export async function follow() {
   const stream = new EventSource("/v1/events?topics=blocks,consensus");
   const hear = (changes) => tell({ ...changes, heard: Date.now(), isStale: false });
-  let waiting = [];
-  stream.addEventListener("block", (event) => {
-    // Many blocks a second would redraw many times: once per frame is enough.
-    if (!waiting.length) requestAnimationFrame(() => {
-      hear({ blocks: addBlocks(waiting) });
-      waiting = [];
-    });
-    waiting.push(JSON.parse(event.data));
-  });
+  stream.addEventListener("block", (event) => hear({ blocks: addBlocks([JSON.parse(event.data)]) }));
   stream.addEventListener("consensus", (event) => hear({ network: JSON.parse(event.data) }));
   stream.addEventListener("alive", () => hear({}));
   stream.addEventListener("lagged", () => location.reload());

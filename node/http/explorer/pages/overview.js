@@ -5,7 +5,6 @@ import {
   Blocks, CHAMBERS, Command, Meter, Part, Plot, RECORD, Record, SEATS_MAX, Transactions, Validators,
     asSentence, capital, count, membersOf, number,
 } from "../parts.js";
-import { sendTestPayment } from "../pay.js";
 
 const LIST = 9; // rows that fit beside each other on a laptop
 
@@ -122,7 +121,8 @@ function TestPayment({ kind }) {
   const [said, setSaid] = useState(null);
   const pay = async () => {
     setSaid("Paying…");
-    await sendTestPayment().then(() => setSaid("Final."), (error) => setSaid(error.message));
+    await import("../pay.js").then(({ sendTestPayment }) => sendTestPayment())
+      .then(() => setSaid("Final."), (error) => setSaid(error.message));
   };
   return html`<button class="button ${kind}" type="button" disabled=${said === "Paying…"} onClick=${pay}>
     Send a test payment</button> <span class="small soft" role="status">${said}</span>`;
