@@ -103,7 +103,7 @@ compose-test: setup ## the compose network on a Docker engine, which must be the
 
 .PHONY: web-test
 web-test: setup ## the explorer in a real browser, the JavaScript client, a generated one; may install Chromium
-	MBI=$(BIN)/mbi tests/web/run
+	MBI=$(BIN)/mbi tests/web/run $(ARGS)
 
 .PHONY: deploy-test
 deploy-test: setup ## what takes longer on that engine: Prometheus, load, Kubernetes commands
