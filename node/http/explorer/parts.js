@@ -1,6 +1,6 @@
 // The small parts that all pages are made of: amounts, ids, times, seats, rows, plots.
 import { html } from "./vendor/preact-htm.js";
-import { sentence } from "./words.js";
+import { mainEvent, sentence } from "./words.js";
 
 // --- Values ---------------------------------------------------------------------------------------
 
@@ -34,7 +34,8 @@ export const Amount = ({ amount, asset, assets }) => html`<span class="amount">
 
 /** The amount that a transaction is about, if there is one. */
 export function MainAmount({ item }) {
-  const moved = [...item.events, ...item.operations].find((one) => one.amount !== undefined && one.asset);
+  const aside = item.events.find((one) => one.type === "set_aside");
+  const moved = [mainEvent(item), aside, ...item.operations].find((one) => one?.amount !== undefined && one.asset);
   return moved && html`<${Amount} ...${moved} assets=${item.decimals}/>`;
 }
 
@@ -60,7 +61,7 @@ export const ago = (ms) => (Date.now() - ms < 1000 ? "now" : span(Date.now() - m
 export function Until({ ms }) {
   if (ms === null || ms > 8e15) return "no end";
   const days = Math.ceil((ms - Date.now()) / 86400000);
-  if (days < 0) return html`ended ${day(ms)}`;
+  if (days <= 0) return html`ended ${day(ms)}`;
   return html`${day(ms)}${days <= 60 && html` <span class="soon">in ${span(ms - Date.now())}</span>`}`;
 }
 
@@ -73,8 +74,12 @@ export function Id({ value, what = "id", whole = false }) {
 export const Copy = ({ text, what }) =>
   html`<button class="copy" type="button" data-copy=${text} aria-label="Copy ${what}"></button>`;
 
-export const Command = ({ children }) =>
-  html`<p class="command"><code>${children}</code><${Copy} text=${[children].flat().join("")} what="command"/></p>`;
+/** A line to paste; it is never broken within an option. */
+export function Command({ children }) {
+  const text = [children].flat().join("");
+  const pieces = text.split(/(--\S+)/).map((piece, at) => (at % 2 ? html`<span>${piece}</span>` : piece));
+  return html`<p class="command"><code>${pieces}</code><${Copy} text=${text} what="command"/></p>`;
+}
 
 /** Plain HTTP has no navigator.clipboard, except on localhost. */
 export async function copyText(button) {
@@ -211,4 +216,4 @@ export const Proof = ({ href, name, children }) => html`<${Part} title="Proof"><
 /** What stands where nothing can be shown yet: a refusal in words, or nothing for the first moment. */
 export const Missing = ({ error }) => error
   && html`<h1>${error.status === 404 ? "Nothing here" : "This cannot be shown"}</h1>
-    <p class="lead">${error.detail}</p>`;
+    <p class="lead">${asSentence(error.detail)}</p>`;

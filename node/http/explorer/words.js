@@ -43,9 +43,14 @@ const ADDRESS = /^mbi1/;
 /** Accounts get their names when the sentence is written: they come with each answer. */
 const account = (address) => (parties) => html`<${Account} address=${address} parties=${parties}/>`;
 
-/** What a transaction did, as one line; the first event stands for all, and the rest are counted. */
+const deliveries = (item) => item.events.filter((one) => one.type === "delivered");
+
+/** The event that stands for all of a transaction. */
+export const mainEvent = (item) => deliveries(item)[0] ?? item.events[0];
+
+/** What a transaction did, as one line; further operations or deliveries are counted. */
 export function sentence(item, { isHeading = false } = {}) {
-  const event = item.events.find((one) => one.type === "delivered") ?? item.events[0];
+  const event = mainEvent(item);
   const operation = item.operations[0];
   let [who, verb, whom] = [item.sender, "sent a transaction", ""];
   if (event && EVENTS[event.type]) [who, verb, whom] = EVENTS[event.type](event, item);
@@ -54,7 +59,7 @@ export function sentence(item, { isHeading = false } = {}) {
     [verb, whom] = OPERATIONS[operation.type]?.(operation) ?? [operation.type.replaceAll("_", " "), ""];
     verb = `${{ pending: "wants to", finalized: "did" }[item.status] ?? "could not"} ${verb}`;
   }
-  const more = Math.max(item.events.length, item.operations.length) - 1;
+  const more = Math.max(deliveries(item).length, item.operations.length) - 1;
   const act = isHeading ? verb : html`<a class="opens" href="/tx/${item.id}">${verb}</a>`;
   const object = typeof whom === "function" ? whom(item.parties) : whom;
   const subject = ADDRESS.test(who) ? account(who)(item.parties) : who;

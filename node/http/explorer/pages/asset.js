@@ -10,29 +10,31 @@ export function asset({ id }) {
   const second = useSecond(useLive().blocks[0]?.height);
   const { data: found, error } = useAnswer(`/v1/assets/${id}`, second);
   const history = useList(`/v1/history/asset/${encodeURIComponent(id)}?limit=20`, second);
-  if (!found) return html`<${Missing} error=${error}/>`;
+  const holders = useList(`/v1/assets/${encodeURIComponent(id)}/holders?limit=20`, second);
+  if (!found || !holders.items) return html`<${Missing} error=${error}/>`;
   const { asset, parties } = found;
   const isTitle = asset.document !== null;
   const bindings = asset.encumbrances.filter((one) => one.until_ms === null || one.until_ms >= Date.now());
+  const isRegister = !isTitle && REGISTERS.includes(asset.asset_class);
   const lead = isTitle ? `A title in “${asset.name}”, registered by`
-    : `${capital(asset.asset_class.replace("_", "-"))}, issued by`;
+    : isRegister ? "A register of titles, kept by" : `${capital(asset.asset_class.replace("_", "-"))}, issued by`;
   return html`
-    ${isTitle && html`<${Verdict} supply=${asset.supply} bindings=${bindings}/>`}
+    ${isTitle && html`<${Verdict} supply=${asset.supply} bindings=${bindings} holders=${holders}/>`}
     <h1>${isTitle ? codeOf(id) : asset.name}</h1>
     <p class="lead">${lead} <${Account} address=${asset.issuer} parties=${parties}/>.</p>
     <div class="columns"><div>
-      ${!isTitle && REGISTERS.includes(asset.asset_class) && html`<${Titles} register=${id} when=${second}/>`}
-      <${Holders} id=${id} asset=${asset} isTitle=${isTitle} height=${second}/>
+      ${isRegister && html`<${Titles} register=${id} when=${second}/>`}
+      <${Holders} id=${id} asset=${asset} isTitle=${isTitle} ...${holders}/>
       ${bindings.length > 0 && html`<${Part} title="Charges and caveats" note="in the order in which they rank">
         <ol class="ranks">
         ${bindings.map((one) => html`<li class=${one.is_charge ? "" : "stops"}>
           <h3>${one.is_charge ? "Charge" : "Caveat"}</h3>
           <p><${Account} address=${one.holder} parties=${parties}/> must sign before it changes hands.</p>
-          <p class="soft small">until <${Until} ms=${one.until_ms}/></p></li>`)}</ol><//>`}
+          <p class="soft small">until ${one.until_ms ? html`<${Until} ms=${one.until_ms}/>` : "it is discharged"}</p></li>`)}</ol><//>`}
       <${Part} title="History">
         <${Transactions} items=${history.items ?? []}
           last=${(item) => html`<time class="date">${day(item.time_ms)}</time>`}/>
-        ${history.items?.length === 0 && html`<p>Nothing since the network began.</p>`}
+        ${history.items?.length === 0 && html`<p>${isRegister ? "Each title has its own." : "Nothing yet."}</p>`}
         <${More} onClick=${history.more}>Earlier<//><//>
     </div><aside>
       ${isTitle && html`<${Proof} href="/v1/state/${hex(new TextEncoder().encode(`\x03${id}`))}/proof" name=${codeOf(id)}>
@@ -45,8 +47,8 @@ export function asset({ id }) {
         ["Document", html`<${Id} value=${asset.document} what="document hash"/>`],
       ] : [
         ["Id", html`<${Id} value=${id} what="asset id" whole=${true}/>`],
-        ["In all", units(asset.supply, asset.decimals)],
-        ["Decimals", asset.decimals],
+        !isRegister && ["In all", units(asset.supply, asset.decimals)],
+        !isRegister && ["Decimals", asset.decimals],
         ...rulesOf(asset),
       ]}/><//>
     </aside></div>`;
@@ -61,9 +63,8 @@ function Titles({ register, when }) {
 }
 
 /** Owners have parts of a title; holders have amounts, and what waits in settlements is nobody's. */
-function Holders({ id, asset, isTitle, height }) {
-  const { items, more } = useList(`/v1/assets/${encodeURIComponent(id)}/holders?limit=20`, height);
-  if (!items?.length) return null;
+function Holders({ id, asset, isTitle, items, more }) {
+  if (!items.length) return null;
   const rows = items.map((one) => ({ cells: [
     html`<span><${Account} address=${one.account} parties=${{ [one.account]: one }}/>
       <span class="memo">${one.organisation_name}</span></span>`,
@@ -88,11 +89,14 @@ function part(shares, supply) {
   return some === all ? "all of it" : `${some / divisor(some, all)}/${all / divisor(some, all)}`;
 }
 
-function Verdict({ supply, bindings }) {
+function Verdict({ supply, bindings, holders }) {
   if (supply === "0") return html`<p class="verdict bad">No longer in the register</p>`;
   const ends = bindings.filter((one) => !one.is_charge).map((one) => one.until_ms ?? Infinity);
   if (ends.length) return html`<p class="verdict bad">
     Cannot be sold ${Math.max(...ends) < Infinity ? `before ${day(Math.max(...ends))}` : "now"}</p>`;
+  const owned = holders.items.reduce((sum, one) => sum + BigInt(one.amount), 0n);
+  if (!holders.more && owned < BigInt(supply)) return html`<p class="verdict">
+    ${owned ? "Partly put" : "Put"} aside for a settlement or a court order</p>`;
   if (bindings.length) return html`<p class="verdict">Sold only with the word of who holds a charge</p>`;
   return html`<p class="verdict good">Free to be sold</p>`;
 }
