@@ -70,6 +70,7 @@ class Aside(Answer):
     """Value of an account that waits in a settlement or court order."""
 
     settlement: Digest
+    is_order: bool
     asset: str
     decimals: int
     amount: Amount

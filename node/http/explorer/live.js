@@ -26,7 +26,7 @@ export function useAnswer(path, when) {
   const [answer, setAnswer] = useState({});
   useLayoutEffect(() => { // asks at once, not a frame later
     let isShown = true;
-    const keep = (next) => isShown && setAnswer((now) => ({ ...now, path, ...next }));
+    const keep = (next) => isShown && setAnswer((now) => ({ ...(now.path === path && now), path, ...next }));
     if (path) ask(path).then((data) => keep({ data, error: null }), (error) => keep({ error }));
     return () => { isShown = false; };
   }, [path, when]);
@@ -35,13 +35,15 @@ export function useAnswer(path, when) {
 
 /** A list that grows by a button: { items, more }. Its first page follows `when` until the second is there. */
 export function useList(path, when) {
-  const [older, setOlder] = useState([]);
+  const [kept, keep] = useState({});
+  if (kept.path && kept.path !== path) keep({});
+  const older = kept.path === path ? kept.older : [];
   const held = useRef(when);
   if (!older.length) held.current = when;
   const first = useAnswer(path, held.current).data;
   const pages = first ? [first, ...older] : [];
   const next = pages.at(-1)?.next_cursor;
-  const more = next ? async () => setOlder([...older, await ask(`${path}&cursor=${next}`)]) : null;
+  const more = next ? async () => keep({ path, older: [...older, await ask(`${path}&cursor=${next}`)] }) : null;
   return { items: first && pages.flatMap((page) => page.items), more };
 }
 

@@ -12,13 +12,12 @@ export function account({ id }) {
   if (!data) return html`<${Missing} error=${error}/>`;
   const { account, aside, balances } = data;
   const assets = Object.fromEntries([...balances, ...aside].map((one) => [one.asset, one.decimals]));
-  const money = balances.filter((balance) => !isTitle(balance.asset));
+  const money = balances.filter((balance) => !isTitle(balance.asset)).sort((a, b) => b.amount - a.amount);
   const titles = balances.filter((balance) => isTitle(balance.asset) && balance.amount !== "0");
-  const figures = money.slice(0, 3);
+  const figures = money.slice(0, 1);
   return html`
     <div class="halves"><div>
-      <h1>${data.name ? `${data.name}, ` : "Account of "}
-        <a href="/organisations#${account.organisation}">${data.organisation_name}</a></h1>
+      <h1>${data.name ?? "Account"}</h1>
       <p class="address"><${Id} value=${id} what="address" whole=${true}/></p>
       ${account.status === "suspended" && html`<p class="state bad">Suspended by its organisation</p>`}
     </div><dl class="figures">
@@ -29,8 +28,8 @@ export function account({ id }) {
       ${aside.slice(0, 1).map((one) => html`<div><dt>Put aside</dt>
         <dd><strong><${Amount} ...${one} assets=${assets}/></strong></dd><dd><${Reason} ...${one}/></dd></div>`)}</dl></div>
     <div class="columns"><${Statement} id=${id} height=${data.height} money=${money}/><aside>
-      ${aside.length > 1 && html`<${Part} title="Also put aside"><${Facts} rows=${aside.slice(1).map((one) =>
-        [html`<${Amount} ...${one} assets=${assets}/>`, html`<${Reason} ...${one}/>`])}/><//>`}
+      ${aside.length > 1 && html`<${Part} title="Also put aside">${aside.slice(1).map((one) =>
+        html`<p><${Amount} ...${one} assets=${assets}/> <${Reason} ...${one}/></p>`)}<//>`}
       ${money.length > figures.length && html`<${Part} title="Also holds"><${Facts}
         rows=${money.slice(figures.length).map((one) => [one.name, html`<${Amount} ...${one} assets=${assets}/>`])}/><//>`}
       ${titles.length > 0 && html`<${Part} title="Titles"><${Facts} rows=${titles.map((one) =>
@@ -41,13 +40,14 @@ export function account({ id }) {
           changes of the account ${account.admin_threshold}.</p>
         <${Facts} rows=${account.keys.map((key) => [`Weight ${key.weight}`,
           html`<${Id} value=${key.public_key} what="key"/>`])}/><//>
-      <${Part} title="Since">
+      <${Part} title="Sponsor">
+        <p><a href="/organisations#${account.organisation}">${data.organisation_name}</a></p>
         <p>Registered in block <a href="/block/${account.created_height}">${number(account.created_height)}</a></p><//>
     </aside></div>`;
 }
 
-const Reason = ({ settlement, until_ms: until }) =>
-  html`for <a href="/settlement/${settlement}">a settlement</a>, until <${Until} ms=${until}/>`;
+const Reason = ({ settlement, is_order: isOrder, until_ms: until }) => html`
+  for <a href="/settlement/${settlement}">${isOrder ? "a court order" : "a settlement"}</a>, until <${Until} ms=${until}/>`;
 
 const MONTHS = 12;
 
@@ -59,7 +59,7 @@ function months() {
 
 /** Everything that touched the account, or what moved one kind of money, with the balance after each. */
 function Statement({ id, height, money }) {
-  const [asset, setAsset] = useState(money.find((one) => one.amount !== "0")?.asset ?? "");
+  const [asset, setAsset] = useState(money[0]?.asset ?? "");
   const [month, setMonth] = useState("");
   const query = new URLSearchParams({ limit: 20, ...asset && { asset } });
   if (month) {
@@ -99,7 +99,7 @@ async function download(id, query) {
     page = await ask(`/v1/accounts/${id}/transactions?${rest}`);
     for (const item of page.items) {
       for (const own of item.changes.filter((one) => one.account === id)) {
-        const other = item.changes.find((one) => one.account !== id && one.asset === own.asset)?.account;
+        const other = otherOf(item, own);
         const plain = (amount) => amount && units(amount.replace("-", ""), item.decimals[own.asset]).replaceAll(",", "");
         lines.push([new Date(item.time_ms).toISOString(), item.id, own.asset,
           (own.amount.startsWith("-") ? "-" : "") + plain(own.amount), plain(item.balance),
@@ -115,17 +115,24 @@ async function download(id, query) {
   setTimeout(() => URL.revokeObjectURL(link.href), 1000);
 }
 
+/** With whom a change of a balance was: who got what went out, or gave what came in. */
+function otherOf(item, { account, asset, amount }) {
+  const moves = item.events.filter((one) => one.asset === asset && ["transferred", "delivered"].includes(one.type))
+    .map((one) => ({ from: one.source ?? one.giver, to: one.to }))
+    .filter((move) => move.from !== move.to);
+  const [own, other] = amount.startsWith("-") ? ["from", "to"] : ["to", "from"];
+  return moves.find((move) => move[own] === account)?.[other];
+}
+
 function Entry({ item, id, asset }) {
   const own = item.changes.filter((one) => one.account === id && (!asset || one.asset === asset));
-  const isOut = own[0]?.amount.startsWith("-");
-  const other = own.length && item.changes.find((one) => one.account !== id && one.asset === own[0].asset
-    && one.amount.startsWith("-") !== isOut);
+  const other = own.length && otherOf(item, own[0]);
   const side = (isOut) => own.filter((one) => one.amount.startsWith("-") === isOut)
     .map((one) => html`<div>${change(one.amount, item.decimals[one.asset])}${!asset && ` ${codeOf(one.asset)}`}</div>`);
   return html`<tr>
     <td><a class="opens" href="/tx/${item.id}">
       <time>${new Date(item.time_ms).toTimeString().slice(0, 5)}</time></a></td>
-    <td>${other ? html`<${Account} address=${other.account} parties=${item.parties}/>`
+    <td>${other ? html`<${Account} address=${other} parties=${item.parties}/>`
       : sentence(item, { isHeading: true })}
       ${item.memo && html`<span class="memo">${item.memo}</span>`}
       ${item.status === "failed" && html`<span class="memo bad">failed: ${item.code}</span>`}</td>
