@@ -1,7 +1,7 @@
 // For those who write programs: every route, with what it takes and a line to paste.
 import { html, useState } from "../vendor/preact-htm.js";
 import { ask, useAnswer, useLive } from "../live.js";
-import { Command, Facts, Id, Part } from "../parts.js";
+import { Account, Command, Facts, Id, Part } from "../parts.js";
 
 const plain = (text = "") => text.replaceAll("`", "");
 
@@ -18,16 +18,41 @@ export function developers() {
       Generators read <a href="/openapi.json">/openapi.json</a>.</p>
     ${accounts && html`<${Part} title="Development accounts" note="on this network only: their keys are no secret">
       <${Facts} rows=${accounts.items.map((one) => [html`<a href="/account/${one.address}">${one.name}</a>`,
-        html`<${Id} value=${one.address} what="address"/>`])}/><//>`}
+        html`<${Id} value=${one.address} what="address" whole=${true}/>`])}/>
+      <${Faucet}/><//>`}
     <${Part} title="Routes"><ol class="operations">${routes.map((route) => html`
       <li key=${route.method + route.path}><${Route} ...${route} document=${data}/></li>`)}</ol><//>`;
+}
+
+/** One field and one button; `onAsk` gets what was typed. */
+function Question({ label, first, button, onAsk }) {
+  const submit = (event) => {
+    event.preventDefault();
+    onAsk(event.target.elements.text.value.trim());
+  };
+  return html`<form class="filters" onSubmit=${submit}>
+    <input class="field" name="text" aria-label=${label} placeholder=${label} defaultValue=${first} required/>
+    <button class="button">${button}</button></form>`;
+}
+
+function Faucet() {
+  const [said, setSaid] = useState("The faucet gives money for trying out, and opens the account of a new key.");
+  const give = async (who) => {
+    const body = JSON.stringify({ [who.startsWith("mbi1") ? "address" : "public_key"]: who, amount: "10000" });
+    const told = ({ address, outcome }) =>
+      html`The gift to <${Account} address=${address}/> is <a href="/tx/${outcome.id}">${outcome.status}</a>.`;
+    const headers = { "Content-Type": "application/json" };
+    setSaid(await ask("/dev/faucet", { method: "POST", headers, body }).then(told, (error) => error.message));
+  };
+  return html`<${Question} label="Public key or address" button="Ask the faucet" onAsk=${give}/>
+    <p class="small soft" role="status">${said}</p>`;
 }
 
 function Route({ path, method, summary, parameters, requestBody, responses, document }) {
   const [answer, setAnswer] = useState(null);
   const isPost = method === "post";
-  const isFixed = !isPost && !path.includes("{") && responses["200"].content?.["application/json"];
-  const tryIt = async () => setAnswer(JSON.stringify(await ask(path).catch((error) => error.detail), null, 2));
+  const isRead = !isPost && responses["200"].content?.["application/json"];
+  const tryIt = async (typed) => setAnswer(JSON.stringify(await ask(typed).catch((error) => error.message), null, 2));
   const shape = (content) => html`<${Shape} schema=${Object.values(content ?? {})[0]?.schema} document=${document}/>`;
   return html`<details><summary><span class="id">${method.toUpperCase()} ${path}</span> <span class="soft">
       ${plain(summary).split("\n")[0]}</span></summary>
@@ -36,7 +61,7 @@ function Route({ path, method, summary, parameters, requestBody, responses, docu
       '${location.origin}${path}'<//>
     ${requestBody && shape(requestBody.content)}
     ${shape(responses["200"].content)}
-    ${isFixed && html`<p><button class="button quiet" type="button" onClick=${tryIt}>Try it</button></p>`}
+    ${isRead && html`<${Question} label="Path" first=${path} button="Try it" onAsk=${tryIt}/>`}
     ${answer && html`<pre class="id">${answer.slice(0, 20000)}</pre>`}</details>`;
 }
 
