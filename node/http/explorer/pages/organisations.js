@@ -28,7 +28,7 @@ export function organisations() {
     <p class="lead">A block is final when ${quorum.all.needed} of them sign it,
       among them at least ${quorum.government.needed}
       ${` government and ${quorum.commercial.needed} commercial. `}Neither chamber can act alone.</p>
-    <${Part} title="Validators" note=${RECORD}><${Validators} blocks=${blocks}
+    <${Part} title="Validators" note=${html`<span class="wide">${RECORD}</span>`}><${Validators} blocks=${blocks}
       chambers=${CHAMBERS.map((chamber) => [chamber, membersOf(validators, chamber)])}/><//>
     <div class="columns"><div>
       <${Part} title="Organisations"><${Table} head=${["Name", "Grants or orders", "Chamber"]}
@@ -41,7 +41,7 @@ export function organisations() {
         rows=${grouped(licences).map((one) => ({
         cells: [nameOf(one.holder),
           html`<span>${words(one.classes)}${one.sandbox && ", in a sandbox"}<span class="memo">${one.scope === "genesis"
-            ? "since the network began" : `${one.scope}, licensed by ${nameOf(one.regulator)}`}</span></span>`,
+            ? "since the network began" : `${one.scope && `${one.scope}, `}licensed by ${nameOf(one.regulator)}`}</span></span>`,
           html`<${Until} ms=${one.until_ms}/>`],
       }))}/><//>
       <${Part} title="Assets and registers"><${Table} head=${["Name", "Issued by", "In all"]}

@@ -82,7 +82,7 @@ function Figures({ stats, isHalted }) {
   return html`<dl class="figures">
     ${figure("Transactions", "per second", series("transactions_per_second"))}
     ${figure("A block every", "seconds", series("block_interval_ms", 1000))}
-    ${isHalted ? html`<div><dt>Waiting</dt><dd><strong>${number(stats.pending)}</strong> transactions</dd></div>`
+    ${isHalted ? html`<div><dt>Waiting</dt><dd><strong>${number(stats.pending)}</strong> for a block</dd></div>`
       : figure("Final after", "milliseconds", series("finality_ms"))}</dl>`;
 }
 

@@ -9,7 +9,7 @@ export function problem({ id, kind }) {
   if (!isKnown) return html`<h1>No such page</h1><p class="lead">The <a href="/">overview</a> leads everywhere.</p>`;
   if (!data) return html`<${Missing} error=${error}/>`;
   if (id) return html`<p class="verdict">${data.code}</p><h1>${data.title}</h1><p class="lead">${data.advice}</p>
-    <p><a href="/problems">All codes</a></p>`;
+    <p class="more"><a href="/problems">All codes</a></p>`;
   return html`<h1>Error codes</h1><p class="lead">What a refusal means, and what to do about it.</p>
     <${Table} head=${["Code", "Means"]} rows=${data.items.map((one) => ({
       cells: [html`<a class="opens" href="/problems/${one.code}">${one.code}</a>`, one.title],

@@ -1,6 +1,6 @@
 // One transaction: what it says in one sentence, how far it has come, what changed, and the proof.
 import { html } from "../vendor/preact-htm.js";
-import { useAnswer, useLive } from "../live.js";
+import { useAnswer, useLive, useSecond } from "../live.js";
 import {
   Account, Facts, Id, MainAmount, Missing, Part, Proof, Seats, Table,
     asSentence, capital, change, day, exactly, number, span, when,
@@ -14,7 +14,7 @@ const VERDICTS = {
 
 export function transaction({ id }) {
   const { blocks, network, status } = useLive();
-  const { data, error } = useAnswer(`/v1/transactions/${id}`, blocks[0]?.height);
+  const { data, error } = useAnswer(`/v1/transactions/${id}`, useSecond(blocks[0]?.height));
   const block = useAnswer(data?.height == null ? null : `/v1/blocks/${data.height}`).data;
   const problem = useAnswer(data?.code ? `/v1/problems/${data.code}` : null).data;
   if (!data || !network || !status) return html`<${Missing} error=${error}/>`;
