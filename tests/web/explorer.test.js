@@ -2,17 +2,17 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import { after, test } from "node:test";
 import { Client, newKey } from "../../clients/js/mbi.js";
-import { accounts, complaints, end, far, home, open } from "./browser.js";
+import { accounts, assertAccessible, complaints, end, far, home, keys, open } from "./browser.js";
 
-const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 after(end);
 
 test("the first payment is sent and seen final", async () => {
   const page = await open(home);
+  await page.getByText("Your network is ready").waitFor();
+  await assertAccessible(page);
   await page.getByRole("button", { name: "Send a test payment" }).click();
   await page.getByRole("link", { name: "paid", exact: true }).click();
   await page.getByText("Final", { exact: true }).waitFor();
@@ -108,6 +108,74 @@ test("what a cancelled settlement gives back is no delivery", async () => {
   await page.close();
 });
 
+/** Wait until a page says something, and return all that it says. */
+async function says(page, pattern) {
+  const main = page.locator("main", { hasText: pattern });
+  return (await main.innerText()).replace(/\s+/g, " ");
+}
+
+test("a title that is being sold is not free, and the sale tells what moved", async () => {
+  const [alice, bob] = accounts;
+  const title = "gov-2/LAND:GRN-1024";
+  const legs = [
+    { giver: alice.address, receiver: bob.address, asset: title, amount: "1" },
+    { giver: bob.address, receiver: alice.address, asset: bob.asset, amount: "700" },
+  ];
+  const { events: [{ settlement }] } = await send(alice,
+    { type: "propose_settlement", salt: 2, legs, witnesses: [], lock: null, until_ms: Date.now() + 600_000 });
+  const page = await open(`${home}/title/${title}`);
+  assert.doesNotMatch(await says(page, /proposed/), /Free to be sold|and \d more/);
+  await page.getByRole("link", { name: "a settlement" }).click();
+  await says(page, /1 of 2 still to agree/);
+  await assertAccessible(page);
+  await send(bob, { type: "affirm_settlement", settlement, secret: null });
+  const told = await says(page, /What moved/);
+  assert.match(told, /bob MYR 7\.00 alice/);
+  assert.match(told, /alice delivered to bob and 1 more GRN-1024/);
+  await page.close();
+});
+
+test("a court order is called one, and no longer runs once it is paid out", async () => {
+  const operate = (words) => execFileSync(process.env.MBI,
+    ["tx", "op", ...words.split(" "), "--wait", "--key-dir", keys, "--node", home], { stdio: "pipe" });
+  operate("order_hold --from gov-1-admin --owner bob --asset issuer/MYR --amount 50 --beneficiary gov-1-admin "
+    + "--second gov-2-admin --document package.json --basis Act-613 --until 1d");
+  const page = await open(`${home}/account/${accounts[1].address}`);
+  await page.getByRole("link", { name: "a court order" }).click();
+  await says(page, /Act-613/);
+  const id = page.url().split("/").at(-1);
+  operate(`affirm_settlement --from gov-2-admin --settlement ${id}`);
+  await page.getByRole("link", { name: "Orders" }).click();
+  assert.match(await says(page, /paid out/), /bob MYR 50\.00 Act-613 paid out/);
+  await page.close();
+});
+
+test("a statement forgets its earlier pages with its filter", async () => {
+  const [alice, , carol] = accounts;
+  const payment = { type: "transfer", to: carol.address, asset: alice.asset, amount: "1" };
+  await Promise.all(Array.from({ length: 21 }, () => send(alice, payment)));
+  const page = await open(`${home}/account/${carol.address}`);
+  await page.getByRole("button", { name: "Earlier" }).click();
+  await page.locator(".statement .opens").nth(20).waitFor();
+  await page.getByLabel("Period").selectOption({ index: 6 });
+  await says(page, /Nothing in this month/);
+  await page.close();
+});
+
+test("a developer gets an account, and tries a route with it", async () => {
+  const { publicKey, address } = await newKey();
+  const page = await open(`${home}/developers`);
+  await page.getByLabel("Public key or address").fill(publicKey);
+  await page.keyboard.press("Enter");
+  await page.locator(`a[href='/account/${address}']`).waitFor();
+  await page.getByText("GET /v1/accounts/{address}", { exact: true }).click();
+  await page.getByRole("textbox", { name: "Path" }).fill(`/v1/accounts/${address}`);
+  await page.keyboard.press("Enter");
+  await says(page, /"amount": "10000"/);
+  await assertAccessible(page);
+  await page.close();
+});
+
 for (const origin of [home, far]) {
   test(`a block is verified in the browser at ${new URL(origin).hostname}`, async () => {
     const page = await open(`${origin}/block/1`);
@@ -130,23 +198,30 @@ for (const origin of [home, far]) {
 }
 
 test("every page is for everybody, at every size", async () => {
-  const [{ id, sender, height }] = (await (await fetch(`${home}/v1/transactions?limit=1`)).json()).items;
-  const paths = ["/", `/tx/${id}`, `/account/${sender}`, `/block/${height}`, "/asset/issuer/MYR", "/organisations", "/orders",
-    "/developers", "/problems", "/problems/expired"];
-  for (const [width, colorScheme] of [[1440, "light"], [390, "dark"]]) {
-    const page = await open(home, { viewport: { width, height: 900 }, colorScheme });
-    for (const path of paths) {
-      await page.goto(home + path);
-      await page.locator("h1").waitFor();
-      await page.evaluate(axe);
-      const { violations } = await page.evaluate(() => axe.run(document, { resultTypes: ["violations"] }));
-      const serious = violations.filter((one) => ["serious", "critical"].includes(one.impact));
-      assert.deepEqual(serious.map((one) => [one.id, one.nodes[0].html]), [], path);
-      const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-      assert.ok(overflow <= 0, `${path} is ${overflow} pixels wider than ${width}`);
-    }
-    await page.close();
+  const [alice, bob] = accounts;
+  const pay = (amount) => send(alice, { type: "transfer", to: bob.address, asset: alice.asset, amount });
+  const [paid, failed] = [await pay("1"), await pay("999999999999")];
+  const pages = {
+    "/": /paid/,
+    [`/tx/${paid.id}`]: /in its block/,
+    [`/tx/${failed.id}`]: /holds less/,
+    [`/account/${alice.address}`]: /bob/,
+    [`/block/${paid.height}`]: /paid/,
+    "/asset/issuer/MYR": /Holders.*paid/s,
+    "/asset/gov-2/LAND": /GRN-1024/,
+    "/title/issuer/LOTS:2/a": /Owners.*created/s,
+    "/validators": /Licences/,
+    "/orders": /Act-613/,
+    "/problems": /expired/,
+    "/problems/expired": /All codes/,
+  };
+  const page = await open(home);
+  for (const [path, pattern] of Object.entries(pages)) {
+    await page.goto(home + path);
+    await says(page, pattern);
+    await assertAccessible(page);
   }
+  await page.close();
 });
 
 test("no page complained, or asked anybody else", () => assert.deepEqual(complaints, []));
