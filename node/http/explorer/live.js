@@ -2,6 +2,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
 
 const SILENCE_MS = 5000; // without a word for so long, figures are old
+const REDRAW_MS = 250;
 const BLOCKS_KEPT = 40;
 
 export class Refusal extends Error {
@@ -53,11 +54,10 @@ export const live = { status: null, network: null, blocks: [], heard: 0, isStale
 const watchers = new Set();
 
 export function useLive() {
-  const [, redraw] = useState(0);
-  useEffect(() => {
-    const watch = () => redraw((count) => count + 1);
+  const [, setCount] = useState(0);
+  useLayoutEffect(() => {
+    const watch = () => setCount((count) => count + 1);
     watchers.add(watch);
-    watch(); // news may have come since it was drawn
     return () => watchers.delete(watch);
   }, []);
   return live;
@@ -78,15 +78,19 @@ export function useSecond(news) {
   return shown;
 }
 
-let frame = null;
+let redrawing = null;
+let redrawn = 0;
 
-/** Pages are drawn once per frame at most; a hidden tab has no frames, so nothing may pile up for one. */
+/** News counts at once, also in a hidden tab; pages are drawn no more often than people can read them. */
 function tell(changes) {
   Object.assign(live, changes);
-  frame ??= requestAnimationFrame(() => {
-    frame = null;
-    for (const watch of watchers) watch();
-  });
+  redrawing ??= setTimeout(redraw, redrawn + REDRAW_MS - performance.now());
+}
+
+function redraw() {
+  redrawing = null;
+  if (live.status) redrawn = performance.now(); // the first whole picture does not wait
+  for (const watch of watchers) watch();
 }
 
 function addBlocks(blocks) {

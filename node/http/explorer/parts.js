@@ -114,10 +114,11 @@ export function Account({ address, parties }) {
 
 export const CHAMBERS = ["government", "commercial"];
 export const SEATS_MAX = 12; // more than these are a count
+const BY_NAME = new Intl.Collator("en", { numeric: true });
 
 /** The validators of a chamber, in the order of their names. */
 export const membersOf = (validators, chamber) => validators.filter((one) => one.chamber === chamber)
-  .sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+  .sort((a, b) => BY_NAME.compare(a.name, b.name));
 
 /** Whose signatures are in a certificate, in fixed places. It is full as soon as they are a quorum. */
 export function Seats({ validators, signers }) {
