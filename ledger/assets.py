@@ -38,6 +38,7 @@ from ledger.values import (
     Wire,
     format_address,
     organisation_of_asset,
+    units_text,
     validate_text,
 )
 
@@ -103,6 +104,10 @@ class Asset(Record, frozen=True):
     """Of a title: hash of the document that describes it."""
     encumbrances: Annotated[tuple[Encumbrance, ...], Meta(max_length=ENCUMBRANCES_MAX)] = ()
     """Who must sign when it changes hands, in order of rank."""
+
+    def text(self, amount: int) -> str:
+        """Return an amount of minor units as people read it: ``12.50 issuer/MYR``."""
+        return f"{units_text(amount, self.decimals)} {self.id}"
 
 
 class Holding(Record, frozen=True):
@@ -281,6 +286,10 @@ def check_consent(ledger: Draft, title: Asset, owner: Address) -> None:
             raise ConsentMissing(f"{title.id} is bound to {format_address(holder)}")
 
 
+def _lacks(asset: Asset, amount: int, holding: Holding) -> InsufficientBalance:
+    return InsufficientBalance(f"needs {asset.text(amount)}, holds {asset.text(holding.amount)}")
+
+
 def spend(ledger: Draft, owner: Address, asset: Asset, amount: int) -> None:
     """Take units out of a holding by its owner's will, within the asset's policy.
 
@@ -291,7 +300,7 @@ def spend(ledger: Draft, owner: Address, asset: Asset, amount: int) -> None:
     key = Holding.key(owner, asset.id)
     holding = ledger.holding(key)
     if holding.amount < amount:
-        raise InsufficientBalance(f"needs {amount} {asset.id}, holds {holding.amount}")
+        raise _lacks(asset, amount, holding)
     if owner != asset.issuer:
         holding = _within_limits(holding, asset, amount, ledger)
     left = Amount(holding.amount - amount)
@@ -362,12 +371,14 @@ class Mint(Operation, frozen=True, tag=5):
             raise WrongClass(f"{asset.id} is a register or a title: nothing to mint")
         supply = asset.supply + self.amount
         if supply > AMOUNT_MAX:
-            raise SupplyOverflow(f"supply of {asset.id} would be {supply}, at most {AMOUNT_MAX}")
+            raise SupplyOverflow(f"the supply would be more than {asset.text(AMOUNT_MAX)}")
         # The issuer may have changed its sponsor since: then both licences bound it.
         issuing = licence_in_force(ledger, actor.organisation, asset.asset_class)
         for sandbox in (issuing.sandbox, _licence_of(ledger, asset).sandbox):
-            if sandbox and (asset.id != sandbox.asset or supply > sandbox.supply_max):
-                raise SandboxExceeded(f"licensed are {sandbox.supply_max} of {sandbox.asset}")
+            if sandbox and asset.id != sandbox.asset:
+                raise SandboxExceeded(f"licensed is only {sandbox.asset}")
+            if sandbox and supply > sandbox.supply_max:
+                raise SandboxExceeded(f"licensed are {asset.text(sandbox.supply_max)}")
         key = Holding.key(self.to, asset.id)
         holding = ledger.holding(key)
         check_receiver(ledger, asset, self.to, holding)
@@ -390,7 +401,7 @@ class Burn(Operation, frozen=True, tag=6):
         key = Holding.key(asset.issuer, asset.id)
         holding = ledger.holding(key)
         if holding.amount < self.amount:
-            raise InsufficientBalance(f"needs {self.amount} {asset.id}, holds {holding.amount}")
+            raise _lacks(asset, self.amount, holding)
         if asset.document and self.amount != asset.supply:
             raise WrongClass(f"{asset.id} ends with all of its {asset.supply} shares")
         check_consent(ledger, asset, asset.issuer)
@@ -428,7 +439,7 @@ class Transfer(Operation, frozen=True, tag=7):
         check_receiver(ledger, asset, to, receiving)
         left = sending.amount - amount
         if left < 0:
-            raise InsufficientBalance(f"needs {amount} {asset.id}, holds {sending.amount}")
+            raise _lacks(asset, amount, sending)
         if source != asset.issuer:
             sending = _within_limits(sending, asset, amount, ledger)
         # Built in place, without calling Amount: the two records of the hot path.
@@ -449,14 +460,16 @@ def _within_limits(holding: Holding, asset: Asset, amount: int, ledger: Draft) -
     policy = asset.policy
     if policy.transfer_max is not None and amount > policy.transfer_max:
         raise TransferLimitExceeded(
-            f"{asset.id} allows {policy.transfer_max} per transfer, got {amount}"
+            f"at most {asset.text(policy.transfer_max)} at once, got {asset.text(amount)}"
         )
     if policy.day_max is None:
         return holding
     day = ledger.time_ms // DAY_MS
     sent = amount + (holding.day_sent if holding.day == day else 0)
     if sent > policy.day_max:
-        raise DayLimitExceeded(f"{asset.id} allows {policy.day_max} per day, would be {sent}")
+        raise DayLimitExceeded(
+            f"at most {asset.text(policy.day_max)} a day, not {asset.text(sent)}"
+        )
     return replace(holding, day=day, day_sent=sent)
 
 

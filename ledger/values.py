@@ -144,6 +144,13 @@ def organisation_of_asset(asset: str) -> str:
     return match.group(1)
 
 
+def units_text(amount: int, decimals: int) -> str:
+    """Return an amount of minor units as people read and type it."""
+    digits = str(amount).rjust(decimals + 1, "0")
+    whole = len(digits) - decimals
+    return f"{digits[:whole]}.{digits[whole:]}" if decimals else digits
+
+
 def time_text(time_ms: int) -> str:
     """Return a time as people write it: RFC 3339 in UTC with milliseconds."""
     days, rest_ms = divmod(min(time_ms, TIME_TEXT_MS_MAX), DAY_MS)

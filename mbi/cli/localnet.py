@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import click
 
+from ledger.values import units_text
 from mbi.cli.base import MbiCommand, MbiGroup, Session, any_path
 from mbi.cli.output import Output
 from mbi.errors import OperationFailed, UsageError, command
@@ -34,7 +35,6 @@ from mbi.localnet.network import (
     plan,
     quorum_text,
 )
-from mbi.wallet import units_text
 from node.keyfiles import replace_private_file
 
 DIRECTORY_DEFAULT: Final = Path("localnet")

@@ -11,12 +11,11 @@ from typing import Any, Final
 
 import click
 
-from ledger.values import time_text
+from ledger.values import time_text, units_text
 from mbi.cli import RECORDS
 from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, asset_id
 from mbi.cli.keys import new_account
 from mbi.client import Json
-from mbi.wallet import units_text
 
 HASH_LENGTH: Final = 64
 SHOWN_LENGTH: Final = 16

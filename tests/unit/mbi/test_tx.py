@@ -17,9 +17,9 @@ from ledger.errors import LedgerError
 from ledger.forms import operation_to_json
 from ledger.settlements import settlement_id
 from ledger.transaction import DecodedTransaction, decode_transaction
-from ledger.values import Digest, format_address, name_of
+from ledger.values import Digest, format_address, name_of, units_text
 from mbi.errors import UsageError
-from mbi.wallet import Wallet, add_signatures, minor_units, operation, units_text
+from mbi.wallet import Wallet, add_signatures, minor_units, operation
 from tests.unit.mbi.commands import Runner
 from tests.unit.mbi.fake_node import CHAIN_ID, FakeNode
 from tests.vectors import build
