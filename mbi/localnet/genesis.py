@@ -165,10 +165,11 @@ def _chamber(member: str) -> Chamber:
 
 
 def _member(source: KeySource, name: str) -> dict[bytes, Record]:
-    """Return an organisation that may validate: also a regulator and an agency, to try it all."""
+    """Return an organisation that may validate: if of the government, also regulator and agency."""
     licences = (AssetClass.LAND,) if name == "gov-2" else ()
+    powers = tuple(AssetClass) if _chamber(name) is Chamber.GOVERNMENT else ()
     shown = NAMES.get(name, f"{name} (development)")
-    member = _organisation(source, name, shown, licences, tuple(AssetClass), _chamber(name))
+    member = _organisation(source, name, shown, licences, powers, _chamber(name))
     return member | _accounts(source, (name, admin_label(name)))
 
 
