@@ -19,7 +19,7 @@ from ledger.errors import InvariantViolation
 from ledger.instrument import Record
 from ledger.instruments import COLLECTIONS
 from ledger.organisations import Organisation
-from ledger.settlements import Settlement
+from ledger.settlements import HoldOrdered, Settlement
 from ledger.values import Address, Amount, Digest, Height, TimeMs, format_address
 from node.http.openapi import description_of
 from node.http.problems import InvalidCursor, NotFound, TooLongAgo
@@ -389,3 +389,21 @@ async def settlement(node: Node, id: Digest) -> SettlementDetail:
         parties=parties_of(node, [*named, *found.witnesses, *found.waiting]),
         decimals=decimals_of(node, [leg.asset for leg in found.legs]),
     )
+
+
+class Ordering(Transaction, kw_only=True):
+    """A transaction in which agencies ordered holds."""
+
+    orders: dict[str, Settlement]
+    """Each of them as it stands now, by its id."""
+
+
+@get("/v1/orders")
+async def orders(node: Node, page: PageRequest) -> Page[Ordering]:
+    """Return the public log of court orders."""
+    found, items = await history(node, "event", "hold_ordered", page), []
+    for item in found.items:
+        ids = [event.settlement for event in item.events if isinstance(event, HoldOrdered)]
+        now = {id.hex(): node.state.record(Settlement.key(id)) for id in ids}
+        items.append(Ordering.of(item, orders=now))
+    return Page(items, found.last)

@@ -1,10 +1,9 @@
 // The public log of court orders: who ordered what, on which basis, until when.
 import { html } from "../vendor/preact-htm.js";
-import { useAnswer, useList, useLive, useSecond } from "../live.js";
+import { useList, useLive, useSecond } from "../live.js";
 import { Account, Amount, More, Part, Table, Until } from "../parts.js";
 
 const ENDS = { delivered: "paid out", cancelled: "lifted" };
-const LOOK_MS = 10000; // between two questions whether an order still runs: each row asks for itself
 
 /** The orders in a transaction, with the basis that each gives and what it did put aside: maybe less than it asked for. */
 export function ordersOf(item) {
@@ -17,24 +16,18 @@ export function ordersOf(item) {
 
 export function orders() {
   const second = useSecond(useLive().blocks[0]?.height);
-  const { items, more } = useList("/v1/history/event/hold_ordered?limit=20", second);
+  const { items, more } = useList("/v1/orders?limit=20", second);
   if (!items) return null;
   const rows = items.flatMap((item) => ordersOf(item).map((order) => ({ cells: [
     html`<a class="opens" href="/settlement/${order.settlement}">${item.parties[order.agency].organisation_name}</a>`,
     html`<${Account} address=${order.owner} parties=${item.parties}/>`,
     html`<${Amount} ...${order} assets=${item.decimals}/>`,
     order.basis,
-    html`<${End} id=${order.settlement}/>`,
+    ENDS[item.orders[order.settlement].outcome] ?? html`<${Until} ms=${order.until_ms}/>`,
   ] })));
   return html`<h1>Court orders</h1>
     <p class="lead">An agency may hold property for three days, and longer only together with a second one.${" "}
       Everybody can see each order here.</p>
     <${Part} title="Newest first"><${Table} head=${["Ordered by", "Owner", "Held", "Legal basis", "Until"]} rows=${rows}/>
       <${More} onClick=${more}>Earlier<//><//>`;
-}
-
-function End({ id }) {
-  const { data, error } = useAnswer(`/v1/settlements/${id}`, Math.floor(Date.now() / LOOK_MS));
-  if (error?.status === 404) return "ended";
-  return data && (ENDS[data.settlement.outcome] ?? html`<${Until} ms=${data.settlement.until_ms}/>`);
 }
