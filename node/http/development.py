@@ -53,7 +53,7 @@ async def _read(request: web.Request) -> GiftRequest:
         raise InvalidBody(str(error)) from error
 
 
-@post("/dev/faucet", Body(_read, GiftRequest))
+@post("/dev/faucet", Body(_read, GiftRequest, {"address": "mbi1...", "amount": "1000"}))
 async def faucet(node: Node, body: GiftRequest) -> Gift:
     """Give money for trying out, to an account that is there or to the holder of a new key."""
     key, giver = node.home.faucet_key(), node.genesis.faucet

@@ -243,7 +243,8 @@ def _operation(route: Route, schemas: Schemas, refusal: Schema) -> Schema:
     if get_origin(route.answer) is Reply:
         operation["responses"]["202"] = {**success, "description": "accepted, not final yet"}
     if route.body is not None:
-        content: Schema = {JSON_TYPE: {"schema": schemas.of(route.body.type)}}
+        as_json = {"schema": schemas.of(route.body.type), "example": route.body.example}
+        content: Schema = {JSON_TYPE: as_json}
         if route.body.takes_bytes:
             content[MSGPACK_TYPE] = {"schema": {"type": "string", "format": "binary"}}
         operation["requestBody"] = {"required": True, "content": content}

@@ -336,7 +336,7 @@ async def _read_many(request: web.Request) -> list[bytes]:
 _WIRES: Final = msgspec.msgpack.Decoder(
     Annotated[list[bytes], Meta(min_length=1, max_length=BATCH_TRANSACTIONS_MAX)]
 )
-ONE: Final = Body(_read_one, SignedTransaction, takes_bytes=True)
+ONE: Final = Body(_read_one, SignedTransaction, {"tx": "9801c414..."}, takes_bytes=True)
 
 
 @post("/v1/transactions", ONE)
@@ -377,7 +377,7 @@ def refusal(outcome: Outcome | SubmitResult) -> Problem:
     return Problem(detail, code=code, retry_after_s=outcome.retry_after_s)
 
 
-@post("/v1/transactions/batch", Body(_read_many, list[bytes], takes_bytes=True))
+@post("/v1/transactions/batch", Body(_read_many, list[bytes], ["9801c414..."], takes_bytes=True))
 async def submit_batch(node: Node, body: list[bytes]) -> Reply[dict[str, list[Outcome]]]:
     """Hand in up to 1,000 signed transactions; an outcome for each, in order."""
     outcomes = [_outcome(node, result) for result in await node.intake.submit(body)]

@@ -135,6 +135,7 @@ class Body(NamedTuple):
     """Returns what the function gets as ``body``; raises Problem."""
     type: Any
     """Its JSON form, for the documentation."""
+    example: Any
     takes_bytes: bool = False
     """It may also come as msgpack."""
 
