@@ -16,6 +16,7 @@ JOBS ?= 2
 
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.setup-done
+NATIVE_STAMP := $(VENV)/.native-done
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 CODE := ledger consensus storage p2p node mbi tests
 
@@ -45,8 +46,9 @@ FIND_PYTHON = found=; kind="built without a profile, which is slower"; \
 # Optional: everything works without it, at twice the price of a signature.
 BUILD_NATIVE = if ! cargo --version >/dev/null 2>&1; then \
 		echo "setup: no Rust here, so signatures are checked one by one; see mbi doctor"; \
-	elif cargo build --quiet --release --locked --manifest-path native/Cargo.toml --target-dir $(VENV)/native; then \
-		cp $(VENV)/native/release/libmbi_signatures.so \
+	elif echo "setup: building native/, once: about half a minute"; \
+		cargo build --quiet --release --locked --manifest-path native/Cargo.toml --target-dir $(VENV)/native; then \
+		install $(VENV)/native/release/libmbi_signatures.so \
 			"$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("platlib"))')/mbi_signatures.abi3.so"; \
 	else \
 		echo "setup: native/ cannot be built (above), so signatures are checked one by one"; \
@@ -57,24 +59,28 @@ help: ## list the tasks
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 .PHONY: setup
-setup: $(STAMP) ## create the virtual environment with everything in it
+setup: $(NATIVE_STAMP) ## create the virtual environment with everything in it
 
 # An environment that already runs a supported Python is kept; anything else is built anew.
-$(STAMP): requirements.lock pyproject.toml native/Cargo.lock native/src/lib.rs
+$(STAMP): requirements.lock pyproject.toml
 	@set -eu; \
 	if ! $(BIN)/python -c '$(INTERPRETER_TEST)' >/dev/null 2>&1; then \
 		$(FIND_PYTHON); \
 		echo "setup: creating $(VENV) with $$("$$found" --version) ($$found, $$kind)"; \
 		"$$found" -m venv --clear $(VENV); \
 	fi
-	@echo "setup: installing the locked dependencies, once: about a minute"
-	@$(PIP) install --require-hashes --requirement requirements.lock
+	@echo "setup: installing the locked dependencies, once: about half a minute"
+	@$(PIP) install --no-compile --require-hashes --requirement requirements.lock
 	@$(PIP) install --no-deps --no-build-isolation --editable .
+	@touch $@
+
+$(NATIVE_STAMP): $(STAMP) native/Cargo.toml native/Cargo.lock native/src/lib.rs
 	@$(BUILD_NATIVE)
 	@touch $@
 
+# Without native/: a first payment shall not wait for a compiler.
 .PHONY: dev
-dev: setup ## run a throw-away local network until Ctrl-C
+dev: $(STAMP) ## run a throw-away local network until Ctrl-C
 	@$(BIN)/mbi dev $(ARGS)
 
 .PHONY: check

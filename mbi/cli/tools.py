@@ -89,8 +89,8 @@ def _findings(session: Session) -> Iterator[Finding]:
     found = f"{missing} missing; run: make setup" if missing else "all there"
     yield Finding("packages", found, not missing)
     slow = (
-        "checked one by one, which takes twice as long; install Rust (https://rustup.rs), remove "
-        ".venv/.setup-done, run: make setup"
+        "checked one by one, which takes twice as long; with Rust (https://rustup.rs) run: "
+        "rm -f .venv/.native-done; make setup"
     )
     yield Finding("signatures", "checked in groups, in native code" if IS_NATIVE else slow)
     free = shutil.disk_usage(Path.cwd()).free
