@@ -27,10 +27,12 @@ it takes on two idle processors, 6 s and 2 s."""
 
 
 def blocks() -> list[str]:
-    """Return the blocks of commands of the section."""
+    """Return the blocks of commands of the section, and of the page that goes on from it."""
     text = (ROOT / "README.md").read_text()
     section = text[text.index("## In containers") : text.index("## How fast")]
-    return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+    return re.findall(
+        r"```sh\n(.*?)```", section + (ROOT / "docs/deployment.md").read_text(), re.DOTALL
+    )
 
 
 class Shell:

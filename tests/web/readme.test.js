@@ -1,4 +1,4 @@
-// The section "Start" of the README as its reader goes through it: in a fresh clone, while `make dev` runs on.
+// The README, but for its containers, as its reader goes through it: in a fresh clone, while `make dev` runs on.
 import assert from "node:assert/strict";
 import { execSync, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -13,7 +13,8 @@ execSync(`git clone --quiet ../.. '${clone}'`);
 // The README's ports may be in use, so all of them move by the same distance.
 const port = Number(new URL(nodes[0].http).port) + 99;
 const moved = (text) => text.replace(/\b26\d{3}\b/g, (found) => found - 26100 + port);
-const section = moved(readFileSync(join(clone, "README.md"), "utf8").split("\n## ").find((one) => one.startsWith("Start")));
+const readme = moved(readFileSync(join(clone, "README.md"), "utf8"));
+const section = readme.split("\n## ").find((one) => one.startsWith("Start"));
 const [first, overHttp, second] = [...section.matchAll(/```sh\n(.*?)\n```/gs)].map(([, block]) => block);
 const env = { ...process.env, MAKEFLAGS: "", VENV: ".venv", ARGS: `--port ${port}`, MBI_NODE: moved("http://127.0.0.1:26101") };
 
@@ -55,3 +56,5 @@ test("a second network runs beside the first", (context) => {
   context.after(() => typed(".venv/bin/mbi localnet stop demo"));
   assert.match(typed(second), /com-1.*stopped/);
 });
+
+test("so does the benchmark", () => assert.match(typed(readme.match(/`(make bench.*?)`/)[1]), /checks\s+passed/));
