@@ -127,6 +127,8 @@ EMPTY_HOLDING: Final = Holding(Amount(0), is_authorised=False, day=0, day_sent=A
 
 
 _ACTIVE: Final = AccountStatus.ACTIVE
+_ACCOUNT, _ASSET, _HOLDING = Account.prefix, Asset.prefix, Holding.prefix
+"""For transfers: to look a prefix up in its class takes as long as to read the record."""
 
 
 class ForeignIssuer(ExecutionError):
@@ -254,7 +256,7 @@ def _licence_of(ledger: Draft, asset: Asset) -> Licence:
 
 def check_receiver(ledger: Draft, asset: Asset, to: Address, holding: Holding) -> None:
     """Raise unless ``to`` is registered, active, and allowed to hold the asset."""
-    receiver = ledger.account(to)
+    receiver = ledger.record(_ACCOUNT + to)
     if receiver is None:
         raise AccountUnknown(f"receiver {format_address(to)} is not registered")
     if receiver.status is not _ACTIVE:
@@ -424,16 +426,16 @@ class Transfer(Operation, frozen=True, tag=7):
         amount = self.amount
         to = self.to
         source = actor.address
-        asset = ledger.existing_asset(self.asset)
+        suffix = self.asset.encode()
+        asset: Asset = ledger.record(_ASSET + suffix) or ledger.existing_asset(self.asset)
         if source == to:
             raise SelfTransfer("source and receiver are the same account")
         if asset.policy.memo_required and not ledger.transaction.memo:
             raise MemoRequired(f"{asset.id} may be transferred only with a memo")
         if asset.encumbrances:
             check_consent(ledger, asset, source)
-        suffix = asset.id.encode()
-        source_key = Holding.prefix + source + suffix
-        to_key = Holding.prefix + to + suffix
+        source_key = _HOLDING + source + suffix
+        to_key = _HOLDING + to + suffix
         sending = ledger.holding(source_key)
         receiving = ledger.holding(to_key)
         check_receiver(ledger, asset, to, receiving)

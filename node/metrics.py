@@ -101,7 +101,7 @@ class Metrics(Collector):
 
     def executed(self, receipts: Sequence[Receipt], waits_s: Sequence[float]) -> None:
         """Count a final block; ``waits_s`` of its transactions that were pending here."""
-        ok = sum(receipt.code == OK_CODE for receipt in receipts)
+        ok = [receipt.code for receipt in receipts].count(OK_CODE)
         self.transactions.labels("ok").inc(ok)
         self.transactions.labels("failed").inc(len(receipts) - ok)
         self.block_transactions.observe(len(receipts))
@@ -187,8 +187,8 @@ class BatchHistogram(Histogram):
 
     def observe_all(self, seconds: Sequence[float]) -> None:
         """Count every value of a batch."""
-        for index, count in Counts(bisect_left(self._upper_bounds, it) for it in seconds).items():
-            self._buckets[index].inc(count)
+        for value, count in Counts(seconds).items():  # those of one group have waited alike
+            self._buckets[bisect_left(self._upper_bounds, value)].inc(count)
         self._sum.inc(sum(seconds))
 
 

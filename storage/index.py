@@ -16,6 +16,7 @@ Beside it stands who has a part in what now: the holders of each asset, and wher
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections import defaultdict
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final
 
@@ -57,10 +58,9 @@ class _Span:
 
     def __init__(self, first: Height) -> None:
         self.first = first
-        self._accounts: dict[bytes, bytearray] = {}
+        self._accounts: defaultdict[bytes, bytearray] = defaultdict(bytearray)
         """By address: most entries are of accounts, and their keys are made only to write them."""
-        self._others: dict[Topic, bytearray] = {}
-        self._topics: dict[_Name, list[Topic]] = {}
+        self._others: defaultdict[Topic, bytearray] = defaultdict(bytearray)
 
     def add(
         self, height: Height, transactions: Sequence[bytes], receipts: Sequence[Receipt]
@@ -68,41 +68,22 @@ class _Span:
         """Take in the next block of the span; this runs for every transaction."""
         accounts = self._accounts
         offset = bytes((height - self.first,))
-        run_names: list[_Name] = []
-        run = bytearray()
+        places: defaultdict[_Name, list[bytes]] = defaultdict(list)
         for index, wire, receipt in zip(INDEX, transactions, receipts, strict=False):
-            addresses = {wire[SENDER_PLACE]}
-            names: list[_Name] = []
+            place, addresses = offset + index, {wire[SENDER_PLACE]}
             for event in receipt.events:
                 event_type = type(event)
                 addresses.update(ACCOUNTS_OF[event_type](event))
-                names.append((event_type, OBJECTS_OF[event_type](event)))
-            place = offset + index
+                places[event_type, OBJECTS_OF[event_type](event)].append(place)
             # In whatever order: it only decides with which later block an entry is written.
             for address in addresses:
-                entry = accounts.get(address)
-                if entry is None:
-                    accounts[address] = bytearray(place)
-                else:
-                    entry += place
-            if names != run_names:
-                self._add_run(run_names, run)
-                run_names, run = names, bytearray()
-            run += place
-        self._add_run(run_names, run)
-
-    def _add_run(self, names: list[_Name], places: bytearray) -> None:
-        """Take in transactions that follow each other with events of the same names."""
-        for topic in {topic for name in names for topic in self._topics_of(name)}:
-            self._others.setdefault(topic, bytearray()).extend(places)
-
-    def _topics_of(self, name: _Name) -> list[Topic]:
-        """Return the topics of an event other than accounts; most events of a span share a few."""
-        topics = self._topics.get(name)
-        if topics is None:
-            topics = [Topic.type(EVENT_NAMES[name[0]]), *map(Topic.object, objects_of(*name))]
-            self._topics[name] = topics
-        return topics
+                accounts[address] += place
+        by_topic: defaultdict[Topic, list[bytes]] = defaultdict(list)
+        for name, found in places.items():
+            for topic in (Topic.type(EVENT_NAMES[name[0]]), *map(Topic.object, objects_of(*name))):
+                by_topic[topic] += found
+        for topic, found in by_topic.items():
+            self._others[topic] += b"".join(sorted(dict.fromkeys(found)))
 
     def get(self, topic: Topic) -> bytearray | None:
         """Return the entry of a topic, or None."""
