@@ -120,11 +120,12 @@ class Mempool:
         """Tell whether no pending transaction has one of these senders with its nonce."""
         return self._by_pair.keys().isdisjoint(pairs)
 
-    def has_room(self, senders: Iterable[bytes]) -> bool:
-        """Tell whether no bound is near: :meth:`refusal` would refuse none of these."""
-        pending = len(self._by_hash)
+    def has_room(self, senders: Sequence[bytes]) -> bool:
+        """Tell whether no bound is near: :meth:`refusal` would refuse none of a group."""
+        pending = len(self._by_hash) + len(senders)
+        most = max(map(self._per_sender.get, senders, repeat(0)), default=0) + len(senders)
         return (
-            max(map(self._per_sender.get, senders, repeat(0)), default=0) < SENDER_TRANSACTIONS_MAX
+            most <= SENDER_TRANSACTIONS_MAX
             and pending * FREE_SHARE_DIVISOR < TRANSACTIONS_MAX
             and self.bytes + TRANSACTION_BYTES_MAX <= BYTES_MAX
         )
@@ -193,7 +194,7 @@ class Mempool:
     def add(self, transaction: DecodedTransaction, organisation: str, now_ms: TimeMs) -> None:
         """Put in a checked transaction; none with its sender and nonce may be pending.
 
-        Whether there is room is asked for a whole group: the bounds may be exceeded by so many.
+        Whether there is room is asked for a whole group: its bytes may exceed their bound.
         """
         entry, body = Entry(transaction, organisation, now_ms), transaction.transaction
         self._by_hash[transaction.wire_hash] = entry

@@ -40,9 +40,9 @@ EXIT_WITH_PARENT: Final = "MBI_EXIT_WITH_PARENT"
 EXIT_FAILED: Final = 1
 SWITCH_SECONDS: Final = 0.0005
 """Between two threads of Python; its default is 5 ms."""
-COLLECT_AFTER: Final = 10_000
-"""Containers made since the last look for garbage; a block of 500 transfers makes some thousands
-and leaves none in a cycle. After the default, 700, the collector takes 2 % of executing it."""
+COLLECT_AFTER: Final = 100_000
+"""Containers more than at the last look for garbage. Pending transactions have three each and none
+in a cycle: a full mempool is no reason to look."""
 
 log = logging.getLogger("process")
 

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-SIGNATURES_ON_LOOP: Final = 32
-"""So few take a millisecond. The way to a thread and back costs as much as eight of them."""
+SIGNATURES_ON_LOOP: Final = 64
+"""So few take 2 ms, and the way to a thread and back would add much to that."""
 
 
 class Worker:
