@@ -80,7 +80,9 @@ class Pacing:
     def wait_s(self) -> float:
         """Return how long the next block shall still grow, unless it is full; negative if not."""
         interval_ms = self._node.home.config.consensus.min_block_interval_ms
-        growing_s = (interval_ms + growth_ms(median(self._late_s) * 1000)) / 1000
+        # Alone, there are no votes to save, and waiting would leave the loop without work.
+        lag_ms = median(self._late_s) * 1000 if self._node.validators.size > 1 else 0
+        growing_s = (interval_ms + growth_ms(lag_ms)) / 1000
         return growing_s - (time.monotonic() - self._latest_s)
 
     # ------------------------------------------------------------------ how long blocks take

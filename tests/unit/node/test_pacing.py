@@ -50,6 +50,7 @@ class Leader:
         self.node = context(
             state=SimpleNamespace(parameters=SimpleNamespace(block_transactions_max=self.most)),
             home=SimpleNamespace(config=SimpleNamespace(consensus=consensus)),
+            validators=SimpleNamespace(size=4),
         )
         self.pacing = Pacing(self.node)
 
@@ -143,6 +144,8 @@ async def test_blocks_grow_longer_on_a_busy_loop(
     expected_ms = INTERVAL_MS + growth_ms(6)
     assert leader.pacing.wait_s() + waited_s == pytest.approx(expected_ms / 1000)
     assert b"mbi_node_loop_lag_seconds_count 14.0" in leader.node.metrics.exposition()
+    monkeypatch.setattr(leader.node.validators, "size", 1)
+    assert leader.pacing.wait_s() + waited_s == pytest.approx(INTERVAL_MS / 1000), "not if alone"
 
 
 def test_blocks_grow_with_the_lag_and_no_longer_than_others_wait() -> None:
