@@ -196,13 +196,14 @@ class Blocks:
             time_ms,
         )
         used = UsedBefore(time_ms, [self._node.used, *(block.used for block in ancestors)])
+        are_unused = used.isdisjoint({transaction.pair for transaction in chosen})
         return [
             transaction
             for transaction in chosen
             if transaction.transaction.until_ms <= latest
             # Its check may have begun under larger limits than those in force now.
             and len(transaction.wire) <= parameters.transaction_bytes_max
-            and transaction.pair not in used
+            and (are_unused or transaction.pair not in used)
         ]
 
     def _is_end_due(self, parent: Header, parent_hash: Digest, time_ms: TimeMs) -> bool:

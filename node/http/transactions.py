@@ -42,9 +42,11 @@ from node.http.web import (
     Reply,
     Seconds,
     get,
+    json_response,
     position,
     post,
     read_position,
+    writer_of,
 )
 from node.intake import SubmitResult
 from node.mempool import Entry
@@ -380,10 +382,18 @@ def refusal(outcome: Outcome | SubmitResult) -> Problem:
 @post("/v1/transactions/batch", Body(_read_many, list[bytes], ["9801c414..."], takes_bytes=True))
 async def submit_batch(node: Node, body: list[bytes]) -> Reply[dict[str, list[Outcome]]]:
     """Hand in up to 1,000 signed transactions; an outcome for each, in order."""
-    outcomes = [_outcome(node, result) for result in await node.intake.submit(body)]
+    results, write = await node.intake.submit(body), writer_of(Outcome)
+    pending = write(Outcome(id=None, status="pending"))  # nearly all are this, but for their id
+    items = [
+        {**pending, "id": result.id.hex()}
+        if result.id and result.status == "accepted"
+        else write(_outcome(node, result))
+        for result in results
+    ]
     # For those who look at nothing else: the longest wait that is asked for.
-    waits = [outcome.retry_after_s for outcome in outcomes if outcome.retry_after_s is not None]
-    return Reply({"items": outcomes}, 200, {"Retry-After": str(max(waits))} if waits else {})
+    waits = [result.retry_after_s for result in results if result.retry_after_s is not None]
+    headers = {"Retry-After": str(max(waits))} if waits else {}
+    return json_response({"items": items}, 200, **headers)  # type: ignore[return-value]
 
 
 class Simulation(Answer):
