@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
@@ -384,10 +385,11 @@ async def submit_batch(node: Node, body: list[bytes]) -> Reply[dict[str, list[Ou
     """Hand in up to 1,000 signed transactions; an outcome for each, in order."""
     results, write = await node.intake.submit(body), writer_of(Outcome)
     pending = write(Outcome(id=None, status="pending"))  # nearly all are this, but for their id
+    other = cache(lambda result: write(_outcome(node, result)))  # or one refusal, at overload
     items = [
         {**pending, "id": result.id.hex()}
         if result.id and result.status == "accepted"
-        else write(_outcome(node, result))
+        else other(result)
         for result in results
     ]
     # For those who look at nothing else: the longest wait that is asked for.
