@@ -37,7 +37,8 @@ class Fetcher:
         self._process = process
         self._pursuits: dict[Hashable, Pursuit] = {}
         self._asked: dict[int, tuple[Pursuit, PeerId]] = {}
-        self._ids = 0
+        # An answer ends with its connection. Here it may outlive a restart, and must fit nothing.
+        self._ids = process.node.boots << 16
 
     def pursue(self, key: Hashable, want: Want, end: Callable[[], None] = lambda: None) -> None:
         """Ask as a want says until it is over, unless one with this key is under way."""

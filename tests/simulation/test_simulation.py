@@ -92,3 +92,7 @@ def test_random_runs_change_sets_and_accuse_traitors() -> None:
     assert sum(each.coverage["set changed as planned"] for each in results) >= 2
     lying = (each for each in map(expand, count()) if "equivocator" in str(each))
     assert any(result(options.seed).evidence for options in islice(lying, 12))
+
+
+def test_an_answer_from_before_a_restart_is_held_against_nobody() -> None:
+    assert run(expand(2606)).invariant is None
