@@ -9,7 +9,7 @@
 # Read by Compose v1.29 and v2. Variables: MBI_HTTP_PORT, PROMETHEUS_PORT, GRAFANA_PORT (published ports), MBI_IMAGE (name
 # of the image), BASE (base image), PROMETHEUS_IMAGE, GRAFANA_IMAGE, MBI_BUILD_NETWORK (network of the build). For
 # development only: one service makes all keys here, whereas in production each organisation makes its own; see
-# docs/deployment.md.
+# docs/operating.md.
 
 x-hardened: &hardened
   image: ${MBI_IMAGE:-mbi-node:0.1.0}

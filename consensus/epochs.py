@@ -12,7 +12,7 @@ that the boundary block is executed and durable. Messages are sorted by epoch.
        next epoch, hold it back, a bounded number per peer; tell the engine that the peer is ahead.
 * EP8  A quarantine (RS2) does not end with its epoch: the engine of the next one starts in it.
 
-A halted engine (HA1) is never replaced. Normative text: ``docs/protocol-consensus.md``, Epochs.
+A halted engine (HA1) is never replaced. Normative text: ``docs/protocol.md``, Epochs.
 """
 
 from __future__ import annotations

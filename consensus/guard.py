@@ -10,7 +10,7 @@ without voting until a *quorum* of other validators has answered its status requ
 its view by a certificate of the view before. Above the highest proven view plus one it cannot have
 voted: the certificate that let it into its own last view was signed by a quorum, which shares an
 honest member with those that answered, and honest nodes never report a view lower than their own.
-Normative text: ``docs/protocol-consensus.md``, Signing guard and Restart.
+Normative text: ``docs/protocol.md``, Signing guard and Restart.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A chain without work has no views, no blocks and no timers (but a slow beacon). 
 transactions or a change of the set that wait, a block that is notarized and does not become final,
 a state root that no final header carries yet, or other validators that have work. Waiting never
 decides anything that is signed into the chain: a late timer costs time, never safety. Normative
-text: ``docs/protocol-consensus.md``, Idle policy and Timers.
+text: ``docs/protocol.md``, Idle policy and Timers.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ builder of a block and its judges call the same functions.
 
 Leaders take turns in a fixed rotation that alternates between the chambers. The order is public and
 predictable, which is acceptable on an allow-listed network and lets anyone audit that every
-organisation gets its turns. Normative text: ``docs/protocol-consensus.md``, Leader and Validity of
+organisation gets its turns. Normative text: ``docs/protocol.md``, Leader and Validity of
 a proposal.
 """
 

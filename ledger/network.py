@@ -8,7 +8,7 @@ compete one takes effect, and nobody's signature supports what it has not seen.
 
 A set and parameters come into force with the next epoch, which the first block whose executed
 height covers them opens (``begin_block``); what an organisation may do holds from the next
-transaction on. Normative text: ``docs/protocol.md`` section 5.3.
+transaction on. Normative text: ``docs/protocol.md`` sections 4.9 and 5.3.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Consensus orders digests; this is where the digests have bodies. Blocks are filled from the mempool,
 and ``judge`` answers what needs transactions, a clock or execution results
-(``docs/protocol-consensus.md``, rules V2, V3, V5 and V6). Its verdict has three values: valid,
+(``docs/protocol.md``, rules V2, V3, V5 and V6). Its verdict has three values: valid,
 never valid, not yet known.
 """
 

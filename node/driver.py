@@ -2,7 +2,7 @@
 
 Pure like the engine: no loop, no clock, no socket. A node gives it turns; so does the simulator, on
 virtual time and with a disk that forgets. A turn has three steps, and their order is what makes a
-crash harmless (``docs/protocol-consensus.md``, rules P1 to P4):
+crash harmless (``docs/protocol.md``, rules P1 to P4):
 
 1. :meth:`Driver.turn` gives the engine what has happened, and returns its effects.
 2. What :meth:`Driver.write` returns for them is on disk before any of them is carried out.

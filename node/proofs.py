@@ -1,4 +1,4 @@
-"""Makes proof files from the chain on disk: ``docs/proofs.md`` section 3 says what they contain.
+"""Makes proof files from the chain on disk: ``docs/protocol.md`` 10.3 says what they contain.
 
 A file holds a claim about one block and all that binds the block to the genesis, so that anyone
 with the genesis file checks it alone (``mbi/cli/check_proof.py``). All of it is final, so what was

@@ -25,7 +25,7 @@ POINTS: Final = {
     "unsolicited_answer": 1,
 }
 """What a fault costs a peer, by code; others cost nothing. All are explained in
-``docs/network.md``, Faults, scores and bans."""
+``docs/protocol.md``, Faults, scores and bans."""
 
 
 class P2PError(Exception):

@@ -7,7 +7,7 @@ TLS has proven which key the other end holds before this begins; a hello must cl
 peer counts as up only when its hello has been accepted: in TLS 1.3 a dialler learns late that its
 certificate was refused. Frames that cannot be delimited end the connection; a message that does not
 decode is refused alone. The rate limit stops taking frames out of the buffer: whoever owns the
-socket stops reading until :meth:`Traffic.pause_s` is over. Normative text: ``docs/network.md``,
+socket stops reading until :meth:`Traffic.pause_s` is over. Normative text: ``docs/protocol.md``,
 Connections.
 """
 

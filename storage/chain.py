@@ -219,7 +219,7 @@ class ChainStore:
         """Iterate over the validator sets that blocks above a height scheduled, lowest first.
 
         The state holds the latest one; whether a block must close its epoch, and with which set,
-        follows from those up to the height that *it* certifies (``docs/protocol-consensus.md``,
+        follows from those up to the height that *it* certifies (``docs/protocol.md``,
         rule V5).
         """
         for key, members in SCHEDULES.scan(self._store, encode_height(above + 1)):

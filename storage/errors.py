@@ -1,11 +1,9 @@
 """Errors of the storage: what can be wrong with a data directory or its disk.
 
-    StorageError        each has a stable ``code`` and a message that says what to do
-    ├── OpenError       the data directory cannot be used as it is
-    ├── StoreCorrupt    bytes on disk are not what was written
-    └── WriteError      a write did not reach the disk: the process must end, never retry
-
-``docs/storage.md``, section 6, lists the codes.
+StorageError        each has a stable ``code`` and a message that says what to do
+├── OpenError       the data directory cannot be used as it is
+├── StoreCorrupt    bytes on disk are not what was written
+└── WriteError      a write did not reach the disk: the process must end, never retry
 """
 
 from __future__ import annotations

@@ -2,14 +2,14 @@
 
 **Votes** are written before they leave, so no peer ever holds a vote that this disk
 does not. They may be forgotten only below a sign floor that is on disk (rule P5 of
-``docs/protocol-consensus.md``).
+``docs/protocol.md``).
 
 **The signer marker**, a small file beside the database, tells a lost or copied one: the database
 counts its *signing writes*, every start of the node and every write of own votes, and the file
 repeats the count, in this order: write the votes, note the count, send the votes. If the file knows
 of more than the database, votes were lost; if it belongs to another database or is missing, nobody
 knows. Then the node must not vote until a quorum has proved where the chain is (*quarantine*,
-``docs/protocol-consensus.md``, Restart). A crash leaves the database at most one ahead, which is no
+``docs/protocol.md``, Restart). A crash leaves the database at most one ahead, which is no
 loss. Why each note is synced: ``docs/adr/0008-one-database-one-batch.md``. What it
 cannot see: a whole home, marker and all, restored from an older copy.
 """

@@ -38,13 +38,14 @@ RELATIVE_LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)#?([^)\s]*)\)")
 
 
 def test_every_dependency_is_explained_and_nothing_else() -> None:
-    page = (ROOT / "docs" / "dependencies.md").read_text()
-    explained = re.findall(r"^\| `([^`]+)` \| \S", page, re.MULTILINE)
+    page = (ROOT / "CONTRIBUTING.md").read_text().partition("## Dependencies")[2]
+    cells = re.findall(r"^\| (`.+?`) \| \S", page, re.MULTILINE)
+    explained = re.findall(r"`([^`]+)`", " ".join(cells))
     assert sorted(explained) == sorted(requirement.name for requirement in DECLARED)
 
 
 def test_files_of_others_are_those_that_the_page_names() -> None:
-    page = (ROOT / "docs" / "dependencies.md").read_text()
+    page = (ROOT / "CONTRIBUTING.md").read_text()
     named = dict(re.findall(r"^\| ([\w./-]+) \| .* \| ([0-9a-f]{64}) \|$", page, re.MULTILINE))
     assert named
     assert named == {name: sha256((ROOT / name).read_bytes()).hexdigest() for name in named}

@@ -11,7 +11,7 @@ import click
 import pytest
 
 import node.http.server  # noqa: F401 - registers the routes
-from mbi.cli import RECORDS, cli
+from mbi.cli import cli
 from node.config import NodeConfig
 from node.http.web import ROUTES
 from tests.unit.node.context import metrics_page
@@ -26,8 +26,6 @@ SOURCES = [
     *(file for name in FOLDERS for file in (ROOT / name).rglob("*.*") if file.suffix in SUFFIXES),
 ]
 WORDS = {word for file in SOURCES for word in re.findall(r"\w+", file.read_text())}
-GLOBAL_OPTIONS = {"--node", "--timeout", "--json"}
-"""Of every command; said once in the guide."""
 
 
 def _name(file: Path) -> str:
@@ -51,24 +49,8 @@ def _commands(command: click.Command, name: str) -> Iterator[tuple[str, frozense
 COMMANDS = dict(_commands(cli, "mbi"))
 
 
-def test_guide_lists_every_command_with_its_options_and_no_other() -> None:
-    page = (DOCS / "cli.md").read_text().partition("## Every command")[2]
-    words = dict(re.findall(r"^\| (\*\w+\*) \| (.+) \|$", page, re.MULTILINE))
-    for word, options in words.items():
-        page = page.replace(word, options)
-    rows = re.findall(r"^\| `(mbi [\w -]+)` \| (.+) \|$", page, re.MULTILINE)
-    listed = {name: set(re.findall(r"`(--[a-z0-9-]+)`", options)) for name, options in rows}
-    there: dict[str, set[str]] = {}
-    for name, options in COMMANDS.items():
-        # A row stands for all operations, or kinds of record, with what they have in common.
-        family = re.sub(r"(?<=mbi tx )(op|build) .*", r"\1", name)
-        family = re.sub(rf"(?<=mbi )({'|'.join(RECORDS.keys() - {'account'})}) ", "KIND ", family)
-        there[family] = there.get(family, {*options}) & options - GLOBAL_OPTIONS
-    assert listed == there
-
-
 def test_guide_names_routes_that_there_are() -> None:
-    named = re.findall(r"`(GET|POST) (/[^`?]*)", (DOCS / "http.md").read_text())
+    named = re.findall(r"`(GET|POST) (/[^`?]*)", (DOCS / "operating.md").read_text())
     assert {*named} <= {(route.method, route.path) for route in ROUTES}
 
 
@@ -129,7 +111,7 @@ def test_tasks_in_documents_exist(page: Path) -> None:
 
 
 def test_guide_lists_every_setting_and_no_other() -> None:
-    rows = re.findall(r"^\| (`\w+\.\w+`.*?) \|", (DOCS / "operations.md").read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| (`\w+\.\w+`.*?) \|", (DOCS / "operating.md").read_text(), re.MULTILINE)
     sections = ((name, type(getattr(NodeConfig(), name))) for name in NodeConfig.__struct_fields__)
     settings = {f"{name}.{key}" for name, kind in sections for key in kind.__struct_fields__}
     assert set(re.findall(r"`([\w.]+)`", " ".join(rows))) == settings

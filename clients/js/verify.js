@@ -1,5 +1,5 @@
 // Checks of what a node says: that a block is final, and what a proof file proves. Rules L1 to L4, and the names of the
-// steps that errors carry as `code`, are those of docs/proofs.md.
+// steps that errors carry as `code`, are those of docs/protocol.md, section 10.
 import { verifyAsync } from "./vendor/noble-ed25519.js";
 import { hex, pack, tagged, taggedHash, unhex, unpack } from "./mbi.js";
 

@@ -1,5 +1,5 @@
 # The nodes of one organisation in a Kubernetes cluster: here two, mbi-node-0 and mbi-node-1. For one, or for more,
-# change `replicas` and the sources of the volume `own`. How to fill what is named here: docs/deployment.md, Kubernetes.
+# change `replicas` and the sources of the volume `own`. How to fill what is named here: docs/operating.md, Kubernetes.
 #
 #   ConfigMap mbi-network                  genesis.json, the same for every node
 #   ConfigMap mbi-node-0, mbi-node-1       config.toml of one node

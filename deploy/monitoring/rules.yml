@@ -1,5 +1,5 @@
 # Alerts of an MBI network. Every node says what it sees, so an organisation that scrapes only its own node hears of the
-# others, too. What to do on each: docs/deployment.md, under the name of the alert.
+# others, too. What to do on each: docs/operating.md, under the name of the alert.
 groups:
   - name: mbi
     rules:
@@ -10,7 +10,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          runbook: docs/deployment.md#mbinodedown
+          runbook: docs/operating.md#mbinodedown
 
       # The clock decides nothing alone: a network without work makes a block every 30 s (consensus.idle_beat_ms).
       - alert: MbiNoFinality
@@ -21,7 +21,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "nothing became final on {{ $labels.instance }} for a minute"
-          runbook: docs/deployment.md#mbinofinality
+          runbook: docs/operating.md#mbinofinality
 
       # The stricter of the two rules, more than 2/3 of all and half of each chamber, has nothing left to lose.
       - alert: MbiQuorumAtRisk
@@ -30,7 +30,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "as {{ $labels.instance }} sees it, the network halts when one more validator goes"
-          runbook: docs/deployment.md#mbiquorumatrisk
+          runbook: docs/operating.md#mbiquorumatrisk
 
       # Counted since the start of the node. One is proof of a fault, so this never calms down by itself.
       - alert: MbiEvidence
@@ -38,7 +38,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} holds proof that a validator signed two votes that exclude each other"
-          runbook: docs/deployment.md#mbievidence
+          runbook: docs/operating.md#mbievidence
 
       # A node stops when its disk is full. Five gigabytes leave time to act; a trend that needs less counts, too.
       - alert: MbiDiskLow
@@ -49,7 +49,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left, too little for a day"
-          runbook: docs/deployment.md#mbidisklow
+          runbook: docs/operating.md#mbidisklow
 
       - alert: MbiCertificateExpires
         expr: mbi_p2p_certificate_expiry_timestamp_seconds - time() < 30 * 24 * 3600
@@ -57,4 +57,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the channel certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          runbook: docs/deployment.md#mbicertificateexpires
+          runbook: docs/operating.md#mbicertificateexpires

@@ -5,7 +5,7 @@
 It shares no code with the node that made the proof: read it, copy it, and run it anywhere with
 msgpack and py-ed25519-zebra-bindings. Genesis and chain id are what you trust: take them from your
 network, not from whoever hands you the proof. What is proved and what is not, L1 to L4 and the
-names of the steps are in ``docs/proofs.md``.
+names of the steps are in ``docs/protocol.md``, section 10.
 """
 
 import json

@@ -286,7 +286,7 @@ def node_add(session: Session, name: str, network: Network, no_start: bool) -> N
     r"""Add a node with keys of its own, and start it; for development only.
 
     It observes until the validators let it join (mbi network). In production an
-    organisation makes its own keys: docs/operations.md.
+    organisation makes its own keys: docs/operating.md.
 
     \b
     Example:

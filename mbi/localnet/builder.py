@@ -1,9 +1,9 @@
 """Makes a whole local network on disk, and adds nodes to it; for development only.
 
 In production every organisation makes its own keys, and only public parts travel
-(``docs/operations.md``, section 2). The certificates are for the channels between nodes: one
+(``docs/operating.md``, section 1). The certificates are for the channels between nodes: one
 authority, one certificate for each node's key, which the other side compares with the registered
-one after the handshake; the authority only keeps strangers out (``docs/network.md``, Transport).
+one after the handshake; the authority only keeps strangers out (``docs/protocol.md``, Transport).
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 ADDRESS: Final = "mbi1svwayl0l3lj6nkr4rzuyvg2pmcta4cez9260vs"
 ID: Final = "ab" * 32
 RECEIPTS: Final = (b"r", b"s")
-"""Where a database keeps what became of transactions (docs/storage.md)."""
+"""Where a database keeps what became of transactions (``storage.schema``)."""
 
 WRONG: Final = {
     "dev": "--validators 0",

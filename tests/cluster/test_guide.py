@@ -2,12 +2,14 @@
 
 In a block ``sh`` each line is a command that succeeds, unless it ends with ``# refused: CODE``. A
 word in capitals stands for the id that was printed last. The lines of the block ``text`` below it
-must be in what the commands print, in this order; spaces do not count.
+must be in what the commands print, in this order; spaces do not count. The guide ends in
+``docs/operating.md``, whose blocks of other kinds need other networks, and have their own tests.
 """
 
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -20,8 +22,10 @@ from tests.unit.mbi.commands import Runner
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
-PAGES: Final = sorted(Path("docs/guide").resolve().glob("[1-9]-*.md"))
+DOCS: Final = Path("docs").resolve()
+PAGES: Final = [*sorted(DOCS.glob("guide/[1-9]-*.md")), DOCS / "operating.md"]
 PRINTED: Final = {
+    "ADDRESS": re.compile(r"mbi1\w{38}"),
     "SETTLEMENT": re.compile(r"settlement ([0-9a-f]{64})"),
     "TRANSACTION": re.compile(r"transaction ([0-9a-f]{64})"),
 }
@@ -53,6 +57,8 @@ def mbi(
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_the_page_is_true(page: Path, mbi: Runner) -> None:
+    if "curl " in page.read_text() and shutil.which("curl") is None:
+        pytest.skip("needs curl")
     printed = shown = ""
     for kind, content in _BLOCK.findall(page.read_text()):
         if kind == "text":
@@ -77,7 +83,7 @@ def test_the_page_is_true(page: Path, mbi: Runner) -> None:
 
 
 def test_what_the_reader_has_made_outlives_the_network(economy: Cluster, mbi: Runner) -> None:
-    """Section 8 of ``docs/operations.md``: the validators are gone, and others take over."""
+    """Section 7 of ``docs/operating.md``: the validators are gone, and others take over."""
     (node,) = economy.nodes
     words = ("account show alice", "account show bob", "title list", "licence list", "anchor list")
     before = [mbi(f"{word} --json").document for word in words]

@@ -1,4 +1,4 @@
-"""What ``docs/cli.md`` shows for changes of the network, word for word on a real one."""
+"""What ``docs/operating.md`` shows for changes of the network, word for word on a real one."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.cluster.waiting import wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
-GUIDE: Final = Path(__file__).parents[2] / "docs" / "cli.md"
+GUIDE: Final = Path(__file__).parents[2] / "docs" / "operating.md"
 FIRST: Final = ["com-1", "com-2", "gov-1", "gov-2"]
 
 

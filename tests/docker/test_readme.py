@@ -31,7 +31,7 @@ def blocks() -> list[str]:
     text = (ROOT / "README.md").read_text()
     section = text[text.index("## In containers") : text.index("## How fast")]
     return re.findall(
-        r"```sh\n(.*?)```", section + (ROOT / "docs/deployment.md").read_text(), re.DOTALL
+        r"```(?:ba)?sh\n(.*?)```", section + (ROOT / "docs/operating.md").read_text(), re.DOTALL
     )
 
 

@@ -1,4 +1,4 @@
-"""The voting rules of ``docs/protocol-consensus.md``, as small as they can be said.
+"""The voting rules of ``docs/protocol.md``, as small as they can be said.
 
 Independent of ``consensus/`` on purpose: the model checks the protocol, not its implementation.
 Every rule is a field of :class:`Rules`, so that the model can be run without it.

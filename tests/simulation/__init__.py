@@ -11,5 +11,5 @@ it, ``universe`` what there is before the first block; ``process``, ``blocks``, 
 people do; ``network``, ``disk`` and ``faults`` what goes wrong; ``byzantine``, ``puppets``,
 ``forgery`` and ``distortion`` who does wrong; ``checker``, ``knowledge`` and ``light`` what must
 hold; ``stories`` runs told by hand; ``mutants`` defences removed on purpose, to see that the
-checker notices. What it is worth: ``docs/verification.md``.
+checker notices. What it does not cover: ``CONTRIBUTING.md``, Campaigns.
 """

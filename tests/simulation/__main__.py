@@ -167,7 +167,7 @@ def find_mutant(number: int) -> Finding:
 
 
 def print_mutants(pool: ProcessPoolExecutor) -> int:
-    """Print a table of all mutants, in the form of ``docs/verification.md``."""
+    """Print a table of all mutants, and of what found each."""
     print("| mutant | found by | seeds | seed |\n|---|---|---|---|", flush=True)
     missed = 0
     for finding in pool.map(find_mutant, range(len(MUTANTS))):

@@ -3,7 +3,7 @@
 What was written but not synced may be lost in a crash. Un-synced batches are a log, as in LevelDB:
 a crash cuts the log at any byte and may flip a bit in what is left of it, and a start takes over
 the whole batches whose checksums hold, up to the first that does not. Syncing takes time, and may
-fail; a failed sync is fatal for the process (``docs/protocol.md``: never retry an fsync). A bit
+fail; a failed sync is fatal for the process (``storage.errors``: never retry an fsync). A bit
 that flips in older data is found when the record is read next, by its checksum.
 """
 

@@ -2,5 +2,5 @@
 
 One validator runs twice with one key. In every round the enumeration chooses who hears whom and who
 leads. Engines are deterministic, so what scenarios have in common is run once.
-``docs/verification.md`` says what is enumerated and checked.
+``scenarios`` says what is enumerated, ``world`` and ``campaign`` what is checked.
 """

@@ -126,17 +126,17 @@ def validator(name: str, organisation: str, chamber: int, keys: Sequence[bytes])
 
 
 def set_validators(members: dict[bytes, bytes]) -> bytes:
-    """Section 4.1: encode the change of the set; encoded members by their consensus keys."""
+    """Section 4.9: encode the change of the set; encoded members by their consensus keys."""
     return array([integer(1), array([members[key] for key in sorted(members)])])
 
 
 def set_parameters(parameters: Sequence[int]) -> bytes:
-    """Section 4.1: encode the change of the parameters."""
+    """Section 4.9: encode the change of the parameters."""
     return array([integer(2), array([integer(x) for x in parameters])])
 
 
 def set_organisation(organisation: str, weight: int, powers: Sequence[int], admin: bytes) -> bytes:
-    """Section 4.1: encode the change of what an organisation may do."""
+    """Section 4.9: encode the change of what an organisation may do."""
     rights = array([integer(x) for x in powers])
     return array([integer(3), text(organisation), integer(weight), rights, binary(admin)])
 
@@ -144,7 +144,7 @@ def set_organisation(organisation: str, weight: int, powers: Sequence[int], admi
 def change_network(
     chain_id: bytes, number: int, until_ms: int, change: bytes, seeds: Sequence[bytes]
 ) -> bytes:
-    """Section 4.1: encode an encoded change, signed by the consensus keys of all seeds."""
+    """Section 4.9: encode an encoded change, signed by the consensus keys of all seeds."""
     message = tag("MBI-CHANGE-v1") + chain_id
     message += array([integer(number), integer(until_ms), change])
     signatures = []

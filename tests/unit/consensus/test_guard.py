@@ -1,4 +1,4 @@
-"""The signing guard (docs/protocol-consensus.md, Signing guard).
+"""The signing guard (docs/protocol.md, Signing guard).
 
 Exhaustive: every history of up to three casts over three kinds and two values, in one view.
 """

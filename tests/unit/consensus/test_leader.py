@@ -1,4 +1,4 @@
-"""Leader order (docs/protocol-consensus.md, Leader)."""
+"""Leader order (docs/protocol.md, Leader)."""
 
 from __future__ import annotations
 

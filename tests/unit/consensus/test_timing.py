@@ -1,4 +1,4 @@
-"""Timers and back-off (docs/protocol-consensus.md, Timers)."""
+"""Timers and back-off (docs/protocol.md, Timers)."""
 
 from __future__ import annotations
 

@@ -41,9 +41,9 @@ def test_a_metric_that_nobody_exposes_is_noticed() -> None:
 
 @pytest.mark.parametrize("rule", alerts(), ids=NAMES)
 def test_alert_leads_to_what_to_do(rule: dict[str, Any]) -> None:
-    page = (ROOT / "docs" / "deployment.md").read_text()
+    page = (ROOT / "docs" / "operating.md").read_text()
     assert rule["alert"] in re.findall(r"^### (\w+)$", page, re.MULTILINE)
-    assert rule["annotations"]["runbook"] == f"docs/deployment.md#{rule['alert'].lower()}"
+    assert rule["annotations"]["runbook"] == f"docs/operating.md#{rule['alert'].lower()}"
     assert rule["annotations"]["summary"]
     assert rule["labels"]["severity"] in {"warning", "critical"}
 

@@ -1,4 +1,4 @@
-"""Quorums and validator sets (docs/protocol-consensus.md, Validators and quorum)."""
+"""Quorums and validator sets (docs/protocol.md, Validators and quorum)."""
 
 from __future__ import annotations
 

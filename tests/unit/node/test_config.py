@@ -12,7 +12,7 @@ from node.errors import ConfigError
 
 NODE_ID = "ab" * 32
 PEER = f'[[p2p.peers]]\nname = "com-1"\nnode_id = "{NODE_ID}"\n'
-OPERATIONS = Path(__file__).parents[3] / "docs" / "operations.md"
+OPERATIONS = Path(__file__).parents[3] / "docs" / "operating.md"
 
 
 def write(home: Path, text: str) -> Path:

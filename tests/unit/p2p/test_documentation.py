@@ -1,4 +1,4 @@
-"""docs/network.md states the messages, limits and prices that the code has."""
+"""docs/protocol.md states the messages, limits and prices that the code has."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from p2p.errors import POINTS
 from p2p.messages import Message
 from p2p.protocol import QUEUE_BOUNDS, Limits
 
-TEXT = (Path(__file__).parents[3] / "docs" / "network.md").read_text()
+TEXT = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text()
 OWN: list[type] = [kind for kind in get_args(Message) if kind.__module__ == "p2p.messages"]
 
 
