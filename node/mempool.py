@@ -148,7 +148,8 @@ class Mempool:
         """Return code and detail if there is no room for a transaction now; None if there is.
 
         What a peer has admitted gets a quarter more room than what comes in here: if the others
-        refused it, its block would have to be fetched when they can least afford it.
+        refused it, its block would have to be fetched when they can least afford it. Shares of
+        what comes in here were judged at the door, whose word must hold.
         """
         pending, size = len(self._by_hash), self.bytes + len(transaction.wire)
         percent = 100 + PEER_ROOM_PERCENT if from_peer else 100
@@ -162,7 +163,7 @@ class Mempool:
             return "sender_quota", (
                 f"this account has {SENDER_TRANSACTIONS_MAX} pending transactions; try later"
             )
-        if pending * FREE_SHARE_DIVISOR >= TRANSACTIONS_MAX:
+        if from_peer and pending * FREE_SHARE_DIVISOR >= TRANSACTIONS_MAX:
             here, share = self.pending_of(organisation), self.share(organisation, TRANSACTIONS_MAX)
             if 100 * here >= share * percent:
                 return "mempool_full", (
@@ -182,7 +183,7 @@ class Mempool:
         As many as can be expected to be final within a second, for most clients would rather hear
         no at once: beyond that rate every transaction makes the others wait longer and none of them
         final sooner. The best of the last seconds tells the rate: little may have been offered in
-        the others, or a burst has begun. Never so many that shares refuse whom the door let in.
+        the others, or a burst has begun. Never so many that peers refuse them by shares.
         """
         rate = max([WAITING_MIN, *self._final_per_s.values()])
         return min(TRANSACTIONS_MAX // FREE_SHARE_DIVISOR, rate)
