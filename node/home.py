@@ -22,7 +22,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from ledger.block import Block, UsedNonces, block_hash
+from ledger.block import NONCE_PERIOD_MS, Block, UsedNonces, block_hash
 from ledger.crypto import SigningKey
 from ledger.errors import LedgerError
 from ledger.execution import execute_genesis
@@ -30,7 +30,7 @@ from ledger.genesis import Genesis, chain_id, genesis_block, parse_genesis, succ
 from ledger.merkle import History
 from ledger.network import VALIDITY_WINDOW_MS_MAX
 from ledger.state import State
-from ledger.transaction import DecodedTransaction, decode_transaction
+from ledger.transaction import DecodedTransaction, decode_transaction, end_and_pair
 from ledger.validators import Validator, ValidatorSet
 from ledger.values import Digest, Epoch, PublicKey
 from node.blocks import PoolBlock
@@ -131,7 +131,9 @@ class Records:
             first = executed.height
         used = UsedNonces()
         for block in self.chain.blocks(first, head.height):
-            used.add_block(block.header.time_ms, self._decode(block))
+            for until_ms, pair in map(end_and_pair, block.transactions):
+                if until_ms // NONCE_PERIOD_MS >= head.header.time_ms // NONCE_PERIOD_MS:
+                    used.add(until_ms, pair)
         return used
 
     def unfinished_blocks(self, epoch: Epoch, count: int) -> list[PoolBlock]:
