@@ -48,6 +48,8 @@ GROWTH_PER_LAG: Final = 50
 """Milliseconds that a block grows for each millisecond of lag beyond the usual."""
 GROWTH_MS_MAX: Final = 400
 """The others wait 800 ms for a proposal, from when they have agreed on the block before."""
+QUIET_S: Final = 0.05
+"""If nothing has come for so long, more than gossip gathers, clients wait for this very block."""
 SAMPLE_INTERVAL_S: Final = 0.25
 """Between two timers: a wake-up of an idle node costs some hundred microseconds."""
 SAMPLES: Final = 9
@@ -78,12 +80,13 @@ class Pacing:
         return min(self._limit, self._node.state.parameters.block_transactions_max)
 
     def wait_s(self) -> float:
-        """Return how long the next block shall still grow, unless it is full; negative if not."""
+        """Return how long the next block, unless full, grows at least; negative if not."""
         interval_ms = self._node.home.config.consensus.min_block_interval_ms
         # Alone, there are no votes to save, and waiting would leave the loop without work.
         lag_ms = median(self._late_s) * 1000 if self._node.validators.size > 1 else 0
-        growing_s = (interval_ms + growth_ms(lag_ms)) / 1000
-        return growing_s - (time.monotonic() - self._latest_s)
+        least_s = interval_ms / 1000 - (time.monotonic() - self._latest_s)
+        growing_s = least_s + growth_ms(lag_ms) / 1000
+        return max(least_s, min(growing_s, QUIET_S - self._node.intake.quiet_s))
 
     # ------------------------------------------------------------------ how long blocks take
 

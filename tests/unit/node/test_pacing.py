@@ -51,6 +51,7 @@ class Leader:
             state=SimpleNamespace(parameters=SimpleNamespace(block_transactions_max=self.most)),
             home=SimpleNamespace(config=SimpleNamespace(consensus=consensus)),
             validators=SimpleNamespace(size=4),
+            intake=SimpleNamespace(quiet_s=0.0),
         )
         self.pacing = Pacing(self.node)
 
@@ -146,6 +147,11 @@ async def test_blocks_grow_longer_on_a_busy_loop(
     assert b"mbi_node_loop_lag_seconds_count 14.0" in leader.node.metrics.exposition()
     monkeypatch.setattr(leader.node.validators, "size", 1)
     assert leader.pacing.wait_s() + waited_s == pytest.approx(INTERVAL_MS / 1000), "not if alone"
+    monkeypatch.setattr(leader.node.validators, "size", 4)
+    leader.block(0.06, 1)
+    assert leader.pacing.wait_s() > 0
+    monkeypatch.setattr(leader.node.intake, "quiet_s", 0.06)
+    assert leader.pacing.wait_s() < 0, "nor if nothing comes any more"
 
 
 def test_blocks_grow_with_the_lag_and_no_longer_than_others_wait() -> None:
