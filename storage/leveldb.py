@@ -10,6 +10,7 @@ as empty because its file is broken (see :meth:`LevelDBStore.iterate`). Every er
 from __future__ import annotations
 
 import os
+import random
 import re
 from typing import TYPE_CHECKING, Final, cast
 
@@ -22,13 +23,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-WRITE_BUFFER_BYTES: Final = 8 * 1024 * 1024
-"""Twice the default, with which compactions took nearly twice as much processor time. In a larger
-one a key is put in order among more that are not in the processor's cache: with 16 MiB writes to a
-million accounts cost a quarter more (with 32 MiB, to 1,000 accounts, half as much again), and no
-less in compactions. Nor does it remove stalls: at 6,000 transfers/s between a million accounts no
-write took longer than 21 ms (55 with 16 MiB). Written as fast as it goes on a busy machine, some
-took up to 1.7 s (0.4 s), more of them above 0.1 s with 16 MiB."""
+WRITE_BUFFER_BYTES: Final = range(6 * 1024 * 1024, 12 * 1024 * 1024)
+"""Each start draws one. All validators write the same bytes: with one size all would compact at
+the same moment, and every quorum be slow meanwhile. With the default of 4 MiB compactions took
+twice the processor time; with 16 MiB, beyond the processor's cache, writes cost a quarter more."""
 
 CACHE_BYTES: Final = 32 * 1024 * 1024
 """Uncompressed blocks. The state is cached by the ledger; what is left are reads for the API."""
@@ -201,7 +199,7 @@ def _open(path: Path, *, is_new: bool) -> plyvel.DB:
             create_if_missing=is_new,
             error_if_exists=is_new,
             paranoid_checks=True,
-            write_buffer_size=WRITE_BUFFER_BYTES,
+            write_buffer_size=random.choice(WRITE_BUFFER_BYTES),
             lru_cache_size=CACHE_BYTES,
             bloom_filter_bits=BLOOM_BITS,
             block_size=BLOCK_BYTES,
