@@ -18,12 +18,13 @@ import plyvel
 
 from storage.errors import OpenError, StorageError, StoreCorrupt, WriteError, recovery_command
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, Batch, KeyValueStore
+from storage.schema import STATE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-WRITE_BUFFER_BYTES: Final = range(6 * 1024 * 1024, 12 * 1024 * 1024)
+WRITE_BUFFER_BYTES: Final = range(5 * 1024 * 1024, 10 * 1024 * 1024)
 """Each start draws one. All validators write the same bytes: with one size all would compact at
 the same moment, and every quorum be slow meanwhile. With the default of 4 MiB compactions took
 twice the processor time; with 16 MiB, beyond the processor's cache, writes cost a quarter more."""
@@ -112,6 +113,11 @@ class LevelDBStore(KeyValueStore):
 
     def get(self, key: bytes, /) -> bytes | None:
         """Return the value of a key, None if there is none."""
+        if key.startswith(STATE.prefix):
+            # LevelDB compacts a table after some hundred look-ups have passed it in vain, but not
+            # for iterators. With a million accounts in use that was half of a node's work.
+            found = list(self.iterate(key, key + b"\0", limit=1))
+            return found[0][1] if found else None
         try:
             return self._database.get(key, verify_checksums=True)
         except (plyvel.Error, RuntimeError) as error:

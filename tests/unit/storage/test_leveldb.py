@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING
 
 import plyvel
@@ -267,3 +267,33 @@ def test_a_full_disk_fails_the_write_and_every_later_one(tmp_path: Path, room_by
     assert len(keys) <= written + 1, "only the failed batch itself may have survived"
     assert b"later" not in keys
     store.close()
+
+
+# --- records of the state in several tables ---------------------------------------------------
+
+
+def in_two_tables(path: Path) -> None:
+    """Leave an old table, and a newer one that changes the first and last of its three keys."""
+    LevelDBStore.create(path).close()
+    for changes in ({b"sa": b"old", b"sb": b"old", b"sc": b"old"}, {b"sa": b"NEW", b"sc": b"NEW"}):
+        with plyvel.DB(os.fspath(path), compression=None) as database:
+            for key, value in changes.items():
+                database.put(key, value * 2000)
+    LevelDBStore.open(path).close()
+
+
+def test_reading_the_state_starts_no_compaction(tmp_path: Path) -> None:
+    in_two_tables(tmp_path)
+    before = sorted(tmp_path.glob("*.ldb"))
+    with closing(LevelDBStore.open(tmp_path)) as store:
+        for _ in range(1000):
+            assert (store.get(b"sb"), store.get(b"sbb")) == (b"old" * 2000, None)
+    assert sorted(tmp_path.glob("*.ldb")) == before
+
+
+def test_a_damaged_record_does_not_uncover_the_one_it_replaced(tmp_path: Path) -> None:
+    in_two_tables(tmp_path)
+    newest = max(tmp_path.glob("*.ldb"))
+    flip(newest, newest.read_bytes().index(b"NEW"), 0)
+    with closing(LevelDBStore.open(tmp_path)) as store, pytest.raises(StoreCorrupt):
+        store.get(b"sa")
