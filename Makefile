@@ -14,6 +14,9 @@ SEEDS ?= 0..200
 SCENARIOS ?= 0..100000
 JOBS ?= 2
 
+# Many container images set it. Packages are installed uncompiled, so each node and command would compile them anew.
+unexport PYTHONDONTWRITEBYTECODE
+
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.setup-done
 NATIVE_STAMP := $(VENV)/.native-done
