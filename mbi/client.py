@@ -156,12 +156,7 @@ class Client:
 
     def transaction(self, transaction_id: str) -> SubmitAnswer:
         """Return the status of a transaction; ``unknown`` if the node has not heard of it."""
-        try:
-            return _submit_answer(self.get(f"/v1/transactions/{quote(transaction_id, safe='')}"))
-        except ApiProblem as problem:
-            if problem.status != HTTPStatus.NOT_FOUND:
-                raise
-            return SubmitAnswer(transaction_id, "unknown", {"status": "unknown"})
+        return _submit_answer(self.get(f"/v1/transactions/{quote(transaction_id, safe='')}"))
 
     def wait_final(
         self,

@@ -96,7 +96,7 @@ class MbiCommand(click.Command):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self.context_settings.update(HELP_SETTINGS)
+        self.context_settings.update(HELP_SETTINGS, show_default=True)
         # The mark against wrapping is one character, which a raw docstring writes as two.
         self.help = self.help and self.help.replace("\\b\n", "\b\n")
         self.params = [*self.params, *GLOBAL_OPTIONS]
@@ -155,14 +155,9 @@ KEY_OPTIONS: Final = (
 """Of commands that open key files."""
 
 
-def existing_directory() -> click.Path:
-    """Return the parameter type of a directory that must exist."""
-    return click.Path(exists=True, file_okay=False, path_type=Path)
-
-
-def any_path() -> click.Path:
-    """Return the parameter type of a path that may not exist yet."""
-    return click.Path(path_type=Path)
+EXISTING_DIRECTORY: Final = click.Path(exists=True, file_okay=False, path_type=Path)
+PATH: Final = click.Path(path_type=Path)
+"""It need not exist."""
 
 
 def read_file(path: Path, bytes_max: int = 2**24) -> bytes:

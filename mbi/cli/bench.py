@@ -26,7 +26,7 @@ from mbi.bench.check import check
 from mbi.bench.load import CLOSED_RATE_MAX, WORKLOADS, Plan, Step, Target
 from mbi.bench.result import make_result, report_page
 from mbi.bench.run import Bench
-from mbi.cli.base import KEY_OPTIONS, MbiGroup, Session, any_path
+from mbi.cli.base import KEY_OPTIONS, PATH, MbiGroup, Session
 from mbi.cli.output import Output
 from mbi.client import Client, parse_node_url
 from mbi.errors import ExitCode, UsageError
@@ -51,37 +51,27 @@ def bench() -> None:
 @click.option("--closed", type=click.IntRange(min=1), help="Closed loop: this many under way.")
 @click.option("--steps", metavar="RATExSECONDS,...", help="Open loop at one rate after the other.")
 @click.option(
-    "--duration",
-    type=click.IntRange(1, 3600),
-    default=20,
-    show_default=True,
-    help="Seconds, unless there are steps.",
+    "--duration", type=click.IntRange(1, 3600), default=20, help="Seconds, unless there are steps."
 )
 @click.option(
     "--batch",
     type=click.IntRange(1, BATCH_MAX),
     default=100,
-    show_default=True,
     help="Transactions per request at most; 1 posts them singly.",
 )
 @click.option(
     "--workload",
     type=click.Choice(list(WORKLOADS)),
     default="transfer",
-    show_default=True,
     help="; ".join(f"{name}: {meaning}" for name, (meaning, _) in WORKLOADS.items()) + ".",
 )
 @click.option(
-    "--accounts",
-    type=click.IntRange(3, 1_000_000),
-    default=500,
-    show_default=True,
-    help="That pay each other.",
+    "--accounts", type=click.IntRange(3, 1_000_000), default=500, help="That pay each other."
 )
-@click.option("--validators", default=4, show_default=True, help="Of a network made for this run.")
-@click.option("--port", default=PORT_DEFAULT, show_default=True, help="First port of that network.")
+@click.option("--validators", default=4, help="Of a network made for this run.")
+@click.option("--port", default=PORT_DEFAULT, help="First port of that network.")
 @click.option("--url", "urls", multiple=True, help="Node to load instead; repeat it for each node.")
-@click.option("--funder", default=ISSUER, show_default=True, help="Key that funds the accounts.")
+@click.option("--funder", default=ISSUER, help="Key that funds the accounts.")
 @click.option("--asset", default=DEV_ASSET, show_default=True)
 @click.option(
     "--kill-at",
@@ -89,7 +79,7 @@ def bench() -> None:
     metavar="SECONDS",
     help="Kill a validator this long after the load begins; it is started again after 5 s.",
 )
-@click.option("--report", type=any_path(), help="Directory for the report (default: bench-TIME).")
+@click.option("--report", type=PATH, help="Directory for the report (default: bench-TIME).")
 def run(
     session: Session,
     /,

@@ -25,7 +25,7 @@ from ledger.instrument import LicencesField, Record
 from ledger.organisations import Organisation
 from ledger.validators import Chamber, Validator
 from ledger.values import PUBLIC_KEY_BYTES, Height, PublicKey, TimeMs, format_address
-from mbi.cli.base import MbiGroup, Session, any_path
+from mbi.cli.base import PATH, MbiGroup, Session
 from mbi.cli.output import print_line
 from mbi.errors import UsageError
 from mbi.localnet.genesis import genesis_hash
@@ -47,7 +47,7 @@ name = "bank-one-1"
 consensus_key = "<64 hex digits>"
 node_key = "<64 hex digits>\""""
 
-_file = click.argument("file", type=any_path())
+_file = click.argument("file", type=PATH)
 
 
 class Member(Struct, forbid_unknown_fields=True):
@@ -70,9 +70,9 @@ def genesis() -> None:
 
 
 @genesis.command()
-@click.argument("members", nargs=-1, type=any_path(), metavar="MEMBER.toml...")
+@click.argument("members", nargs=-1, type=PATH, metavar="MEMBER.toml...")
 @click.option("--network", help="Name of the network, for people.")
-@click.option("--out", type=any_path(), help="Write to this file instead of stdout.")
+@click.option("--out", type=PATH, help="Write to this file instead of stdout.")
 @click.option("--example", is_flag=True, help="Print a member file to fill in.")
 def new(
     session: Session,
@@ -101,9 +101,9 @@ def new(
 
 
 @genesis.command()
-@click.argument("home", type=any_path())
-@click.argument("members", nargs=-1, required=True, type=any_path(), metavar="MEMBER.toml...")
-@click.option("--out", type=any_path(), help="Write to this file instead of stdout.")
+@click.argument("home", type=PATH)
+@click.argument("members", nargs=-1, required=True, type=PATH, metavar="MEMBER.toml...")
+@click.option("--out", type=PATH, help="Write to this file instead of stdout.")
 def export(session: Session, home: Path, members: tuple[Path, ...], out: Path | None) -> None:
     r"""Begin anew with all that a stopped node's chain holds, and other validators.
 

@@ -20,7 +20,7 @@ from ledger.accounts import KeyWeight, RegisterAccount, address_of
 from ledger.crypto import SigningKey
 from ledger.forms import operation_to_json
 from ledger.values import format_address
-from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, any_path
+from mbi.cli.base import KEY_OPTIONS, PATH, MbiCommand, MbiGroup, Session
 from mbi.client import Json
 from mbi.errors import ApiProblem, OperationFailed, UsageError, command
 from node.keyfiles import (
@@ -162,7 +162,7 @@ def show(session: Session, name: str) -> None:
 
 @keys.command("import", params=[*KEY_OPTIONS])
 @click.argument("name")
-@click.option("--file", type=any_path(), help="Key file or file with 64 hex digits.")
+@click.option("--file", type=PATH, help="Key file or file with 64 hex digits.")
 @_unencrypted
 def import_key(session: Session, name: str, file: Path | None, unencrypted: bool) -> None:
     r"""Add a key from a key file, a file with hex digits, a pipe or a hidden prompt.
@@ -181,7 +181,7 @@ def import_key(session: Session, name: str, file: Path | None, unencrypted: bool
 
 @keys.command(params=[*KEY_OPTIONS])
 @click.argument("name")
-@click.option("--out", type=any_path(), help="Write an unencrypted key file here (mode 0600).")
+@click.option("--out", type=PATH, help="Write an unencrypted key file here (mode 0600).")
 @click.option("--reveal", is_flag=True, help="Print the private key as hex on stdout.")
 def export(session: Session, name: str, out: Path | None, reveal: bool) -> None:
     """Give out a private key: to a file, or to stdout if you insist with --reveal."""

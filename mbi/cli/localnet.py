@@ -13,12 +13,12 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import click
 
 from ledger.values import units_text
-from mbi.cli.base import MbiCommand, MbiGroup, Session, any_path
+from mbi.cli.base import PATH, MbiCommand, MbiGroup, Session
 from mbi.cli.output import Output
 from mbi.errors import OperationFailed, UsageError, command
 from mbi.localnet import processes
@@ -46,11 +46,9 @@ LOG_LINES: Final = 50
 COLUMNS: Final = ("name", "role", "chamber", "state", "height", "pid", "http")
 
 NETWORK_OPTIONS: Final = (
-    click.Option(["--validators"], default=4, show_default=True, help="Nodes that vote."),
-    click.Option(["--observers"], default=1, show_default=True, help="Nodes that only follow."),
-    click.Option(
-        ["--port"], default=PORT_DEFAULT, show_default=True, help="First port; ten per node."
-    ),
+    click.Option(["--validators"], default=4, help="Nodes that vote."),
+    click.Option(["--observers"], default=1, help="Nodes that only follow."),
+    click.Option(["--port"], default=PORT_DEFAULT, help="First port; ten per node."),
     click.Option(["--seed"], help="Any text: the same text gives the same keys and chain id."),
 )
 """Of both commands that make a network."""
@@ -60,7 +58,12 @@ Decorated = Callable[..., Any]
 
 def network_argument(function: Decorated) -> Decorated:
     """Add ``[DIR]`` and the equal option ``--dir``; the command gets the network."""
-    return click.argument("directory", type=any_path(), required=False)(network_option(function))
+    return click.argument("directory", type=PATH, required=False)(network_option(function))
+
+
+def node_argument(function: Decorated) -> Decorated:
+    """Add ``NODE`` and ``--dir``; the command gets the name and the network."""
+    return click.argument("name", metavar="NODE")(network_option(function))
 
 
 def network_option(function: Decorated) -> Decorated:
@@ -77,7 +80,7 @@ def network_option(function: Decorated) -> Decorated:
     return click.option(
         "--dir",
         "directory_flag",
-        type=any_path(),
+        type=PATH,
         help="Directory of the network (default: this one if it holds one, otherwise ./localnet).",
     )(with_network)
 
@@ -100,7 +103,7 @@ def localnet() -> None:
 
 
 @localnet.command(params=[*NETWORK_OPTIONS])
-@click.argument("directory", type=any_path(), default=DIRECTORY_DEFAULT)
+@click.argument("directory", type=PATH, default=DIRECTORY_DEFAULT)
 @click.option("--government", type=int, help="How many of them are government (default: half).")
 @click.option(
     "--containers",
@@ -172,10 +175,9 @@ def status(session: Session, network: Network, watch: bool) -> None:
 
 
 @localnet.command()
-@click.argument("name", metavar="NODE")
-@network_option
+@node_argument
 @click.option("-f", "--follow", is_flag=True, help="Go on until Ctrl-C.")
-@click.option("--lines", default=LOG_LINES, show_default=True, help="How many of the last lines.")
+@click.option("--lines", default=LOG_LINES, help="How many of the last lines.")
 def logs(session: Session, name: str, network: Network, follow: bool, lines: int) -> None:
     r"""Print the log of a node.
 
@@ -207,8 +209,9 @@ def reset(session: Session, network: Network, yes: bool) -> None:
     _stop(session, network.nodes)
     with session.output.busy("making databases"):
         reset_network(network)
-    session.output.document({"reset": str(network.directory)})
-    session.output.text(f"{network.directory} is back at its genesis")
+    session.output.answer(
+        {"reset": str(network.directory)}, f"{network.directory} is back at its genesis"
+    )
 
 
 @localnet.group("node")
@@ -216,52 +219,43 @@ def one_node() -> None:
     """Stop, kill, pause or start one node, to see what the others do; add one."""
 
 
-def running_node(function: Callable[[Session, NodeEntry], str]) -> Decorated:
-    """Add ``NODE`` and ``--dir``; the command gets a running node, and says what it is then."""
-
-    @click.argument("name", metavar="NODE")
-    @network_option
-    def with_node(session: Session, name: str, network: Network) -> None:
-        node = network.node(name)
-        process = processes.process_of(node)
-        if process is None:
-            raise OperationFailed(f"node {name} is {processes.state_of(node)}, not running")
-        state = function(session, node)
-        session.output.document({"name": name, "state": state, "pid": process.pid})
-        session.output.text(f"node {name} {state}")
-
-    with_node.__doc__ = function.__doc__
-    return with_node
-
-
 @one_node.command("stop")
-@running_node
-def node_stop(session: Session, node: NodeEntry) -> str:
+@node_argument
+def node_stop(session: Session, name: str, network: Network) -> None:
     """Stop one node."""
-    _stop(session, [node])
-    return "stopped"
+    _halt(session, network.node(name), "stopped")
 
 
 @one_node.command("kill")
-@running_node
-def node_kill(_: Session, node: NodeEntry) -> str:
+@node_argument
+def node_kill(session: Session, name: str, network: Network) -> None:
     """Kill one node without warning (SIGKILL)."""
-    processes.send_signal(node, signal.SIGKILL)
-    processes.stop_nodes([node])
-    return "killed"
+    _halt(session, network.node(name), "killed")
 
 
 @one_node.command("pause")
-@running_node
-def node_pause(_: Session, node: NodeEntry) -> str:
+@node_argument
+def node_pause(session: Session, name: str, network: Network) -> None:
     """Freeze one node (SIGSTOP); `node start` lets it go on."""
-    processes.send_signal(node, signal.SIGSTOP)
-    return "paused"
+    _halt(session, network.node(name), "paused")
+
+
+def _halt(session: Session, node: NodeEntry, state: Literal["stopped", "killed", "paused"]) -> None:
+    name, process = node.name, processes.process_of(node)
+    if process is None:
+        raise OperationFailed(f"node {name} is {processes.state_of(node)}, not running")
+    if state == "killed":
+        processes.send_signal(node, signal.SIGKILL)
+    if state == "paused":
+        processes.send_signal(node, signal.SIGSTOP)
+    else:
+        _stop(session, [node])
+    facts = {"name": name, "state": state, "pid": process.pid}
+    session.output.answer(facts, f"node {name} {state}")
 
 
 @one_node.command("start")
-@click.argument("name", metavar="NODE")
-@network_option
+@node_argument
 @click.option("--no-wait", is_flag=True, help="Do not wait until it is ready.")
 def node_start(session: Session, name: str, network: Network, no_wait: bool) -> None:
     """Start one node, or let a paused one go on, and wait until it is ready."""
@@ -279,8 +273,7 @@ def node_start(session: Session, name: str, network: Network, no_wait: bool) -> 
 
 
 @one_node.command("add")
-@click.argument("name", metavar="NODE")
-@network_option
+@node_argument
 @click.option("--no-start", is_flag=True, help="Do not start it.")
 def node_add(session: Session, name: str, network: Network, no_start: bool) -> None:
     r"""Add a node with keys of its own, and start it; for development only.
@@ -336,8 +329,8 @@ def _show(session: Session, network: Network, tell: Callable[[Any], None] | None
 
 
 @click.command(cls=MbiCommand, params=[*NETWORK_OPTIONS])
-@click.option("--keep", type=any_path(), metavar="DIR", help="Make it in DIR and keep it.")
-@click.option("--ready-file", type=any_path(), help="Write the JSON of --json here when ready.")
+@click.option("--keep", type=PATH, metavar="DIR", help="Make it in DIR and keep it.")
+@click.option("--ready-file", type=PATH, help="Write the JSON of --json here when ready.")
 def dev(
     session: Session,
     validators: int,

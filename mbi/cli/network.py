@@ -29,7 +29,7 @@ from ledger.network import (
 )
 from ledger.validators import Chamber, Validator, ValidatorSet
 from ledger.values import DAY_MS, WEIGHT_MAX, PublicKey, TimeMs, Wire, parse_address, time_text
-from mbi.cli.base import MbiGroup, Session, any_path, existing_directory, read_file
+from mbi.cli.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session, read_file
 from mbi.cli.node import node_key
 from mbi.cli.tx import Draft, send, sending_options
 from mbi.client import Client, Json
@@ -54,7 +54,7 @@ class ChangeFile(Wire, frozen=True):
     signatures: tuple[Approval, ...]
 
 
-_file = click.argument("file", type=any_path(), metavar="CHANGE.json")
+_file = click.argument("file", type=PATH, metavar="CHANGE.json")
 
 
 @click.group(cls=MbiGroup)
@@ -75,7 +75,7 @@ def network() -> None:
 
 @network.command()
 @_file
-@click.option("--join", "joining", type=existing_directory(), help="Home of a node that joins.")
+@click.option("--join", "joining", type=EXISTING_DIRECTORY, help="Home of a node that joins.")
 @click.option("--remove", "leaving", multiple=True, metavar="NAME", help="A validator that leaves.")
 @click.option("--set", "settings", multiple=True, metavar="NAME=NUMBER", help="A parameter.")
 @click.option("--organisation", metavar="ID", help="Who runs the new node, or whose rights change.")
@@ -113,7 +113,7 @@ def propose(session: Session, /, file: Path, **wanted: Any) -> None:
 
 @network.command("approve")
 @_file
-@click.option("--home", type=existing_directory(), required=True, help="Of the validator's node.")
+@click.option("--home", type=EXISTING_DIRECTORY, required=True, help="Of the validator's node.")
 def approve_(session: Session, file: Path, home: Path) -> None:
     r"""Sign CHANGE.json with the consensus keys of a node; the file shows what it does.
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import click
 
-from mbi.cli.base import MbiGroup, Session, existing_directory
+from mbi.cli.base import EXISTING_DIRECTORY, MbiGroup, Session
 from mbi.errors import UsageError
 
 _home = click.option(
-    "--home", type=existing_directory(), required=True, help="Directory of the node."
+    "--home", type=EXISTING_DIRECTORY, required=True, help="Directory of the node."
 )
 
 

@@ -32,9 +32,7 @@ PARTS: Final[dict[str, tuple[str, Callable[[Json], bool]]]] = {
 }
 """Kinds that share a collection, and how to tell them apart."""
 
-_limit = click.option(
-    "--limit", type=click.IntRange(min=1), default=20, show_default=True, help="How many to show."
-)
+_limit = click.option("--limit", type=click.IntRange(min=1), default=20, help="How many to show.")
 
 
 @click.group(cls=MbiGroup)

@@ -139,8 +139,7 @@ def completions(_: Session, shell: str) -> None:
     from mbi.cli import cli
 
     kind = get_completion_class(shell)
-    if kind is None:
-        raise UsageError(f"no completion for {shell}")
+    assert kind is not None
     print_line(kind(cli, {}, "mbi", "_MBI_COMPLETE").source())
 
 

@@ -39,7 +39,7 @@ from ledger.values import (
     parse_address,
     time_text,
 )
-from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, any_path, asset_id
+from mbi.cli.base import KEY_OPTIONS, PATH, MbiCommand, MbiGroup, Session, asset_id
 from mbi.cli.output import print_line
 from mbi.client import Json, SubmitAnswer
 from mbi.errors import MbiError, OperationFailed, UsageError, command
@@ -79,8 +79,8 @@ _sender = click.Option(
     ["--sender"], metavar="ADDRESS", help="Sender, unless it is the first signer's own account."
 )
 _memo = click.Option(["--memo"], help="Public note of up to 256 bytes.")
-_out = click.Option(["--out"], type=any_path(), help="Write to this file instead of stdout.")
-_add_to = click.Option(["--add-to"], type=any_path(), help="Add to this draft instead.")
+_out = click.Option(["--out"], type=PATH, help="Write to this file instead of stdout.")
+_add_to = click.Option(["--add-to"], type=PATH, help="Add to this draft instead.")
 _file = click.argument("file", type=click.File("rb"))
 
 
@@ -123,12 +123,6 @@ def tx() -> None:
 
 
 # --- Operations as commands -----------------------------------------------------------------------
-
-
-def _names(field: str) -> list[str]:
-    """Return the options of a field; the unit of a moment need not be named."""
-    name = f"--{field.replace('_', '-')}"
-    return list(dict.fromkeys([name.removesuffix("-ms"), name]))
 
 
 def _expected(field: structs.FieldInfo) -> str:
@@ -233,7 +227,9 @@ class _Operations(MbiGroup):
         for field in structs.fields(kind):
             may_be_left_out = NoneType in get_args(field.type) or field.name in _LEFT_OUT
             is_required = field.required and not may_be_left_out
-            names, meaning = [field.name, *_names(field.name)], _expected(field)
+            flag, meaning = f"--{field.name.replace('_', '-')}", _expected(field)
+            # The unit of a moment need not be named.
+            names = [field.name, *dict.fromkeys([flag.removesuffix("-ms"), flag])]
             fields.append(click.Option(names, required=is_required, metavar="VALUE", help=meaning))
         return MbiCommand(
             name,

@@ -11,6 +11,7 @@ import pytest
 
 from ledger.crypto import SigningKey
 from ledger.values import SIGNATURE_BYTES
+from mbi.client import Client
 from tests.cluster.api import MSGPACK
 from tests.cluster.cluster import Cluster
 from tests.cluster.waiting import PATIENCE
@@ -71,7 +72,7 @@ def test_a_stranger_cannot_set_the_status_of_a_transaction(cluster: Cluster) -> 
     forged = signed.wire[:-SIGNATURE_BYTES] + stranger.sign(b"")
     for node in cluster.nodes:
         assert node.api.submit(forged).document["code"] == "invalid_signature"
-        assert node.api.transaction(signed.id)["status"] == "unknown"
+        assert Client(node.entry.http).transaction(signed.id).status == "unknown"
     cluster.nodes[0].api.submit(signed.wire)
     cluster.wait_final(signed.id)
 

@@ -41,7 +41,6 @@ def test_lists_are_followed_to_their_end_or_their_limit(client: Client, node: Fa
 
 def test_documents_and_submitted_bytes_are_as_they_are(client: Client, node: FakeNode) -> None:
     assert client.status()["chain_id"] == CHAIN_ID
-    assert client.transaction("cd" * 32).status == "unknown"
     answer = client.submit(b"\x97wire")
     assert (answer.id, answer.status, node.submitted) == (ID, "pending", [b"\x97wire"])
 
