@@ -19,8 +19,8 @@ from xdist.scheduler import LoadScopeScheduling
 
 UNDER_LOAD = "tests/cluster/test_{}.py"
 LOADED = (
-    *("benchmark", "crash", "halt", "hostile", "intake", "last_word", "lost_disk"),
-    *("monitoring", "set_changes", "settlements", "transactions"),
+    *("benchmark", "crash", "hostile", "intake", "last_word", "lost_disk"),
+    *("set_changes", "settlements", "transactions"),
 )
 """Modules whose tests share a network, load the machine, or measure time."""
 MEMORY = Path("/dev/shm")
@@ -89,6 +89,17 @@ def tmp_path(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
         return
     with TemporaryDirectory(dir=MEMORY) as path:
         yield Path(path)
+
+
+@pytest.fixture
+def user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Commands run in an empty home directory, away from the settings of whoever tests."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
+    monkeypatch.chdir(tmp_path)
+    for name in [name for name in os.environ if name.startswith("MBI_")]:
+        monkeypatch.delenv(name)
 
 
 def pytest_asyncio_loop_factories(

@@ -8,27 +8,30 @@ from __future__ import annotations
 import itertools
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
 from ledger.crypto import SigningKey
 from ledger.instrument import Operation
 from ledger.values import Digest
+from mbi.client import Client
 from mbi.localnet.builder import build_network
 from mbi.localnet.genesis import DEV_ASSET
 from mbi.localnet.network import Network, NodeEntry, plan, taken_ports
 from mbi.localnet.processes import last_words, start_node, state_of, wait_ready
 from mbi.wallet import Wallet, operation
 from tests.cluster.api import Api
-from tests.cluster.programs import MBI, run
 from tests.cluster.secrets_watch import SecretsWatch
 from tests.cluster.waiting import PATIENCE, wait_until
+from tests.unit.mbi.commands import mbi
 
 READY_S: Final = 30.0
 """Generous: other work may run on the same two cores."""
@@ -37,6 +40,8 @@ AT_HEAD_S: Final = 20.0
 """From the start of the process of a node that was away to its being at the head."""
 HEAD_BLOCKS: Final = 3
 """Two answers under load are never of one moment: so close is at the head."""
+NO_BLOCK_S: Final = 2
+"""How long no block may appear without a quorum: many times what one takes."""
 STOP_S: Final = 5.0
 """What a node promises from the signal to its end."""
 # Below the range from which systems take ports of outgoing connections.
@@ -56,12 +61,13 @@ def free_port(nodes: int) -> int:
 class Node:
     """One node and, while it runs, its process."""
 
-    def __init__(self, entry: NodeEntry, watch: Callable[[bytes], None]) -> None:
+    def __init__(self, entry: NodeEntry, secrets: SecretsWatch) -> None:
         self.entry = entry
         self.name = entry.name
         self.home = entry.home_path
+        self.config = self.home / "config.toml"
         self.is_validator = entry.role == "validator"
-        self.api = Api(entry.http, watch=watch)
+        self.api = Api(entry.http, watch=lambda body: secrets.check(body, "an answer of the API"))
         self.process: subprocess.Popen[bytes] | None = None
         self._log_start = 0
 
@@ -95,6 +101,52 @@ class Node:
         what = f"{self.name} at height {height}"
         wait_until(what, deadline_s, lambda: self.api.height() >= height)
 
+    def wait_for(self, path: str, deadline_s: float = 10.0, **wanted: object) -> Any:
+        """Wait until the document at ``path`` has these values; return it."""
+
+        def found() -> Any:
+            document = self.api.get(path)
+            assert {name: document[name] for name in wanted} == wanted, document
+            return document
+
+        return wait_until(f"{self.name} has {wanted} in {path}", deadline_s, found)
+
+    def outcome(self, identifier: str, deadline_s: float = 10.0) -> Any:
+        """Wait for the last word on a transaction; return its document."""
+        return Client(self.entry.http).wait_final(identifier, deadline_s * PATIENCE).document
+
+    def consensus(self) -> Any:
+        """Return ``/v1/consensus``."""
+        return self.api.get("/v1/consensus")
+
+    def peers(self) -> dict[str, Any]:
+        """Return ``/v1/peers`` by name."""
+        return {peer["name"]: peer for peer in self.api.get("/v1/peers")["items"]}
+
+    def connected(self) -> set[str]:
+        """Return the names of the peers that it is connected to."""
+        return {name for name, peer in self.peers().items() if peer["connected"]}
+
+    def why_not_ready(self, check: str) -> str:
+        """Return what ``/readyz`` says about a check, which must fail."""
+        answer = self.api.request("GET", "/readyz")
+        found = next(item for item in answer.document["checks"] if item["name"] == check)
+        assert (answer.status, found["ok"]) == (503, False), answer.body
+        return str(found["detail"])
+
+    def keep_peers(self, names: set[str]) -> str:
+        """Leave only these peers on its list; return the configuration as it was."""
+        before = self.config.read_text()
+        head, *peers = re.split(r"(?=^\[\[p2p\.peers\]\]$)", before, flags=re.MULTILINE)
+        kept = [peer for peer in peers if any(f'name = "{name}"' in peer for name in names)]
+        self.config.write_text(head + "".join(kept))
+        return before
+
+    def configure(self, old: str, new: str) -> None:
+        """Replace a text in its configuration."""
+        assert old in self.config.read_text()
+        self.config.write_text(self.config.read_text().replace(old, new))
+
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to the process."""
         os.kill(self.pid, number)
@@ -117,14 +169,12 @@ class Node:
         self.api.close()
         return self.process.wait(deadline_s)
 
-    def wipe(self) -> None:
-        """Delete the database, as a lost disk would; what lies beside it stays."""
+    def rejoin(self) -> None:
+        """Delete the database, as a lost disk would, and start with an empty one."""
         assert not self.is_running
         shutil.rmtree(self.home / "data")
-
-    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Run ``mbi node`` with arguments and this home to its end."""
-        return run(*MBI, "node", *arguments, "--home", str(self.home))
+        mbi(f"node rejoin --home {self.home}")
+        self.start()
 
     def log(self) -> str:
         """Return what the process printed since its last start."""
@@ -137,6 +187,18 @@ class Node:
         return last_words(self.entry, f"is {state_of(self.entry)}")
 
 
+@contextmanager
+def paused(*nodes: Node) -> Iterator[None]:
+    """Stop processes where they are; what is sent to them waits."""
+    for node in nodes:
+        node.signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for node in nodes:
+            node.signal(signal.SIGCONT)
+
+
 class Cluster:
     """All nodes of one network."""
 
@@ -145,10 +207,7 @@ class Cluster:
         self.secrets = SecretsWatch(network.directory)
         self.began = 0
         """Height at which the present test began."""
-        self.nodes = [
-            Node(entry, lambda body: self.secrets.check(body, "an answer of the API"))
-            for entry in network.nodes
-        ]
+        self.nodes = [Node(entry, self.secrets) for entry in network.nodes]
         self.chain_id = Digest(bytes.fromhex(network.chain_id))
 
     @classmethod
@@ -197,9 +256,8 @@ class Cluster:
 
     def repair(self) -> None:
         """Bring every node up, whatever the test before has left."""
-        for node in self.nodes:
-            if node.is_running:
-                node.signal(signal.SIGCONT)
+        for node in self.running:
+            node.signal(signal.SIGCONT)
         self.start([node for node in self.nodes if not node.is_running])
         for node in self.nodes:
             node.wait_ready()
@@ -233,14 +291,9 @@ class Cluster:
         """Return the text of a funded account's address."""
         return next(item.address for item in self.network.accounts if item.name == name)
 
-    @property
-    def asset(self) -> str:
-        """The asset that the accounts hold."""
-        return self.network.accounts[0].asset
-
     def payment(self, **changed: str) -> Operation:
         """Return a transfer of 1 to bob, with some fields of our choice."""
-        fields = {"asset": self.asset, "to": self.address("bob"), "amount": "1"}
+        fields = {"asset": DEV_ASSET, "to": self.address("bob"), "amount": "1"}
         return operation("transfer", fields | changed)
 
     def transfer(self, amount: int = 1) -> tuple[str, bytes]:
@@ -274,13 +327,14 @@ class Cluster:
     ) -> None:
         """Wait until all given nodes (by default those that run) call a transaction final."""
         for node in self.running if nodes is None else nodes:
+            node.wait_for(f"/v1/transactions/{identifier}", deadline_s, status="finalized")
 
-            def is_final(node: Node = node) -> bool:
-                status = node.api.transaction(identifier)
-                assert status["status"] == "finalized", f"{node.name}: {status}"
-                return True
-
-            wait_until(f"{identifier} final on {node.name}", deadline_s, is_final)
+    def submit_in_vain(self, node: Node) -> str:
+        """Submit a transfer that must stay pending; return the id."""
+        identifier, wire = self.transfer()
+        answer = node.api.submit(wire, f"?wait=finalized&timeout={NO_BLOCK_S}")
+        assert (answer.status, answer.document["status"]) == (202, "pending")
+        return identifier
 
     # ------------------------------------------------------------------ agreement
 

@@ -16,6 +16,12 @@ SEED: Final = "cluster tests"
 """A network with the same seed but another topology has the same accounts on another chain."""
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark every test of this folder, and give it the time that real processes may take."""
+    item.add_marker(pytest.mark.cluster)
+    item.add_marker(pytest.mark.timeout(240))
+
+
 @pytest.fixture(scope="session")
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Four validators and an observer, shared by all tests that do not need another network."""

@@ -14,6 +14,7 @@ from ledger.network import Change, ChangeNetwork, SetValidators, approve
 from ledger.validators import Chamber, Validator, ValidatorSet
 from ledger.values import PublicKey, TimeMs
 from mbi.cli.node import node_key
+from mbi.client import Client
 from mbi.localnet.genesis import KeySource
 from node.keyfiles import read_key, write_key
 from tests.cluster.cluster import Cluster, Node
@@ -38,7 +39,7 @@ class Membership:
     def signed(self, change: Change) -> ChangeNetwork:
         """Return a change with the signatures of all running nodes' keys."""
         witness = self._cluster.running[0]
-        number = int(witness.api.get("/v1/consensus")["changes"]) + 1
+        number = int(witness.consensus()["changes"]) + 1
         until_ms = TimeMs(time.time_ns() // 1_000_000 + VALID_MS)
         paths = [
             node.home / "keys" / name
@@ -52,20 +53,8 @@ class Membership:
 
     def send(self, operation: ChangeNetwork) -> Any:
         """Submit a change; return the final status document."""
-        signed = self._cluster.wallet().sign([operation])
-        api = self._cluster.running[0].api
-        answer = api.submit(signed.wire, f"?wait=finalized&timeout={FINAL_S}")
-        assert answer.status in (200, 202), f"{answer.status} {answer.body!r}"
-        assert answer.document["status"] in ("finalized", "failed"), answer.document
-        return answer.document
-
-    def simulate(self, operation: ChangeNetwork) -> Any:
-        """Return what a node says that a change would do."""
-        signed = self._cluster.wallet().sign([operation])
-        api = self._cluster.running[0].api
-        kind = "application/msgpack"
-        answer = api.request("POST", "/v1/transactions/simulate", signed.wire, Content_Type=kind)
-        return answer.document
+        wire = self._cluster.wallet().sign([operation]).wire
+        return Client(self._cluster.running[0].entry.http).submit_and_wait(wire, FINAL_S).document
 
     # ------------------------------------------------------------------ members
 
@@ -131,12 +120,12 @@ def validator_of(item: dict[str, Any]) -> Validator:
 
 def members(node: Node) -> dict[str, dict[str, Any]]:
     """Return the validators of the present epoch by name."""
-    return {item["name"]: item for item in node.api.get("/v1/consensus")["validators"]}
+    return {item["name"]: item for item in node.consensus()["validators"]}
 
 
 def epoch(node: Node) -> int:
     """Return the epoch that a node is in."""
-    return int(node.api.get("/v1/consensus")["epoch"])
+    return int(node.consensus()["epoch"])
 
 
 def wait_members(nodes: Iterable[Node], names: Iterable[str], deadline_s: float = EPOCH_S) -> None:

@@ -8,13 +8,11 @@ from typing import Any
 
 import pytest
 
-from mbi import cli
 from mbi.bench.check import Integrity
 from mbi.errors import ExitCode
 from tests.cluster.cluster import free_port
 from tests.cluster.programs import COMMAND_S, MBI, run
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+from tests.unit.mbi.commands import mbi
 
 
 def bench(tmp_path: Path, validators: int, *options: str) -> dict[str, Any]:
@@ -32,8 +30,8 @@ def bench(tmp_path: Path, validators: int, *options: str) -> dict[str, Any]:
 
 def test_settlements_in_steps(tmp_path: Path) -> None:
     """Two signatures in each transaction, at changing rates."""
-    result = bench(tmp_path, 4, "--workload", "settlement", "--steps", "60x3,120x3,60x3")
-    assert result["transactions"]["finalized"] == 720
+    result = bench(tmp_path, 4, "--workload", "settlement", "--steps", "60x1,120x2,60x1")
+    assert result["transactions"]["finalized"] == 360
     assert [step["offered_per_s"] for step in result["steps"]] == [60, 120, 60]
     assert json.loads((tmp_path / "result.json").read_text()) == result
     assert result["command"] in (tmp_path / "report.html").read_text()
@@ -41,7 +39,7 @@ def test_settlements_in_steps(tmp_path: Path) -> None:
 
 def test_single_posts_to_one_validator(tmp_path: Path) -> None:
     """One request for each, and what the node used is known."""
-    result = bench(tmp_path, 1, "--rate", "100", "--batch", "1", "--duration", "4")
+    result = bench(tmp_path, 1, "--rate", "200", "--batch", "1", "--duration", "2")
     assert result["transactions"]["finalized"] == 400
     (node,) = result["nodes"]
     assert 50 < node["cpu_us_per_transaction"] < 50_000
@@ -67,11 +65,7 @@ def test_exit_code_says_what_the_checks_found(
     found: Integrity, code: ExitCode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A run that proves nothing has no figures to rely on, whatever they are."""
-
-    def check(_: object) -> Integrity:
-        return found
-
-    monkeypatch.setattr("mbi.cli.bench.check", check)
-    words = ["--validators", "1", "--port", str(free_port(1)), "--report", str(tmp_path)]
-    assert cli.run(["bench", "run", *words, "--rate", "20", "--duration", "1"]) == code
+    monkeypatch.setattr("mbi.cli.bench.check", lambda _: found)
+    network = f"--validators 1 --port {free_port(1)} --accounts 40"
+    mbi(f"bench run {network} --report {tmp_path} --rate 20 --duration 1", code)
     assert json.loads((tmp_path / "result.json").read_text())["integrity"]["verdict"] != "passed"

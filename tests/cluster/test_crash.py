@@ -1,25 +1,24 @@
-"""What happens to processes under continuous load: nothing final is lost, nobody waits for them."""
+"""What happens to processes: nothing final is lost, and a quorum waits for nobody."""
 
 from __future__ import annotations
 
 import resource
 import signal
 import time
+from functools import partial
 from typing import Final
 
-import pytest
-
-from tests.cluster.cluster import STOP_S, Cluster, Node
+from tests.cluster.cluster import READY_S, STOP_S, Cluster, Node, paused
 from tests.cluster.conftest import Figures
 from tests.cluster.load import RATE, Load
 from tests.cluster.waiting import PATIENCE, wait_until
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
 GAP_S: Final = 6.0
 """Longest time without a block when one validator is away: some views time out before its peers
 pass over it, and the machine may be busy."""
 PAUSE_S: Final = 10.0
+FIRST_BLOCK_S: Final = 5.0
+"""From the moment the process that completes a quorum is up."""
 FILE_BYTES_MAX: Final = 128 * 1024
 """Far below what the database writes in seconds under load, far above the log of a quiet node."""
 
@@ -41,11 +40,9 @@ def terminate(node: Node, _: Load, figures: Figures) -> None:
 def pause(node: Node, load: Load, _: Figures) -> None:
     """SIGSTOP for ten seconds, then SIGCONT."""
     load.paused.add(node.name)
-    node.signal(signal.SIGSTOP)
-    paused = time.monotonic()
-    wait_until("the pause over", 2 * PAUSE_S, lambda: time.monotonic() - paused > PAUSE_S)
-    assert load.growth[-1][0] > paused + PAUSE_S / 2, "the others stood still"
-    node.signal(signal.SIGCONT)
+    with paused(node):
+        end = time.monotonic() + PAUSE_S
+        wait_until("the others go on to its end", 2 * PAUSE_S, lambda: load.growth[-1][0] > end)
     load.paused.discard(node.name)
 
 
@@ -66,7 +63,7 @@ def test_what_happens_to_one_validator_costs_nobody_anything(
 ) -> None:
     """One accident after the other: the others go on, and it comes back to the head."""
     with Load(cluster).running() as load:
-        leader = cluster.node(cluster.nodes[-1].api.get("/v1/consensus")["leader"])
+        leader = cluster.node(cluster.nodes[-1].consensus()["leader"])
         first, second, third = (node for node in cluster.validators if node is not leader)
         for node, accident in (
             (leader, kill),
@@ -98,3 +95,35 @@ def test_nothing_final_is_lost_when_all_nodes_are_killed(cluster: Cluster) -> No
     cluster.finalize_one(cluster.nodes[0])
     assert cluster.assert_equal_chains() > height_before
     cluster.assert_on_every_node(load.finalized)
+
+
+def test_two_of_four_stopped_halt_the_chain_and_are_named(
+    cluster: Cluster, figures: Figures
+) -> None:
+    """Without a quorum nothing becomes final; the missing are named; then it goes on."""
+    cluster.wait_final(cluster.finalize_one(cluster.nodes[0]))
+    stopped, left = cluster.nodes[:2], cluster.nodes[2:]
+    assert [node.terminate()[0] for node in stopped] == [0, 0]
+    names = sorted(node.name for node in stopped)
+
+    def sees_halt(node: Node) -> bool:
+        seen = node.consensus()
+        assert sorted(seen["missing"]) == names, seen
+        return seen["state"] == "halted" and "1 more" in seen["reason"]
+
+    for node in left:
+        wait_until(f"{node.name} names the missing", 10.0, partial(sees_halt, node))
+        assert all(name in node.why_not_ready("quorum") for name in names)
+        assert node.api.request("GET", "/healthz").status == 200
+
+    heights = [node.api.height() for node in left]
+    identifier = cluster.submit_in_vain(left[0])
+    assert [node.api.height() for node in left] == heights
+
+    for node in stopped:
+        node.start()
+    wait_until("one of them runs", READY_S, stopped[0].api.status)
+    up = time.monotonic()
+    cluster.wait_final(identifier, deadline_s=FIRST_BLOCK_S)
+    figures["first block after a halt (s)"] = round(time.monotonic() - up, 2)
+    assert cluster.assert_equal_chains() > max(heights)

@@ -18,9 +18,7 @@ from typing import Final
 import pytest
 
 from tests.cluster.cluster import Cluster
-from tests.unit.mbi.commands import Runner
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
+from tests.unit.mbi.commands import mbi, mbi_json
 
 DOCS: Final = Path("docs").resolve()
 PAGES: Final = [*sorted(DOCS.glob("guide/[1-9]-*.md")), DOCS / "operating.md"]
@@ -41,22 +39,15 @@ def economy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.fixture
-def mbi(
-    economy: Cluster,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-) -> Runner:
-    """The reader's terminal."""
-    monkeypatch.chdir(tmp_path)
+@pytest.fixture(autouse=True)
+def terminal(economy: Cluster, user: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The reader's."""
     monkeypatch.setenv("MBI_KEYS", str(economy.network.accounts_directory))
     monkeypatch.setenv("MBI_NODE", economy.nodes[0].entry.http)
-    return Runner(capsys)
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
-def test_the_page_is_true(page: Path, mbi: Runner) -> None:
+def test_the_page_is_true(page: Path) -> None:
     if "curl " in page.read_text() and shutil.which("curl") is None:
         pytest.skip("needs curl")
     printed = shown = ""
@@ -72,7 +63,7 @@ def test_the_page_is_true(page: Path, mbi: Runner) -> None:
                 if word in command:
                     command = command.replace(word, pattern.findall(printed)[-1])
             if command.startswith("mbi "):
-                code, out, err = mbi(command.removeprefix("mbi "))
+                code, out, err = mbi(command.removeprefix("mbi "), None)
             else:
                 done = subprocess.run(command, shell=True, capture_output=True, text=True)
                 code, out, err = done.returncode, done.stdout, done.stderr
@@ -82,11 +73,11 @@ def test_the_page_is_true(page: Path, mbi: Runner) -> None:
             printed += out + err
 
 
-def test_what_the_reader_has_made_outlives_the_network(economy: Cluster, mbi: Runner) -> None:
+def test_what_the_reader_has_made_outlives_the_network(economy: Cluster) -> None:
     """Section 7 of ``docs/operating.md``: the validators are gone, and others take over."""
     (node,) = economy.nodes
     words = ("account show alice", "account show bob", "title list", "licence list", "anchor list")
-    before = [mbi(f"{word} --json").document for word in words]
+    before = [mbi_json(word) for word in words]
     seat = node.api.get("/v1/genesis")["validators"][0]
     economy.stop()
     Path("member.toml").write_text(
@@ -95,16 +86,15 @@ def test_what_the_reader_has_made_outlives_the_network(economy: Cluster, mbi: Ru
         f'[[validators]]\nname = "new"\nconsensus_key = "{seat["consensus_key"]}"\n'
         f'node_key = "{seat["node_key"]}"\n'
     )
-    assert mbi(f"genesis export {node.home} member.toml --out genesis.json").code == 0
+    mbi(f"genesis export {node.home} member.toml --out genesis.json")
     for name in ("data", "signer.json"):
         (node.home / name).rename(name)
     Path("genesis.json").replace(node.home / "genesis.json")
-    assert node.run("init").returncode == 0
+    mbi(f"node init --home {node.home}")
     economy.start()
-    assert mbi("validators --json").document["validators"][0]["name"] == "new"
-    after = [mbi(f"{word} --json").document for word in words]
+    assert mbi_json("validators")["validators"][0]["name"] == "new"
+    after = [mbi_json(word) for word in words]
     for former, now in zip(before, after, strict=True):
         assert now.get("items") == former.get("items")
         assert now.get("balances") == former.get("balances")
-    paid = mbi("tx send --from alice --to bob --asset issuer/MYR --amount 1 --wait")
-    assert paid.code == 0, paid.err
+    mbi("tx send --from alice --to bob --asset issuer/MYR --amount 1 --wait")

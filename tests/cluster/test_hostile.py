@@ -33,8 +33,6 @@ from tests.cluster.conftest import SEED
 from tests.cluster.load import Load
 from tests.cluster.waiting import PATIENCE, wait_until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
-
 LIAR, BOASTER, GLUTTON = ROGUES = ("obs-2", "obs-3", "obs-4")
 HELLO_TAG: Final = 32
 GOODBYE_TAG: Final = 33
@@ -183,12 +181,12 @@ def test_lying_member_is_cut_and_nobody_else_suffers(besieged: Cluster) -> None:
             farewell = list(heard)
             assert not farewell or farewell[-1][0] in range(1, 50)
         besieged.finalize_one(node)
-        peer = next(peer for peer in node.api.get("/v1/peers")["items"] if peer["name"] == LIAR)
+        peer = node.peers()[LIAR]
         assert not peer["connected"]
         assert peer["banned_seconds"] > 0
     besieged.assert_equal_chains()
     for node in besieged.running:
-        others = [p for p in node.api.get("/v1/peers")["items"] if p["name"] not in ROGUES]
+        others = [peer for name, peer in node.peers().items() if name not in ROGUES]
         assert all(peer["connected"] and not peer["banned_seconds"] for peer in others)
 
 
@@ -221,8 +219,7 @@ def devour(cluster: Cluster, node: Node, is_over: threading.Event) -> int:
 
 def test_who_connects_again_still_owes(besieged: Cluster) -> None:
     """Questions slow down who asks them, however many connections they come through."""
-    load = Load(besieged)
-    with load.running():
+    with Load(besieged, rate=2_000).running() as load:
         load.wait_more(GLUTTON_FOOD)
     besieged.wait_converged()
     node, is_over = besieged.validators[2], threading.Event()

@@ -12,11 +12,10 @@ import pytest
 from ledger.crypto import SigningKey
 from ledger.values import SIGNATURE_BYTES
 from mbi.client import Client
+from mbi.localnet.genesis import DEV_ASSET
 from tests.cluster.api import MSGPACK
 from tests.cluster.cluster import Cluster
 from tests.cluster.waiting import PATIENCE
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
 LATE_RATE: Final = 1_000
 """Transactions per second that one customer posts to two validators in turn."""
@@ -42,16 +41,6 @@ def post_late(cluster: Cluster) -> int:
     return posted
 
 
-def accused(cluster: Cluster) -> dict[tuple[str, str], Any]:
-    """Return whom nodes hold something against, or have lost."""
-    return {
-        (node.name, peer["name"]): peer
-        for node in cluster.nodes
-        for peer in node.api.get("/v1/peers")["items"]
-        if peer["penalty_points"] or peer["banned_seconds"] or not peer["connected"]
-    }
-
-
 def test_nobody_is_charged_for_what_ends_on_its_way(cluster: Cluster) -> None:
     """A peer cannot know when it is heard: it answers for its bytes, not for the time."""
     waits = []
@@ -59,7 +48,10 @@ def test_nobody_is_charged_for_what_ends_on_its_way(cluster: Cluster) -> None:
         late = pool.submit(post_late, cluster)
         while not late.done():
             waits.append(cluster.seconds_to_final(cluster.validators[2]))
-    assert accused(cluster) == {}
+    for node in cluster.nodes:
+        for peer in node.peers().values():
+            assert peer["connected"], (node, peer)
+            assert not any((peer["penalty_points"], peer["banned_seconds"])), (node, peer)
     assert late.result() > LATE_RATE * LATE_FOR_S / 2, "too few to show anything"
     assert max(waits) < FINAL_S * PATIENCE
     cluster.assert_equal_chains()
@@ -67,7 +59,7 @@ def test_nobody_is_charged_for_what_ends_on_its_way(cluster: Cluster) -> None:
 
 def test_a_stranger_cannot_set_the_status_of_a_transaction(cluster: Cluster) -> None:
     """An id covers what is signed: anybody can post it with another signature."""
-    signed = cluster.wallet().transfer(cluster.asset, cluster.address("bob"), 1)
+    signed = cluster.wallet().transfer(DEV_ASSET, cluster.address("bob"), 1)
     stranger = SigningKey.from_seed(b"stranger".ljust(32))
     forged = signed.wire[:-SIGNATURE_BYTES] + stranger.sign(b"")
     for node in cluster.nodes:

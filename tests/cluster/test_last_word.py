@@ -2,21 +2,15 @@
 
 from __future__ import annotations
 
-import signal
 import time
-from functools import partial
 from pathlib import Path
 from typing import Final
 
-import pytest
-
 from mbi.wallet import SignedTransaction
 from tests.cluster.clock import WallClock
-from tests.cluster.cluster import Cluster, Node
-from tests.cluster.programs import MBI, run
+from tests.cluster.cluster import Cluster, Node, paused
 from tests.cluster.waiting import wait_until
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+from tests.unit.mbi.commands import mbi
 
 SHORT_S: Final = 0.5
 LONG_AFTER_S: Final = 2.5
@@ -30,34 +24,23 @@ def short_lived(cluster: Cluster, valid_for_s: float) -> SignedTransaction:
     return cluster.wallet().sign([cluster.payment()], valid_for_s=valid_for_s)
 
 
-def time_of(node: Node, height: object = "latest") -> float:
-    """Return the time of a block, in seconds."""
-    block = node.api.get(f"/v1/blocks/{height}")
-    return float(block["time_ms"]) / 1000
+def time_of(node: Node) -> float:
+    """Return the time of the latest block, in seconds."""
+    return float(node.api.get("/v1/blocks/latest")["time_ms"]) / 1000
 
 
 def test_nothing_is_expired_while_a_block_may_still_take_it(cluster: Cluster) -> None:
     """Whoever is told `expired` signs again: if the first one is final after all, both are paid."""
-    away = cluster.validators[:2]
-    for node in away:
-        node.signal(signal.SIGSTOP)
-    here = cluster.others(*away)
-    payments = [short_lived(cluster, SHORT_S) for _ in range(6)]
-    for payment in payments:
-        assert here[0].api.submit(payment.wire).status == 202
-    end_s = max(payment.until_ms for payment in payments) / 1000
-    wait_until("long after", LONG_AFTER_S + SHORT_S, lambda: time.time() > end_s + LONG_AFTER_S)
-    for node in here:
-        assert {node.api.transaction(item.id)["status"] for item in payments} == {"pending"}
-    for node in away:
-        node.signal(signal.SIGCONT)
-
-    def last_words(node: Node) -> list[str]:
-        words = [node.api.transaction(payment.id)["status"] for payment in payments]
-        assert "pending" not in words, words
-        return words
-
-    words = [wait_until(f"end on {node.name}", 20.0, partial(last_words, node)) for node in here]
+    away, here = cluster.nodes[:2], cluster.nodes[2:]
+    with paused(*away):
+        payments = [short_lived(cluster, SHORT_S) for _ in range(6)]
+        for payment in payments:
+            assert here[0].api.submit(payment.wire).status == 202
+        end_s = max(payment.until_ms for payment in payments) / 1000
+        wait_until("long after", 2 * LONG_AFTER_S, lambda: time.time() > end_s + LONG_AFTER_S)
+        for node in here:
+            assert {node.api.transaction(item.id)["status"] for item in payments} == {"pending"}
+    words = [[node.outcome(item.id, 20.0)["status"] for item in payments] for node in here]
     assert words[0] == words[1] == words[2]
     assert set(words[0]) <= {"finalized", "expired"}
     assert time_of(here[0]) > end_s
@@ -78,8 +61,7 @@ def test_an_idle_network_makes_a_block_to_say_that_a_transaction_has_ended(
     assert time_of(node) > ended.until_ms / 1000
     again = node.api.submit(ended.wire)
     assert (again.status, again.document["code"]) == (422, "expired")
-    told = run(*MBI, "--node", node.entry.http, "tx", "status", ended.id)
-    assert "expired" in told.stdout + told.stderr
+    assert "expired" in mbi(f"tx status {ended.id} --node {node.entry.http}").out
 
 
 def test_the_clock_of_one_node_ends_no_transaction(cluster: Cluster, tmp_path: Path) -> None:

@@ -4,23 +4,18 @@ from __future__ import annotations
 
 import os
 import shutil
-import signal
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final
 
 import pytest
 
-from tests.cluster.cluster import READY_S, Cluster, Node
+from tests.cluster.cluster import READY_S, Cluster, Node, paused
 from tests.cluster.conftest import Figures
 from tests.cluster.load import RATE, Load
+from tests.cluster.programs import MBI, run
 from tests.cluster.waiting import wait_until
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
-
-NO_BLOCK_S: Final = 2
-"""How long no block may appear where a vote would be unsafe: many times what a block takes."""
+from tests.unit.mbi.commands import mbi, mbi_json
 
 
 @pytest.fixture(scope="module")
@@ -31,15 +26,9 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-def rejoin(node: Node) -> None:
-    """Give a wiped node an empty database on request."""
-    done = node.run("rejoin")
-    assert done.returncode == 0, done.stderr
-
-
 def is_voting_allowed(node: Node) -> bool:
     """Tell whether the node has left quarantine."""
-    return not node.api.get("/v1/consensus")["quarantined"]
+    return not node.consensus()["quarantined"]
 
 
 def test_wiped_validator_syncs_from_genesis_and_votes_again(
@@ -50,29 +39,25 @@ def test_wiped_validator_syncs_from_genesis_and_votes_again(
     with Load(cluster).running() as load:
         load.wait_more(RATE)
         node.kill()
-        node.wipe()
+        shutil.rmtree(node.home / "data")
 
-        start = node.run("start")
+        start = run(*MBI, "node", "start", "--home", str(node.home))
         assert start.returncode == 2
         last = start.stderr.splitlines()[-1]
         assert last.startswith("store_missing:")
         assert "--rejoin" in last
-        plain = node.run("init", "--json")
-        assert (plain.returncode, '"code": "marker_exists"' in plain.stdout) == (2, True)
+        assert mbi_json(f"node init --home {node.home}", 2)["error"]["code"] == "marker_exists"
         assert not (node.home / "data").exists()
 
-        rejoin(node)
+        mbi(f"node init --rejoin --home {node.home}")
         began = time.monotonic()
         node.start()
         cluster.wait_at_head(node)
         figures["wiped validator at the head (s)"] = round(time.monotonic() - began, 1)
         wait_until("out of quarantine", 10.0, lambda: is_voting_allowed(node))
-        signed = witness.api.get(f"/v1/validators/{node.name}")["signed"]
-        wait_until(
-            "its votes in certificates again",
-            10.0,
-            lambda: witness.api.get(f"/v1/validators/{node.name}")["signed"] > signed,
-        )
+        path = f"/v1/validators/{node.name}"
+        signed = witness.api.get(path)["signed"]
+        wait_until("its votes count again", 10.0, lambda: witness.api.get(path)["signed"] > signed)
     assert cluster.assert_equal_chains() > 0
     cluster.assert_on_every_node(load.finalized)
 
@@ -82,9 +67,7 @@ def test_every_validator_rejoins_in_turn_on_an_idle_network(cluster: Cluster) ->
     cluster.finalize_one(cluster.nodes[0])
     for node in cluster.validators:
         node.terminate()
-        node.wipe()
-        rejoin(node)
-        node.start()
+        node.rejoin()
         node.wait_ready()
     cluster.finalize_one(node)  # whose connection is fresh: a node closes one that rests for 30 s
     cluster.assert_equal_chains()
@@ -100,23 +83,12 @@ def test_wiped_validator_does_not_vote_before_a_quorum_has_answered(cluster: Clu
     cluster.finalize_one(away)
     for node in (wiped, away):
         node.kill()
-    wiped.wipe()
-    rejoin(wiped)
-    wiped.start()
-    wait_until(
-        "the wiped validator is connected to the two others",
-        15.0,
-        lambda: len(wiped.api.get("/v1/consensus")["missing"]) == 1,
-    )
+    wiped.rejoin()
+    wiped.wait_for("/v1/consensus", 15.0, missing=[away.name])
 
-    identifier, wire = cluster.transfer()
-    answer = others[0].api.submit(wire, f"?wait=finalized&timeout={NO_BLOCK_S}")
-    assert (answer.status, answer.document["status"]) == (202, "pending")
+    identifier = cluster.submit_in_vain(others[0])
     assert not is_voting_allowed(wiped)
-    ready = wiped.api.request("GET", "/readyz")
-    assert ready.status == 503
-    voting = next(check for check in ready.document["checks"] if check["name"] == "voting")
-    assert not voting["ok"]
+    assert wiped.why_not_ready("voting")
 
     away.start()
     cluster.wait_final(identifier, deadline_s=15.0)
@@ -152,9 +124,8 @@ def test_validator_whose_votes_are_lost_is_silent(
     loser, away, *others = cluster.validators
     data = loser.home / "data"
     cluster.finalize_one(loser)
-    loser.signal(signal.SIGSTOP)
-    shutil.copytree(data, tmp_path / "copy")
-    loser.signal(signal.SIGCONT)
+    with paused(loser):
+        shutil.copytree(data, tmp_path / "copy")
     for _ in range(3):
         cluster.finalize_one(loser)
     for node in (loser, away):
@@ -166,13 +137,10 @@ def test_validator_whose_votes_are_lost_is_silent(
     assert not is_voting_allowed(loser)
     said = next(line for line in loser.log().splitlines() if '"quarantined"' in line)
     assert "older than its marker" in said
-    _, wire = cluster.transfer()
-    answer = others[0].api.submit(wire, f"?wait=finalized&timeout={NO_BLOCK_S}")
-    assert (answer.status, answer.document["status"]) == (202, "pending")
+    cluster.submit_in_vain(others[0])
 
     away.start()
     wait_until("out of quarantine", 15.0, lambda: is_voting_allowed(loser))
-    cluster.wait_converged()
     assert cluster.assert_equal_chains() > 0
 
 
@@ -182,8 +150,7 @@ def test_validator_that_is_killed_again_and_again_goes_on_voting(cluster: Cluste
     away.kill()
     for _ in range(5):
         cluster.finalize_one(killed)
-        _, wire = cluster.transfer()
-        killed.api.submit(wire)
+        killed.api.submit(cluster.transfer()[1])
         killed.kill()
         killed.start()
         wait_until("it answers", READY_S, killed.api.height)
@@ -199,9 +166,8 @@ def test_home_restored_whole_from_a_copy_stops_voting(cluster: Cluster, tmp_path
     loser, away, *_ = cluster.validators
     away.kill()
     cluster.finalize_one(loser)
-    loser.signal(signal.SIGSTOP)
-    shutil.copytree(loser.home, tmp_path / "copy")
-    loser.signal(signal.SIGCONT)
+    with paused(loser):
+        shutil.copytree(loser.home, tmp_path / "copy")
     for _ in range(3):
         cluster.finalize_one(loser)
     loser.kill()
@@ -209,11 +175,11 @@ def test_home_restored_whole_from_a_copy_stops_voting(cluster: Cluster, tmp_path
     shutil.copytree(tmp_path / "copy", loser.home)
 
     loser.start()
-    reason = wait_until("halted", 15.0, lambda: loser.api.get("/v1/consensus")["halted"])
+    reason = wait_until("halted", 15.0, lambda: loser.consensus()["halted"])
     assert "restored from an old copy" in reason
 
     loser.kill()
-    loser.wipe()
-    rejoin(loser)
-    cluster.start([loser, away])
+    loser.rejoin()
+    cluster.start([away])
+    loser.wait_ready()
     assert cluster.assert_equal_chains() > 0

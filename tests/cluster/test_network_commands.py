@@ -1,114 +1,99 @@
-"""What ``docs/operating.md`` shows for changes of the network, word for word on a real one."""
+"""What ``docs/operating.md`` shows for changes of the network, word for word on a real one.
+
+What that network has decided through its changes is then proved without it.
+"""
 
 from __future__ import annotations
 
-import json
 import re
-import shlex
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
-from mbi.localnet.network import load_network
-from mbi.localnet.processes import stop_nodes
+from ledger.organisations import Organisation
 from tests.cluster.cluster import free_port
-from tests.cluster.conftest import Figures
 from tests.cluster.membership import EPOCH_S
-from tests.cluster.programs import MBI, run
 from tests.cluster.waiting import wait_until
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+from tests.unit.mbi.commands import complaint, mbi, mbi_json
 
 GUIDE: Final = Path(__file__).parents[2] / "docs" / "operating.md"
 FIRST: Final = ["com-1", "com-2", "gov-1", "gov-2"]
-
-
-def shown_under(heading: str) -> list[str]:
-    """Return the commands of the first block of code under a heading of the guide."""
-    found = re.search(rf"^### {heading}\n.*?^```\n(.*?)^```$", GUIDE.read_text(), re.S | re.M)
-    assert found is not None, f"{GUIDE} shows no commands under {heading!r}"
-    return found[1].splitlines()
-
-
-class Shell:
-    """A user's shell in the directory above the network ``demo``."""
-
-    def __init__(self, directory: Path, port: int) -> None:
-        self.directory = directory
-        self._settings = {"MBI_NODE": f"http://127.0.0.1:{port + 1}", "MBI_KEYS": "demo/accounts"}
-
-    def run(self, command: str, exit_code: int = 0) -> str:
-        """Run one line that calls ``mbi``; return what it printed, on either stream."""
-        words = shlex.split(command.removeprefix("mbi "), comments=True)
-        done = run(*MBI, *words, directory=self.directory, settings=self._settings)
-        assert done.returncode == exit_code, f"{command}\n{done.stdout}{done.stderr}"
-        return done.stdout + done.stderr
-
-    def document(self, command: str) -> Any:
-        """Return the JSON document of a command."""
-        return json.loads(self.run(f"{command} --json"))
-
-    def members(self) -> dict[str, Any]:
-        """Return the validators of the present epoch by name."""
-        return {item["name"]: item for item in self.document("mbi validators")["validators"]}
-
-    def wait_members(self, names: list[str]) -> None:
-        """Wait until an epoch has begun with these validators."""
-        wait_until(f"the set is {names}", EPOCH_S, lambda: sorted(self.members()) == sorted(names))
-
-    def wait_role(self, name: str, role: str) -> None:
-        """Wait until a node says that it is this: each node begins an epoch by itself."""
-
-        def has_role() -> bool:
-            nodes = self.document("mbi localnet status demo")["nodes"]
-            return (name, role) in {(node["name"], node["role"]) for node in nodes}
-
-        wait_until(f"{name} is {role}", EPOCH_S, has_role)
+PAY: Final = "tx send --from alice --to bob --asset issuer/MYR --amount 1 --wait"
 
 
 @pytest.fixture
-def shell(tmp_path: Path) -> Iterator[Shell]:
-    """A shell next to a running network of four validators."""
-    port = free_port(5)
-    shell = Shell(tmp_path, port)
-    shell.run(f"mbi localnet init demo --observers 0 --port {port}")
+def demo(user: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """A running network of four validators in the directory of this name."""
+    made = mbi_json(f"localnet init demo --observers 0 --port {free_port(5)}")
+    monkeypatch.setenv("MBI_NODE", made["nodes"][0]["http"])
+    monkeypatch.setenv("MBI_KEYS", "demo/accounts")
     try:
-        shell.run("mbi localnet start demo")
-        yield shell
+        mbi("localnet start demo")
+        yield
     finally:
-        stop_nodes(load_network(tmp_path / "demo").nodes)
+        mbi("localnet stop demo")
 
 
-def test_a_validator_joins_gets_a_new_key_and_leaves(shell: Shell, figures: Figures) -> None:
-    """What the guide shows works as it stands there."""
-    began = time.monotonic()
-    assert sorted(shell.members()) == FIRST
+def nodes() -> dict[str, Any]:
+    return {node["name"]: node for node in mbi_json("localnet status demo")["nodes"]}
 
-    for command in shown_under("A validator joins"):
-        shell.run(command)
-    shell.wait_members([*FIRST, "com-3"])
-    shell.wait_role("com-3", "validator")
 
-    before = shell.members()["com-2"]["consensus_key"]
-    for command in shown_under("A validator gets a new key"):
-        shell.run(command)
+def follow(heading: str, epoch: int) -> dict[str, str]:
+    """Run what the guide shows under a heading; return the keys of the epoch that it leads to."""
+    found = re.search(rf"^### {heading}\n.*?^```\n(.*?)^```$", GUIDE.read_text(), re.S | re.M)
+    assert found is not None, f"{GUIDE} shows no commands under {heading!r}"
+    for command in found[1].splitlines():
+        mbi(command.removeprefix("mbi "))
+    asking = [f"validators --node {node['http']}" for node in nodes().values()]
+    wait_until(heading, EPOCH_S, lambda: all(mbi_json(ask)["epoch"] == epoch for ask in asking))
+    return {item["name"]: item["consensus_key"] for item in mbi_json("validators")["validators"]}
 
-    def has_new_key() -> bool:
-        return bool(shell.members()["com-2"]["consensus_key"] != before)
 
-    wait_until("com-2 votes with its new key", EPOCH_S, has_new_key)
-    shell.wait_role("com-2", "validator")
+def test_a_validator_joins_gets_a_new_key_and_leaves(demo: None) -> None:
+    payments = [mbi_json(PAY)["id"]]
+    keys = follow("A validator joins", 1)
+    assert keys.keys() == {*FIRST, "com-3"}
+    assert nodes()["com-3"].items() >= {"role": "validator", "chamber": "commercial"}.items()
+    payments.append(mbi_json(PAY)["id"])
 
-    for command in shown_under("A validator leaves"):
-        shell.run(command)
-    shell.wait_members(FIRST)
-    shell.wait_role("com-2", "validator")
+    assert follow("A validator gets a new key", 2)["com-2"] != keys["com-2"]
+    assert nodes()["com-2"]["role"] == "validator"
 
-    shell.run("mbi network propose change.json --remove gov-2")
-    shell.run("mbi network approve change.json --home demo/nodes/gov-1")
-    refused = shell.run("mbi network submit change.json --from alice", exit_code=1)
+    assert sorted(follow("A validator leaves", 3)) == FIRST
+    assert nodes()["com-2"]["role"] == "validator"
+    assert nodes()["com-3"].items() >= {"role": "observer", "chamber": None}.items()
+
+    mbi("network propose change.json --remove gov-2")
+    mbi("network approve change.json --home demo/nodes/gov-1")
+    refused = complaint("network submit change.json --from alice", 1)
     assert "set_too_small: the set would have 3 validators; 4 are the least" in refused
-    figures["documented network commands (s)"] = round(time.monotonic() - began, 1)
+    prove_without_the_network(payments)
+
+
+def prove_without_the_network(payments: list[str]) -> None:
+    """Get proofs from two nodes, stop all, then check everything."""
+    genesis, height = "--genesis demo/genesis.json", mbi_json(PAY)["height"]
+    witnesses = {name: nodes()[name]["http"] for name in ("gov-1", "com-3")}
+    for name, url in witnesses.items():
+        mbi(f"wait --height {height} --node {url}")
+        assert nodes()[name]["height"] >= height
+        for payment in payments:
+            mbi(f"audit proof {payment} --latest --node {url} --out {name}-{payment}")
+    for name in ("issuer", "nobody"):
+        # Nobody sends anything now: what the last transaction left is certified by its seal block.
+        mbi(f"audit proof --key {Organisation.key(name).hex()} --out {name}")
+    listed = mbi_json(f"audit checkpoints {genesis}")["items"]
+    assert [item["validators"] for item in listed] == [4, 5, 5, 4]
+    assert mbi_json(f"audit verify {witnesses['gov-1']} {genesis}")["epoch"] == 3
+    mbi("localnet stop demo")
+
+    check = f"audit check {genesis} --checkpoint {listed[3]['checkpoint']}"
+    assert mbi_json(f"{check} issuer")["present"]
+    assert not mbi_json(f"{check} nobody")["present"]
+    for name in witnesses:
+        for payment in payments:
+            proven = mbi_json(f"{check} {name}-{payment}")
+            assert (proven["id"], proven["code"], proven["set_changes"]) == (payment, "ok", 3)
+        assert mbi_json(f"audit verify demo/nodes/{name}")["epoch"] == 3

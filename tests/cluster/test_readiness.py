@@ -13,12 +13,10 @@ import pytest
 
 from mbi.localnet.processes import child_environment
 from tests.cluster.clock import WallClock
-from tests.cluster.cluster import READY_S, Cluster, Node
-from tests.cluster.peers import connected
-from tests.cluster.programs import MBI, run
+from tests.cluster.cluster import READY_S, Cluster
+from tests.cluster.programs import MBI
 from tests.cluster.waiting import PATIENCE, wait_until
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+from tests.unit.mbi.commands import mbi
 
 HOUR_S: Final = 3600
 SOON_S: Final = 5.0
@@ -39,14 +37,6 @@ def small(tmp_path: Path, clock: WallClock) -> Iterator[Cluster]:
         yield cluster
 
 
-def refused_check(node: Node, name: str) -> str:
-    """Return what ``/readyz`` says about a check that fails."""
-    answer = node.api.request("GET", "/readyz")
-    assert answer.status == 503, answer.body
-    failed = {item["name"]: item["detail"] for item in answer.document["checks"] if not item["ok"]}
-    return str(failed[name])
-
-
 def test_clock_that_went_back_is_said_everywhere(small: Cluster, clock: WallClock) -> None:
     """Blocks cannot go back in time, so nothing becomes final until the clock has caught up."""
     node = small.nodes[0]
@@ -55,10 +45,10 @@ def test_clock_that_went_back_is_said_everywhere(small: Cluster, clock: WallCloc
     small.nodes[1].api.submit(small.transfer()[1])
 
     words = "ahead of this machine's clock"
-    detail = wait_until("not ready", 5, lambda: refused_check(node, "clock"))
+    detail = wait_until("not ready", 5, lambda: node.why_not_ready("clock"))
     assert words in detail
     for command in ("node status", "doctor"):
-        assert words in run(*MBI, *command.split(), "--node", node.entry.http).stdout
+        assert words in mbi(f"{command} --node {node.entry.http}", None).out
     wait_until("a warning", 5, lambda: words in node.log())
 
 
@@ -88,9 +78,7 @@ def test_connected_validator_that_may_not_vote_is_no_help(small: Cluster) -> Non
     """One that lost its disk is silent until a quorum of others has answered it: here, for ever."""
     left, silent = small.nodes
     silent.terminate()
-    silent.wipe()
-    assert silent.run("init", "--rejoin").returncode == 0
-    silent.start()
-    wait_until("connected", READY_S, lambda: connected(left) == {silent.name})
-    said = wait_until("not ready", SOON_S, lambda: refused_check(left, "quorum"))
+    silent.rejoin()
+    wait_until("connected", READY_S, lambda: left.connected() == {silent.name})
+    said = wait_until("not ready", SOON_S, lambda: left.why_not_ready("quorum"))
     assert f"connected, but not voting: {silent.name}" in said

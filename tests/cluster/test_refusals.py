@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
-import subprocess
 from pathlib import Path
 from typing import Final
 
 import pytest
 
 from tests.cluster.cluster import Cluster, Node
-from tests.cluster.programs import MBI, NODE, run
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+from tests.cluster.programs import NODE, run
+from tests.unit.mbi.commands import mbi, mbi_json
 
 WEAK: Final = "01" + 31 * "00"
 CASES: Final = {
@@ -69,18 +66,13 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Node:
     return cluster.nodes[0]
 
 
-def audit(home: Path) -> subprocess.CompletedProcess[str]:
-    """Run ``mbi audit verify`` on a home."""
-    return run(*MBI, "--json", "audit", "verify", str(home))
-
-
 @pytest.mark.parametrize("suffix", [".log", ".ldb", "MANIFEST"])
 def test_flipped_bit_is_noticed(stopped: Node, tmp_path: Path, suffix: str) -> None:
     """One bit in any file of the database: no start, no clean audit, and what to do is said."""
     home = Path(shutil.copytree(stopped.home, tmp_path / "home"))
     if suffix == ".ldb":
         # A start moves what is in the log into a table.
-        assert json.loads(audit(home).stdout)["transactions"] == 5
+        assert mbi_json(f"audit verify {home}")["transactions"] == 5
     files = [path for path in (home / "data").iterdir() if suffix in path.name]
     path = max(files, key=lambda file: file.stat().st_size)
     data = bytearray(path.read_bytes())
@@ -94,7 +86,6 @@ def test_flipped_bit_is_noticed(stopped: Node, tmp_path: Path, suffix: str) -> N
     assert "store_corrupt" in last
     assert "--rejoin" in last
     assert "Traceback" not in started.stderr
-    result = audit(home)
-    assert result.returncode != 0
-    assert '"intact": true' not in result.stdout
-    assert "Traceback" not in result.stderr
+    audit = mbi(f"audit verify {home} --json", None)
+    assert audit.code != 0
+    assert '"intact": true' not in audit.out

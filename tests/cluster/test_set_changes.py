@@ -9,14 +9,12 @@ from typing import Final
 
 import pytest
 
+from mbi.client import Client
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.conftest import Figures
 from tests.cluster.load import Load
 from tests.cluster.membership import EPOCH_S, Membership, epoch, members, wait_members
-from tests.cluster.peers import connected, keep_peers
 from tests.cluster.waiting import wait_until
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
 SEED: Final = "set changes"
 GAP_S: Final = 5.0
@@ -55,7 +53,7 @@ def test_the_set_grows_to_seven_and_shrinks_back_under_load(
         began = time.monotonic()
         membership.grow_to(JOINERS)
         joined = network.node("obs-1")
-        assert joined.api.get("/v1/consensus")["validator"] == joined.name
+        assert joined.consensus()["validator"] == joined.name
         assert joined.api.status()["role"] == "validator"
         membership.shrink_to(FIRST)
         gap_s = load.longest_gap_s(began)
@@ -74,15 +72,12 @@ def test_every_key_is_rotated_without_a_restart(
     old = {member["consensus_key"] for member in members(network.nodes[0]).values()}
     with Load(network, RATE).running() as load:
         began = time.monotonic()
-        for node in network.validators:
+        for number, node in enumerate(network.validators, epoch(network.nodes[0]) + 1):
             key = membership.rotate(node).hex()
             for witness in network.nodes:
-
-                def is_rotated(name: str = node.name, key: str = key, see: Node = witness) -> bool:
-                    return bool(members(see)[name]["consensus_key"] == key)
-
-                wait_until(f"{witness.name} counts by the new key", EPOCH_S, is_rotated)
-            assert node.api.get("/v1/consensus")["validator"] == node.name
+                witness.wait_for("/v1/consensus", EPOCH_S, epoch=number)
+                assert members(witness)[node.name]["consensus_key"] == key
+            assert node.consensus()["validator"] == node.name
 
             def is_signing(name: str = node.name, see: Node = witness) -> bool:
                 return bool(members(see)[name]["signed"])
@@ -111,7 +106,7 @@ def test_who_is_down_may_be_removed_but_not_who_is_needed(
     with Load(network, RATE).running() as load:
         witness = network.running[0]
         change = membership.signed(membership.with_members(without=["gov-1"]))
-        refused = membership.simulate(change)
+        refused = Client(witness.entry.http).simulate(network.wallet().sign([change]).wire)
         assert refused["code"] == "quorum_missing"
         assert all(node.name in refused["detail"] for node in down), refused["detail"]
         assert membership.send(change)["code"] == "quorum_missing"
@@ -164,13 +159,13 @@ def test_a_peer_off_the_list_is_dropped_without_a_restart(
     """
     node = network.node("gov-1")
     everyone = {other.name for other in network.others(node)}
-    wait_until("a full mesh", EPOCH_S, lambda: connected(node) == everyone)
-    before = keep_peers(node, everyone - {"obs-3", "com-2"})
+    wait_until("a full mesh", EPOCH_S, lambda: node.connected() == everyone)
+    before = node.keep_peers(everyone - {"obs-3", "com-2"})
     node.signal(signal.SIGHUP)
     began = time.monotonic()
-    wait_until("obs-3 is dropped", DROPPED_S, lambda: "obs-3" not in connected(node))
+    wait_until("obs-3 is dropped", DROPPED_S, lambda: "obs-3" not in node.connected())
     assert time.monotonic() - began < DROPPED_S
-    wait_until("nobody else is", EPOCH_S, lambda: connected(node) == everyone - {"obs-3"})
-    (node.home / "config.toml").write_text(before)
+    wait_until("nobody else is", EPOCH_S, lambda: node.connected() == everyone - {"obs-3"})
+    node.config.write_text(before)
     node.signal(signal.SIGHUP)
-    wait_until("obs-3 is back", EPOCH_S, lambda: connected(node) == everyone)
+    wait_until("obs-3 is back", EPOCH_S, lambda: node.connected() == everyone)

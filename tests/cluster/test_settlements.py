@@ -4,17 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-import pytest
-
 from ledger.settlements import settlement_id
-from mbi.localnet.genesis import TITLE
+from mbi.localnet.genesis import DEV_ASSET, TITLE
 from mbi.wallet import SignedTransaction, operation
 from tests.cluster.cluster import Cluster, Node
-from tests.cluster.waiting import wait_until
 
 PEOPLE: Final = ("alice", "bob", "carol", "dave")
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
 
 def sell(cluster: Cluster, buyer: str, asset: str, price: int) -> SignedTransaction:
@@ -22,7 +17,7 @@ def sell(cluster: Cluster, buyer: str, asset: str, price: int) -> SignedTransact
     alice, other = cluster.address("alice"), cluster.address(buyer)
     legs = [
         {"giver": alice, "receiver": other, "asset": asset, "amount": "1"},
-        {"giver": other, "receiver": alice, "asset": cluster.asset, "amount": str(price)},
+        {"giver": other, "receiver": alice, "asset": DEV_ASSET, "amount": str(price)},
     ]
     until_ms = cluster.nodes[0].api.status()["now_ms"] + 60_000
     terms = {"salt": 0, "legs": legs, "witnesses": [], "lock": None, "until_ms": until_ms}
@@ -36,13 +31,9 @@ def sell(cluster: Cluster, buyer: str, asset: str, price: int) -> SignedTransact
 
 def outcome(node: Node, signed: SignedTransaction) -> str:
     """Return the code of a transaction, once it has been executed on a node."""
-
-    def code() -> str:
-        found = node.api.transaction(signed.id)
-        assert found["status"] in ("finalized", "failed"), found
-        return str(found.get("code") or "ok")
-
-    return wait_until(f"{signed.id} executed on {node.name}", 10.0, code)
+    found = node.outcome(signed.id)
+    assert found["status"] in ("finalized", "failed"), found
+    return str(found.get("code") or "ok")
 
 
 def balances(node: Node, cluster: Cluster, asset: str) -> list[int]:
@@ -61,9 +52,9 @@ def test_of_two_buyers_on_two_nodes_one_gets_the_title(cluster: Cluster) -> None
 
 def test_a_settlement_is_delivered_whole_though_its_proposer_dies(cluster: Cluster) -> None:
     """The validator whose turn it is ends between the last word and the block that delivers."""
-    sale = sell(cluster, "dave", cluster.asset, 500)
-    alice, bob, carol, dave = balances(cluster.nodes[0], cluster, cluster.asset)
-    leader = cluster.node(cluster.nodes[-1].api.get("/v1/consensus")["leader"])
+    sale = sell(cluster, "dave", DEV_ASSET, 500)
+    alice, bob, carol, dave = balances(cluster.nodes[0], cluster, DEV_ASSET)
+    leader = cluster.node(cluster.nodes[-1].consensus()["leader"])
     other = next(node for node in cluster.validators if node is not leader)
     other.api.submit(sale.wire)
     leader.kill()
@@ -71,4 +62,4 @@ def test_a_settlement_is_delivered_whole_though_its_proposer_dies(cluster: Clust
     for node in cluster.nodes:
         assert outcome(node, sale) == "ok"
         # What dave pays was aside before.
-        assert balances(node, cluster, cluster.asset) == [alice - 1 + 500, bob, carol, dave + 1]
+        assert balances(node, cluster, DEV_ASSET) == [alice - 1 + 500, bob, carol, dave + 1]

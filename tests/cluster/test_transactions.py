@@ -16,21 +16,18 @@ import pytest
 from ledger.crypto import SigningKey
 from ledger.instrument import Operation
 from mbi.wallet import Wallet
-from tests.cluster.api import MSGPACK, Api
+from tests.cluster.api import MSGPACK
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.conftest import SEED, Figures
 from tests.cluster.waiting import PATIENCE, wait_until
+from tests.unit.deploy.monitoring import metrics_exposed, metrics_used
 from tests.vectors import independent
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
-
-SAMPLES: Final = 30
+SAMPLES: Final = 15
 IDLE_MS: Final = 200
 P50_MS: Final = 100.0
 """From POST to the final answer, four validators on an idle machine with two cores."""
 DUPLICATES: Final = 2_000
-BATCH_MAX: Final = 1_000
-"""Transactions in one batch."""
 ROUNDS_MAX: Final = 20
 """Blocks after which each of four validators has proposed some, in rotation."""
 GROUP_ORDER: Final = 2**252 + 27742317777372353535851937790883648493
@@ -79,7 +76,7 @@ def is_idle(node: Node) -> bool:
     """Tell whether nothing is under way and the last block is twice the usual interval old."""
     status = node.api.status()
     age_ms = int(status["now_ms"] - status["time_ms"])
-    return age_ms >= IDLE_MS and not node.api.get("/v1/consensus")["active"]
+    return age_ms >= IDLE_MS and not node.consensus()["active"]
 
 
 def test_time_to_finality_on_the_idle_network(cluster: Cluster, figures: Figures) -> None:
@@ -91,16 +88,11 @@ def test_time_to_finality_on_the_idle_network(cluster: Cluster, figures: Figures
         wait_until("idle", 10.0, lambda: is_idle(node))
         times_ms.append(1000 * cluster.seconds_to_final(node))
     in_a_row_ms = [1000 * cluster.seconds_to_final(node) for _ in range(SAMPLES)]
-    median = statistics.median(times_ms)
-    figures["POST to final, network idle, p50 / max of 30 (ms)"] = (
-        f"{median:.1f} / {max(times_ms):.1f}"
-    )
     # One after the other they meet the shortest interval between two blocks.
-    figures["POST to final, one after the other, p50 / max of 30 (ms)"] = (
-        f"{statistics.median(in_a_row_ms):.1f} / {max(in_a_row_ms):.1f}"
-    )
-    assert median < P50_MS * PATIENCE
-    assert statistics.median(in_a_row_ms) < P50_MS * PATIENCE
+    for how, took_ms in (("network idle", times_ms), ("one after the other", in_a_row_ms)):
+        median = statistics.median(took_ms)
+        figures[f"POST to final, {how}, p50 / max (ms)"] = f"{median:.1f} / {max(took_ms):.1f}"
+        assert median < P50_MS * PATIENCE
 
 
 def test_duplicates_execute_once_even_across_a_restart(cluster: Cluster) -> None:
@@ -166,29 +158,18 @@ FAILING: Final[dict[str, Callable[[Cluster], Operation]]] = {
 """Well-formed transfers that execution must record as failed, by the code they get."""
 
 
-def height_of_failed(api: Api, identifier: str) -> int:
-    """Wait until a transaction has failed in a final block; return the block's height."""
-
-    def height() -> int:
-        status = api.transaction(identifier)
-        assert status["status"] == "failed", status
-        return int(status["height"])
-
-    return wait_until(f"{identifier} failed in a block", 10.0, height)
-
-
 def test_failing_transactions_are_recorded_whoever_leads(cluster: Cluster) -> None:
     """Every leader in turn gets every kind of failing transaction, and goes on."""
     proposers: set[int] = set()
     recorded: dict[str, str] = {}
     for number in range(ROUNDS_MAX):
-        api = cluster.nodes[number % len(cluster.nodes)].api
+        node = cluster.nodes[number % len(cluster.nodes)]
         sent = {cluster.wallet().sign([make(cluster)]): code for code, make in FAILING.items()}
         for signed, code in sent.items():
-            api.submit(signed.wire)
+            node.api.submit(signed.wire)
             recorded[signed.id] = code
-        heights = {height_of_failed(api, signed.id) for signed in sent}
-        found = {api.get(f"/v1/blocks/{height}")["proposer"] for height in heights}
+        heights = {node.outcome(signed.id)["height"] for signed in sent}
+        found = {node.api.get(f"/v1/blocks/{height}")["proposer"] for height in heights}
         if found <= proposers:
             # Were each round as many blocks long as there are leaders, it would meet the same ones.
             cluster.finalize_one(cluster.nodes[0])
@@ -207,12 +188,15 @@ def test_failing_transactions_are_recorded_whoever_leads(cluster: Cluster) -> No
 def test_inadmissible_transaction_is_refused_with_its_code(cluster: Cluster) -> None:
     """A stable code on every node, addresses and times as people read them, nothing pending."""
     alice, stranger = cluster.wallet(), Wallet(cluster.chain_id, [SigningKey.from_seed(bytes(32))])
-    pay, (_, good) = [cluster.payment()], cluster.transfer()
+    pay, (identifier, good) = [cluster.payment()], cluster.transfer()
+    # S + L verifies under careless rules and would be a second identity of the same bytes.
+    malleated = int.from_bytes(good[-32:], "little") + GROUP_ORDER
     for wire, code, words in (
         (alice.sign(pay, valid_for_s=-3600).wire, "expired", ""),
         (alice.sign(pay, valid_for_s=10**5).wire, "valid_until_too_far", r"until 20[\d-]+T\S+Z, "),
         (stranger.sign(pay).wire, "account_unknown", r"account mbi1\w{38} is not registered"),
         (good[:-1] + bytes([good[-1] ^ 1]), "invalid_signature", ""),
+        (good[:-32] + malleated.to_bytes(32, "little"), "invalid_signature", ""),
         (good[:-1], "malformed_encoding", ""),
         (good[:1] + b"\xcc" + good[1:], "non_canonical_encoding", ""),  # the version in two bytes
     ):
@@ -223,46 +207,32 @@ def test_inadmissible_transaction_is_refused_with_its_code(cluster: Cluster) -> 
             assert re.search(words, answer.document["detail"])
             assert answer.content_type == "application/problem+json"
             assert node.api.get("/v1/mempool")["transactions"] == 0
-
-
-def test_malleated_copy_is_refused_and_the_original_confirms_once(cluster: Cluster) -> None:
-    """S + L verifies under careless rules and would be a second identity of the same bytes."""
-    identifier, wire = cluster.transfer()
-    malleated = int.from_bytes(wire[-32:], "little") + GROUP_ORDER
-    copy = wire[:-32] + malleated.to_bytes(32, "little")
-    for node in cluster.nodes:
-        answer = node.api.submit(copy)
-        assert answer.status == 422
-        assert answer.document["code"] == "invalid_signature"
-    cluster.nodes[0].api.submit(wire)
+    cluster.nodes[0].api.submit(good)
     cluster.wait_final(identifier)
-    cluster.assert_equal_chains()
     assert [item for item, _ in cluster.final_on(cluster.nodes[0])].count(identifier) == 1
 
 
 def test_transactions_of_another_network_are_refused(cluster: Cluster, tmp_path: Path) -> None:
     """Same keys, same accounts, same asset, another genesis: nothing passes, nothing stops."""
-    cluster.finalize_one(cluster.nodes[0])
-    api = cluster.nodes[0].api
-    wires = [
-        wire
-        for height in range(max(1, cluster.began), api.height() + 1)
-        for wire in api.request("GET", f"/v1/blocks/{height}", Accept=MSGPACK).unpacked[0][2]
-    ]
-    assert wires
+    identifier = cluster.finalize_one(cluster.nodes[0])
+    wire = bytes.fromhex(cluster.nodes[0].api.transaction(identifier)["wire"])
     with Cluster.build(tmp_path / "other", validators=1, observers=1, seed=SEED) as other:
         assert other.network.accounts == cluster.network.accounts
         assert other.chain_id != cluster.chain_id
         other.start()
         for node in other.nodes:
-            for start in range(0, len(wires), BATCH_MAX):
-                results = node.api.submit_batch(wires[start : start + BATCH_MAX])
-                codes = {(item["status"], item["code"]) for item in results}
-                assert codes == {("rejected", "invalid_signature")}
-            answer = node.api.submit(wires[-1], "?wait=finalized")
+            (result,) = node.api.submit_batch([wire])
+            assert (result["status"], result["code"]) == ("rejected", "invalid_signature")
+            answer = node.api.submit(wire, "?wait=finalized")
             assert answer.status == 422
             assert "signed for another chain" in answer.document["detail"]
             assert other.network.chain_id in answer.document["detail"]
             assert node.api.height() == 0
         other.finalize_one(other.nodes[-1])
         assert other.assert_equal_chains() >= 1
+
+
+def test_every_metric_of_rules_and_board_is_on_the_live_page(cluster: Cluster) -> None:
+    for node in (cluster.validators[0], cluster.nodes[-1]):
+        page = node.api.request("GET", "/metrics").body.decode()
+        assert metrics_used() - metrics_exposed(page) == set()

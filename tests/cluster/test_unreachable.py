@@ -11,10 +11,7 @@ import pytest
 
 from tests.cluster.clock import SITE
 from tests.cluster.cluster import STOP_S, Cluster, free_port
-from tests.cluster.peers import keep_peers, set_address
 from tests.cluster.waiting import PATIENCE, wait_until
-
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
 SAID_S = 20.0
 """The longest way to a reason is a TLS handshake that is never answered: 5 s."""
@@ -31,60 +28,40 @@ def quiet(tmp_path: Path) -> Iterator[Cluster]:
 def test_each_peer_that_cannot_be_reached_has_a_reason(quiet: Cluster, tmp_path: Path) -> None:
     """In ``/v1/peers``, and once in the log: wrong names, ports, certificates, lists."""
     node, reached = quiet.node("obs-1"), quiet.node("gov-1")
-    stranger = Cluster.build(tmp_path / "other", validators=1, observers=0).nodes[0]
-    keep_peers(reached, {"com-1"})
-    closed = free_port(1)
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        addresses = {
-            "com-1": "nowhere.invalid:26100",
-            "gov-2": f"127.0.0.1:{closed}",
-            "com-2": f"127.0.0.1:{silent.getsockname()[1]}",
-            "gov-3": stranger.entry.p2p,
-            "com-3": reached.entry.p2p,
+    other = Cluster.build(tmp_path / "other", validators=1, observers=0)
+    reached.keep_peers({"com-1"})
+    closed = f"127.0.0.1:{free_port(1)}"
+    with other, socket.create_server(("127.0.0.1", 0)) as silent:
+        cases = {
+            "com-1": ("nowhere.invalid:26100", "nowhere.invalid has no address"),
+            "gov-2": (closed, f"{closed} refuses connections"),
+            "com-2": (f"127.0.0.1:{silent.getsockname()[1]}", "no answer"),
+            "gov-3": (other.nodes[0].entry.p2p, "certificate"),
+            "com-3": (reached.entry.p2p, "another node"),
+            "gov-1": (reached.entry.p2p, "is not on its list"),
         }
-        for name, address in addresses.items():
-            set_address(node, name, address)
-        try:
-            for one in (stranger, reached, node):
-                one.start()
-            expected = {
-                "com-1": "nowhere.invalid has no address",
-                "gov-2": f"127.0.0.1:{closed} refuses connections",
-                "com-2": "no answer",
-                "gov-3": "certificate",
-                "com-3": "another node",
-                "gov-1": "is not on its list",
-            }
+        for name, (address, _) in cases.items():
+            node.configure(quiet.node(name).entry.p2p, address)
+        for one in (other.nodes[0], reached, node):
+            one.start()
 
-            def reasons() -> dict[str, str]:
-                peers = node.api.get("/v1/peers")["items"]
-                found = {peer["name"]: str(peer["reason"]) for peer in peers}
-                assert all(words in found[name] for name, words in expected.items()), found
-                return found
+        def times_logged() -> set[int]:
+            said = {name: str(peer["reason"]) for name, peer in node.peers().items()}
+            assert all(words in said[name] for name, (_, words) in cases.items()), said
+            log = [line.get("reason") for line in map(json.loads, node.log().splitlines())]
+            assert all(reason in log for reason in said.values())
+            return {log.count(reason) for reason in said.values()}
 
-            said = wait_until("all reasons", SAID_S, reasons).values()
-
-            def logged() -> list[int]:
-                log = [line.get("reason") for line in map(json.loads, node.log().splitlines())]
-                return [log.count(reason) for reason in said]
-
-            wait_until("all reasons in the log", SAID_S, lambda: all(logged()))
-            assert set(logged()) == {1}
-        finally:
-            stranger.terminate()
+        assert wait_until("all reasons, also in the log", 2 * SAID_S, times_logged) == {1}
 
 
 def test_look_up_of_a_name_does_not_hold_up_the_end(quiet: Cluster) -> None:
     """A name server that does not answer keeps no process alive."""
     node = quiet.node("obs-1")
-    set_address(node, "com-1", "com-1.example:26100")
+    node.configure(quiet.node("com-1").entry.p2p, "com-1.example:26100")
     node.start(PYTHONPATH=str(SITE), TEST_NO_RESOLVER="1")
 
-    def is_looked_up() -> bool:
-        peers = node.api.get("/v1/peers")["items"]
-        return any("com-1.example" in (peer["reason"] or "") for peer in peers)
-
-    wait_until("the look-up takes long", SAID_S, is_looked_up)
+    wait_until("a long look-up", SAID_S, lambda: ".example" in str(node.peers()["com-1"]["reason"]))
     code, seconds = node.terminate()
     assert code == 0
     assert seconds < STOP_S * PATIENCE

@@ -1,4 +1,4 @@
-"""What the rules and the board ask Prometheus for."""
+"""The compose file, and what the rules and the board ask Prometheus for."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 ROOT: Final = Path(__file__).parent.parent.parent.parent
+COMPOSE: Final = yaml.safe_load((ROOT / "docker-compose.yml").read_text())
 MONITORING: Final = ROOT / "deploy" / "monitoring"
 BOARD: Final = MONITORING / "grafana" / "boards" / "mbi.json"
 METRIC: Final = re.compile(r"\bmbi_[a-z0-9_]+")

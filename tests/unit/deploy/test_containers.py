@@ -6,11 +6,9 @@ import re
 from typing import Final
 
 import pytest
-import yaml
 
-from tests.unit.deploy.monitoring import ROOT
+from tests.unit.deploy.monitoring import COMPOSE
 
-COMPOSE: Final = yaml.safe_load((ROOT / "docker-compose.yml").read_text())
 SERVICES: Final = COMPOSE["services"]
 NODES: Final = ("gov-1", "com-1", "gov-2", "com-2", "obs-1")
 IMAGE: Final = re.compile(r"\$\{[A-Z_]+:-[a-z/-]+:v?\d+\.\d+\.\d+\}")

@@ -10,7 +10,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from tests.unit.deploy.monitoring import ROOT
+from tests.unit.deploy.monitoring import COMPOSE, ROOT
 
 FOLDER: Final = ROOT / "deploy" / "kubernetes"
 DOCUMENTS: Final = [
@@ -37,7 +37,6 @@ STATEFUL_SET: Final = find("StatefulSet", "mbi-node")
 TEMPLATE: Final = STATEFUL_SET["spec"]["template"]
 POD: Final = TEMPLATE["spec"]
 JOB_POD: Final = find("Job", "init-mbi-node-0")["spec"]["template"]["spec"]
-COMPOSE: Final = yaml.safe_load((ROOT / "docker-compose.yml").read_text())
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from tests.unit.deploy.monitoring import (
+    COMPOSE,
     MONITORING,
     ROOT,
     alerts,
@@ -22,7 +23,6 @@ from tests.unit.node.context import metrics_page
 
 NAMES = [rule["alert"] for rule in alerts()]
 PANELS = [panel for panel in board()["panels"] if panel["type"] != "row"]
-COMPOSE = yaml.safe_load((ROOT / "docker-compose.yml").read_text())
 
 
 def test_every_metric_that_rules_and_board_name_is_exposed() -> None:

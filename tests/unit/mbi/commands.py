@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import io
 import json
 import shlex
+from contextlib import redirect_stderr, redirect_stdout
 from typing import Any, NamedTuple
-
-import pytest
 
 from mbi import cli
 
@@ -18,21 +18,22 @@ class Outcome(NamedTuple):
     out: str
     err: str
 
-    @property
-    def document(self) -> Any:
-        """The one JSON document on stdout."""
-        return json.loads(self.out)
+
+def mbi(line: str, code: int | None = 0) -> Outcome:
+    """Run ``mbi`` with words as a shell splits them; demand this exit code, unless it is None."""
+    with redirect_stdout(io.StringIO()) as out, redirect_stderr(io.StringIO()) as err:
+        ended = cli.run(shlex.split(line, comments=True))
+    assert code in (None, ended), f"mbi {line}: exit code {ended}\n{out.getvalue()}{err.getvalue()}"
+    return Outcome(ended, out.getvalue(), err.getvalue())
 
 
-class Runner:
-    """Runs the command in this process, away from the user's own files."""
+def mbi_json(line: str, code: int = 0) -> Any:
+    """Return the one document that the command prints for programs."""
+    return json.loads(mbi(f"{line} --json", code).out)
 
-    def __init__(self, capture: pytest.CaptureFixture[str]) -> None:
-        self._capture = capture
 
-    def __call__(self, *words: str) -> Outcome:
-        """Run ``mbi`` with these words; a single text is split as a shell does."""
-        self._capture.readouterr()
-        code = cli.run(shlex.split(words[0]) if len(words) == 1 else list(words))
-        captured = self._capture.readouterr()
-        return Outcome(int(code), captured.out, captured.err)
+def complaint(line: str, code: int = 2) -> str:
+    """Return the one line in which the command says why it fails; it prints nothing else."""
+    _, out, err = mbi(line, code)
+    assert (out, err.startswith("error: "), err.count("\n")) == ("", True, 1), out + err
+    return err

@@ -2,169 +2,89 @@
 
 from __future__ import annotations
 
-import asyncio
+import json
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
-from dataclasses import dataclass, field
-from functools import partial
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
-
-import msgspec
-from aiohttp import web
+from urllib.parse import parse_qsl
 
 CHAIN_ID = "11" * 32
-ASSETS = {"/v1/assets/issuer/MYR": {"asset": {"id": "issuer/MYR", "decimals": 2}, "parties": {}}}
+ID = "ab" * 32
+SUBMIT, SIMULATE = "/v1/transactions", "/v1/transactions/simulate"
 
 
-@dataclass
-class FakeNode:
-    """What the fake answers; tests change it while it runs."""
-
-    height: int = 7
-    ready: bool = True
-    role: str = "observer"
-    statuses: dict[str, dict[str, Any]] = field(default_factory=dict)
-    """Answer to a status query, by transaction id."""
-    on_submit: Callable[[bytes], tuple[int, dict[str, Any]]] = lambda _: (
-        202,
-        {"id": "ab" * 32, "status": "pending"},
-    )
-    submitted: list[bytes] = field(default_factory=list)
-    queries: list[str] = field(default_factory=list)
-    url: str = ""
-    is_development: bool = True
-    gifts: list[dict[str, str]] = field(default_factory=list)
-    """What the faucet was asked for."""
-    blocks: dict[int, list[bytes]] = field(default_factory=dict)
-    """Ids per height."""
-    listing: list[dict[str, Any]] | None = None
-    """Blocks, newest first; None for the heights alone."""
-    documents: dict[str, Any] = field(default_factory=dict)
-    """Answers to further GET routes, by path."""
-    outcome: dict[str, Any] = field(
-        default_factory=lambda: {"would_succeed": True, "code": "ok", "detail": None}
-    )
-    """Answer to a dry run."""
-    simulated: list[bytes] = field(default_factory=list)
-    cuts: dict[str, bytes] = field(default_factory=dict)
-    """Paths whose requests arrive, and what of the answer is sent before the connection breaks."""
-    proxied: dict[str, int] = field(default_factory=dict)
-    """Paths at which something else answers, and its status."""
+def raw(status: int, kind: str, body: bytes) -> bytes:
+    """Return an answer as it travels."""
+    head = f"HTTP/1.1 {status} X\r\nContent-Type: {kind}\r\nContent-Length: {len(body)}\r\n\r\n"
+    return head.encode() + body
 
 
-def problem(status: int, code: str, detail: str) -> web.Response:
-    """Return a problem document."""
+def problem(status: int, code: str, detail: str = "refused by the test") -> bytes:
+    """Return the answer with a problem document."""
     body = {"status": status, "code": code, "detail": detail, "request_id": "r-1"}
-    return web.json_response(body, status=status, content_type="application/problem+json")
+    return raw(status, "application/problem+json", json.dumps(body).encode())
 
 
-async def answer(node: FakeNode, request: web.Request) -> web.StreamResponse:
-    """Answer a request as a node would, or as what stands before it."""
-    path, body = request.path, await request.read()
-    if path in node.proxied:
-        status = node.proxied[path]
-        return web.Response(text="<html>", content_type="text/html", status=status)
-    if path in node.cuts:
-        response = web.StreamResponse(
-            headers={"Content-Length": "1000", "Content-Type": "application/json"}
-        )
-        if node.cuts[path]:
-            await response.prepare(request)
-            await response.write(node.cuts[path])
-        assert request.transport is not None
-        request.transport.close()
-        return response
-    if request.method == "POST":
-        return _take(node, request, body)
-    if path == "/readyz" and not node.ready:
-        return problem(503, "not_ready", "peers: 1")
-    height = path.removeprefix("/v1/blocks/").removesuffix("/ids")
-    ids = node.blocks.get(int(height)) if height.isdigit() else None
-    if ids is not None and request.headers["Accept"] == "application/msgpack":
-        packed = msgspec.msgpack.encode([int(height), 1000 * int(height), ids])
-        return web.Response(body=packed, content_type="application/msgpack")
-    found = _document(node, path, request.query)
-    return (
-        problem(404, "not_found", f"nothing at {path}")
-        if found is None
-        else web.json_response(found)
-    )
+NOTHING, HALF = b"", raw(200, "application/json", b'{"id": "ab"}')[:-5]
+"""Answers after which the connection breaks."""
+NOT_READY = problem(503, "not_ready", "peers: 1")
 
 
-def _take(node: FakeNode, request: web.Request, body: bytes) -> web.Response:
-    """Answer a POST."""
-    if request.path == "/v1/transactions/simulate":
-        node.simulated.append(body)
-        return web.json_response(node.outcome)
-    if request.path == "/dev/faucet" and node.is_development:
-        node.gifts.append(msgspec.json.decode(body))
-        return web.json_response(
-            {"outcome": node.documents.get(request.path, {"status": "finalized"})}
-        )
-    if request.path != "/v1/transactions":
-        return problem(404, "not_found", f"nothing at {request.path}")
-    node.queries.append(request.query_string)
-    node.submitted.append(body)
-    status, document = node.on_submit(body)
-    if status >= 400:
-        return problem(status, document["code"], "refused by the test")
-    return web.json_response(document, status=status)
+class FakeNode:
+    """What the fake answers, which tests change while it runs, and what it has heard."""
 
-
-def _document(node: FakeNode, path: str, query: Mapping[str, str]) -> Any:
-    """Return what is to be read at a path; None if there is nothing."""
-    if path == "/readyz":
-        return {"ready": True}
-    if path == "/v1/status":
-        return {
-            "chain_id": CHAIN_ID,
-            "height": node.height,
-            "name": "gov-1",
-            "version": "9",
-            "network_height": node.height,
-            "syncing": not node.ready,
-            "ready": node.ready,
-            "reason": None if node.ready else "peers: 1",
-            "role": node.role,
+    def __init__(self, height: int = 7) -> None:
+        self.url = self.last_query = ""
+        self.posted: dict[str, list[bytes]] = defaultdict(list)
+        self.status = {"chain_id": CHAIN_ID, "height": height, "ready": True, "reason": None}
+        self.documents: dict[str, Any] = {
+            "/readyz": {"ready": True},
+            "/v1/status": self.status,
+            "/v1/assets/issuer/MYR": {"asset": {"id": "issuer/MYR", "decimals": 2}},
+            SUBMIT: {"id": ID, "status": "pending"},
+            f"{SUBMIT}/{ID}": {"id": ID, "status": "pending"},
+            SIMULATE: {"would_succeed": True, "code": "ok", "detail": None},
         }
-    if path == "/v1/blocks" and node.listing is None:
-        start, end = int(query.get("cursor", "0")), node.height + 1
-        stop = min(start + int(query["limit"]), end)
-        items = [{"height": height} for height in range(start, stop)]
-        return {"items": items, "next_cursor": str(stop) if stop < end else None}
-    others = {"/v1/blocks": node.listing, **ASSETS, **node.documents}
-    found = others.get(path, node.statuses.get(path.removeprefix("/v1/transactions/")))
-    return {"items": found, "next_cursor": None} if isinstance(found, list) else found
+        """By path. A list is given in pages, and bytes are the whole answer."""
 
-
-@asynccontextmanager
-async def serving(node: FakeNode) -> AsyncIterator[FakeNode]:
-    """Serve on a free loopback port, on the running loop."""
-    app = web.Application()
-    app.router.add_route("*", "/{path:.*}", partial(answer, node))
-    runner = web.AppRunner(app, shutdown_timeout=0.1)
-    await runner.setup()
-    site = web.TCPSite(runner, "127.0.0.1", 0)
-    await site.start()
-    host, port = runner.addresses[0][:2]
-    node.url = f"http://{host}:{port}"
-    try:
-        yield node
-    finally:
-        await runner.cleanup()
+    def answer(self, target: str, body: bytes) -> bytes:
+        path, _, query = target.partition("?")
+        if body:
+            self.posted[path].append(body)
+            self.last_query = query
+        found = self.documents.get(path, problem(404, "not_found"))
+        if isinstance(found, bytes):
+            return found
+        if isinstance(found, list):
+            asked = dict(parse_qsl(query))
+            start = int(asked.get("cursor", 0))
+            end = start + int(asked["limit"])
+            cursor = str(end) if end < len(found) else None
+            found = {"items": found[start:end], "next_cursor": cursor}
+        return raw(200, "application/json", json.dumps(found).encode())
 
 
 @contextmanager
-def in_thread(server: Coroutine[Any, Any, None]) -> Iterator[None]:
-    """Run a server in another thread, for blocking clients; it is cancelled in the end."""
-    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
-        loop = runner.get_loop()
-        task = loop.create_task(server)
-        thread = threading.Thread(target=loop.run_until_complete, args=(asyncio.wait([task]),))
-        thread.start()
+def serving(node: FakeNode) -> Iterator[FakeNode]:
+    """Serve on a free loopback port, from another thread."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            answer = node.answer(self.path, body)
+            self.wfile.write(answer)
+            self.close_connection = answer in (NOTHING, HALF)
+
+        def do_POST(self) -> None:
+            self.do_GET()
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        node.url = f"http://127.0.0.1:{server.server_port}"
+        threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.005}).start()
         try:
-            yield
+            yield node
         finally:
-            loop.call_soon_threadsafe(task.cancel)
-            thread.join()
+            server.shutdown()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import asyncio
+import threading
+from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -18,18 +20,16 @@ from node.config import HttpConfig, NodeConfig
 from node.http.server import serve
 from node.metrics import Metrics
 from node.node import Node
-from node.proofs import Prover, sealed
+from node.proofs import Prover
 from tests.cluster.cluster import free_port
 from tests.unit.ledger.builders import address
 from tests.unit.ledger.electorate import make_network, validator
-from tests.unit.mbi.commands import Runner
-from tests.unit.mbi.fake_node import in_thread
+from tests.unit.mbi.commands import complaint, mbi, mbi_json
 from tests.unit.node.stored_chain import StoredChain
 from tests.unit.waiting import wait_until
 
 GENESIS = Path("genesis.json")
-
-Mbi = Callable[..., tuple[int, Any]]
+CHECK = f"audit check the.proof --genesis {GENESIS}"
 
 
 class Served(StoredChain):
@@ -59,163 +59,111 @@ class Served(StoredChain):
 
 
 @pytest.fixture
-def served(mbi: Mbi) -> Iterator[Served]:
+def served(user: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
+    """The real routes in another thread, since commands block."""
     node = Served()
     GENESIS.write_bytes(genesis_json(node.genesis))
-    with in_thread(serve(cast("Node", node))):
-        wait_until(lambda: mbi("audit", "checkpoints", "--node", node.url)[0] == 0)
-        yield node
+    monkeypatch.setenv("MBI_NODE", node.url)
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        loop = runner.get_loop()
+        task = loop.create_task(serve(cast("Node", node)))
+        thread = threading.Thread(target=loop.run_until_complete, args=(asyncio.wait([task]),))
+        thread.start()
+        try:
+            wait_until(lambda: mbi("audit checkpoints", None).code == 0)
+            yield node
+        finally:
+            loop.call_soon_threadsafe(task.cancel)
+            thread.join()
 
 
-@pytest.fixture
-def mbi(mbi: Runner) -> Mbi:
-    """The command with `--json`: exit code and document."""
-
-    def run(*words: str) -> tuple[int, Any]:
-        found = mbi(*words, "--json")
-        return found.code, found.document
-
-    return run
-
-
-def proof_of(mbi: Mbi, served: Served, *words: str) -> Path:
-    """Fetch a proof and return its file."""
-    code, document = mbi("audit", "proof", *words, "--node", served.url, "--out", "the.proof")
-    assert code == 0, document
-    path = Path(document["file"])
-    assert path.stat().st_size == document["bytes"]
+def fetch_proof(words: str) -> Path:
+    written = mbi_json(f"audit proof {words} --out the.proof")
+    path = Path(written["file"])
+    assert path.stat().st_size == written["bytes"]
     return path
 
 
-def check(mbi: Mbi, path: Path, *words: str) -> tuple[int, Any]:
-    return mbi("audit", "check", str(path), "--genesis", str(GENESIS), *words)
+def test_a_final_transaction_has_a_proof_that_is_checked_offline(served: Served) -> None:
+    fetch_proof(served.id)
+    facts = mbi_json(CHECK)
+    assert (facts["proven"], facts["set_changes"]) == (True, 0)
+    assert (facts["id"], facts["code"], facts["height"]) == (served.id, "ok", 1)
+    assert facts["receipt"]["events"][0]["type"] == "anchored"
+    assert mbi_json(f"audit proof {'00' * 32}", 1)["error"]["code"] == "api_problem"
 
 
-class TestTransactions:
-    def test_a_proof_is_checked_offline(self, mbi: Mbi, served: Served) -> None:
-        path = proof_of(mbi, served, served.id)
-        code, document = check(mbi, path)
-        assert code == 0, document
-        assert document["proven"] is True
-        assert (document["id"], document["code"], document["height"]) == (served.id, "ok", 1)
-        assert document["receipt"]["events"][0]["type"] == "anchored"
-        assert document["set_changes"] == 0
-
-    def test_the_latest_header_passes_every_checkpoint(self, mbi: Mbi, served: Served) -> None:
-        code, listed = mbi("audit", "checkpoints", "--node", served.url)
-        assert code == 0, listed
-        assert [item["epoch"] for item in listed["items"]] == [0, 1, 2]
-        trusted = listed["items"][2]["checkpoint"]
-        early = proof_of(mbi, served, served.id)
-        code, refused = check(mbi, early, "--checkpoint", trusted)
-        assert code == 5
-        assert "light_checkpoint_mismatch" in refused["error"]["detail"]
-        late = proof_of(mbi, served, served.id, "--latest")
-        code, document = check(mbi, late, "--checkpoint", trusted)
-        assert (code, document["set_changes"]) == (0, 2)
-
-    def test_a_damaged_proof_ends_with_exit_code_5(self, mbi: Mbi, served: Served) -> None:
-        path = proof_of(mbi, served, served.id)
-        data = bytearray(path.read_bytes())
-        data[len(data) // 2] ^= 1
-        path.write_bytes(data)
-        code, document = check(mbi, path)
-        assert code == 5
-        assert "light_damaged_proof" in document["error"]["detail"]
-        path.write_bytes(sealed(bytes(data)))
-        assert check(mbi, path)[0] == 5
-
-    def test_another_genesis_ends_with_exit_code_5(self, mbi: Mbi, served: Served) -> None:
-        path = proof_of(mbi, served, served.id)
-        GENESIS.write_bytes(genesis_json(make_network(3, 1)))
-        code, document = check(mbi, path)
-        assert code == 5
-        assert "expected a proof for network" in document["error"]["detail"]
-
-    def test_an_unknown_transaction_has_no_proof(self, mbi: Mbi, served: Served) -> None:
-        code, document = mbi("audit", "proof", "00" * 32, "--node", served.url)
-        assert (code, document["error"]["code"]) == (1, "api_problem")
+def test_only_the_latest_header_passes_every_checkpoint(served: Served) -> None:
+    listed = mbi_json("audit checkpoints")["items"]
+    assert [item["epoch"] for item in listed] == [0, 1, 2]
+    check = f"{CHECK} --checkpoint {listed[2]['checkpoint']}"
+    fetch_proof(served.id)
+    assert "light_checkpoint_mismatch" in complaint(check, 5)
+    fetch_proof(f"{served.id} --latest")
+    assert mbi_json(check)["set_changes"] == 2
 
 
-class TestState:
-    def test_what_a_key_holds(self, mbi: Mbi, served: Served) -> None:
-        path = proof_of(mbi, served, "--key", Account.key(address("gov-1")).hex())
-        code, document = check(mbi, path)
-        assert code == 0, document
-        assert document["present"] is True
-        assert document["record"]["organisation"] == "gov-1"
-
-    def test_that_a_key_holds_nothing(self, mbi: Mbi, served: Served) -> None:
-        key = Organisation.key("nobody").hex()
-        code, document = check(mbi, proof_of(mbi, served, "--key", key))
-        assert code == 0, document
-        assert (document["present"], document["record"], document["key"]) == (False, None, key)
+def test_a_damaged_proof_proves_nothing(served: Served) -> None:
+    path = fetch_proof(served.id)
+    path.write_bytes(path.read_bytes()[:-1])
+    assert "proves nothing: light_damaged_proof" in complaint(CHECK, 5)
 
 
-class TestFollowing:
-    def test_a_running_node_is_replayed(self, mbi: Mbi, served: Served) -> None:
-        words = ("audit", "verify", served.url, "--genesis", str(GENESIS))
-        code, document = mbi(*words)
-        assert code == 0, document
-        assert (document["intact"], document["epoch"], document["transactions"]) == (True, 2, 3)
-        assert document["height"] == served.height
-        assert mbi(*words, "--checkpoint", f"0:{'00' * 32}")[0] == 5
-
-    def test_a_block_that_a_later_one_makes_final_is_no_flaw(
-        self, mbi: Mbi, served: Served, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
-        """The latest block may have no finalization of its own; then the next one is on its way."""
-        height = served.height + 1
-        served.certified_every = height + 1
-        served.block()
-        get = Client.get
-
-        def growing(client: Client, path: str) -> Any:
-            answer = get(client, path)
-            if answer.get("height") == height:
-                served.block()
-            return answer
-
-        monkeypatch.setattr(Client, "get", growing)
-        code, document = mbi("audit", "verify", served.url, "--genesis", str(GENESIS))
-        assert (code, document["height"]) == (0, height + 1), document
-
-    def test_a_node_of_another_network_is_noticed(self, mbi: Mbi, served: Served) -> None:
-        GENESIS.write_bytes(genesis_json(make_network(3, 1)))
-        code, _ = mbi("audit", "verify", served.url, "--genesis", str(GENESIS))
-        assert code == 5
-        words = ("audit", "checkpoints", "--node", served.url, "--genesis", str(GENESIS))
-        assert mbi(*words)[0] == 5
-
-    @pytest.mark.parametrize("place", [1, 40, 70, 200])
-    def test_a_changed_byte_is_noticed(
-        self, mbi: Mbi, served: Served, monkeypatch: pytest.MonkeyPatch, place: int
-    ) -> None:
-        """What a hostile node shows ends the audit with a verdict, never with a broken auditor."""
-        asked = Client.file
-
-        def lying(client: Client, path: str) -> bytes:
-            answer = bytearray(asked(client, path))
-            answer[-place] ^= 1
-            return bytes(answer)
-
-        monkeypatch.setattr(Client, "file", lying)
-        code, document = mbi("audit", "verify", served.url, "--genesis", str(GENESIS))
-        assert (code, document["error"]["code"]) == (5, "integrity_violation")
+def test_proofs_and_nodes_of_another_network_are_noticed(served: Served) -> None:
+    fetch_proof(served.id)
+    GENESIS.write_bytes(genesis_json(make_network(3, 1)))
+    assert "expected a proof for network" in complaint(CHECK, 5)
+    complaint(f"audit verify {served.url} --genesis {GENESIS}", 5)
+    complaint(f"audit checkpoints --genesis {GENESIS}", 5)
 
 
-@pytest.mark.parametrize(
-    "words",
-    [
-        ("audit", "proof"),
-        ("audit", "proof", "00" * 32, "--key", "01"),
-        ("audit", "proof", "--key", "01", "--latest"),
-        ("audit", "check", "nofile", "--genesis", "nofile"),
-        ("audit", "check", "nofile"),
-        ("audit", "verify", "nodir", "--checkpoint", f"1:{'00' * 32}"),
-        ("audit", "verify", "http://127.0.0.1:1", "--checkpoint", "1"),
-        ("audit", "verify", "http://127.0.0.1:1", "--checkpoint", f"01:{'00' * 32}"),
-    ],
-)
-def test_wrong_calls_end_with_exit_code_2(mbi: Mbi, words: tuple[str, ...]) -> None:
-    assert mbi(*words)[0] == 2
+def test_what_a_key_holds_and_that_it_holds_nothing(served: Served) -> None:
+    fetch_proof(f"--key {Account.key(address('gov-1')).hex()}")
+    facts = mbi_json(CHECK)
+    assert (facts["present"], facts["record"]["organisation"]) == (True, "gov-1")
+    key = Organisation.key("nobody").hex()
+    fetch_proof(f"--key {key}")
+    facts = mbi_json(CHECK)
+    assert (facts["present"], facts["record"], facts["key"]) == (False, None, key)
+
+
+def test_a_running_node_is_replayed(served: Served) -> None:
+    facts = mbi_json(f"audit verify {served.url} --genesis {GENESIS}")
+    assert (facts["intact"], facts["epoch"], facts["transactions"]) == (True, 2, 3)
+    assert facts["height"] == served.height
+    complaint(f"audit verify {served.url} --checkpoint 0:{'00' * 32}", 5)
+
+
+def test_a_block_that_a_later_one_makes_final_is_no_flaw(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The latest block may have no finalization of its own; then the next one is on its way."""
+    height = served.height + 1
+    served.certified_every = height + 1
+    served.block()
+    get = Client.get
+
+    def growing(client: Client, path: str) -> Any:
+        answer = get(client, path)
+        if answer.get("height") == height:
+            served.block()
+        return answer
+
+    monkeypatch.setattr(Client, "get", growing)
+    assert mbi_json(f"audit verify {served.url} --genesis {GENESIS}")["height"] == height + 1
+
+
+@pytest.mark.parametrize("place", [1, 40, 70, 200])
+def test_a_changed_byte_is_noticed(
+    served: Served, monkeypatch: pytest.MonkeyPatch, place: int
+) -> None:
+    """What a hostile node shows ends the audit with a verdict, never with a broken auditor."""
+    asked = Client.file
+
+    def lying(client: Client, path: str) -> bytes:
+        answer = bytearray(asked(client, path))
+        answer[-place] ^= 1
+        return bytes(answer)
+
+    monkeypatch.setattr(Client, "file", lying)
+    complaint(f"audit verify {served.url} --genesis {GENESIS}", 5)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
 from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
+import msgpack
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -22,12 +22,13 @@ from mbi.bench.load import WORKLOADS, Load, Plan, Step, Target
 from mbi.bench.result import make_result, report_page
 from mbi.bench.run import Bench, Connection
 from mbi.errors import Unreachable, UsageError
-from tests.unit.mbi.commands import Runner
-from tests.unit.mbi.fake_node import FakeNode, serving
+from tests.unit.mbi.commands import complaint
+from tests.unit.mbi.fake_node import HALF, FakeNode, raw, serving
 
 ASSET = "issuer/MYR"
 IDS = [bytes([number]) * 32 for number in range(4)]
 KEYS = [SigningKey.from_seed(bytes([number]) * 32) for number in range(1, 5)]
+ACCOUNTS = [f"/v1/accounts/{format_address(address_of(key.public_key))}" for key in KEYS]
 FUNDS = 20
 
 
@@ -42,30 +43,36 @@ def bench(*urls: str) -> Bench:
     return made
 
 
+def put_block(node: FakeNode, height: int, ids: list[bytes]) -> None:
+    packed = msgpack.packb([height, 1000 * height, ids])
+    node.documents[f"/v1/blocks/{height}/ids"] = raw(200, "application/msgpack", packed)
+
+
 def honest() -> FakeNode:
     """Return a node with two of those payments in each of two blocks."""
     node = FakeNode(height=2)
-    node.blocks = {1: IDS[:2], 2: IDS[2:]}
-    node.listing = [{"height": n, "hash": f"{n:02x}", "state_root": "aa"} for n in (2, 1)]
+    put_block(node, 1, IDS[:2])
+    put_block(node, 2, IDS[2:])
+    listing = [{"height": n, "hash": f"{n:02x}", "state_root": "aa"} for n in (2, 1)]
+    node.documents["/v1/blocks"] = listing
     held = Counter(dict.fromkeys(range(len(KEYS)), FUNDS))
     for number in range(len(IDS)):
         for source, to in bench().plan.payments(number):
             held[source] -= 1
             held[to] += 1
-    for index, key in enumerate(KEYS):
-        path = f"/v1/accounts/{format_address(address_of(key.public_key))}"
+    for index, path in enumerate(ACCOUNTS):
         node.documents[path] = {"balances": [{"asset": ASSET, "amount": str(held[index])}]}
     node.documents |= {f"/v1/blocks/{height}/transactions": [] for height in (1, 2)}
     return node
 
 
-async def verdict(first: FakeNode, second: FakeNode, **changes: Any) -> Integrity:
+def verdict(first: FakeNode, second: FakeNode, **changes: Any) -> Integrity:
     """Check a run on two nodes."""
-    async with serving(first) as one, serving(second) as other:
+    with serving(first) as one, serving(second) as other:
         measured = bench(one.url, other.url)
         for name, value in changes.items():
             setattr(measured, name, value)
-        return await asyncio.to_thread(check, measured)
+        return check(measured)
 
 
 @pytest.mark.parametrize("workload", WORKLOADS)
@@ -88,27 +95,25 @@ def test_transactions_are_due_at_the_rate_of_their_step() -> None:
         Plan((Step(5000, 3600),), None, 100, "transfer", 10).due_s()
 
 
-async def test_nodes_that_agree_pass() -> None:
-    found = await verdict(honest(), honest())
+def test_nodes_that_agree_pass() -> None:
+    found = verdict(honest(), honest())
     assert (found.verdict, found.blocks, found.state_root) == ("passed", 2, "aa")
 
 
 def other_root(node: FakeNode) -> None:
-    assert node.listing is not None
-    node.listing[0]["state_root"] = "bb"
+    node.documents["/v1/blocks"][0]["state_root"] = "bb"
 
 
 def missing(node: FakeNode) -> None:
-    node.blocks[2] = IDS[2:3]
+    put_block(node, 2, IDS[2:3])
 
 
 def twice(node: FakeNode) -> None:
-    node.blocks[2] = [*IDS[2:], IDS[0]]
+    put_block(node, 2, [*IDS[2:], IDS[0]])
 
 
 def unit_too_much(node: FakeNode) -> None:
-    account = next(iter(node.documents.values()))
-    account["balances"][0]["amount"] += "1"
+    node.documents[ACCOUNTS[0]]["balances"][0]["amount"] += "1"
 
 
 @pytest.mark.parametrize(
@@ -121,44 +126,43 @@ def unit_too_much(node: FakeNode) -> None:
         (unit_too_much, True, "1 of 4 balances are not what the final transactions make"),
     ],
 )
-async def test_a_wrong_ledger_is_a_violation(
+def test_a_wrong_ledger_is_a_violation(
     offence: Callable[[FakeNode], None], by_all: bool, problem: str
 ) -> None:
     first, second = honest(), honest()
     offence(second)
     if by_all:
         offence(first)
-    found = await verdict(first, second)
+    found = verdict(first, second)
     assert found.verdict == "violated"
     assert problem in found.problems[0]
 
 
-async def test_a_failed_transaction_is_counted_and_is_no_violation() -> None:
+def test_a_failed_transaction_is_counted_and_is_no_violation() -> None:
     """It is final and moves nothing, so the balances without it add up."""
     node = honest()
-    accounts = list(node.documents.values())
     source, to = bench().plan.payments(0)[0]
     for index, unit in ((source, 1), (to, -1)):
-        balance = accounts[index]["balances"][0]
+        balance = node.documents[ACCOUNTS[index]]["balances"][0]
         balance["amount"] = str(int(balance["amount"]) + unit)
     failed = {"id": IDS[0].hex(), "status": "failed", "code": "frozen"}
     fine = {"id": IDS[2].hex(), "status": "finalized", "code": None}
     node.documents["/v1/blocks/1/transactions"] = [failed, fine]
-    found = await verdict(node, honest())
+    found = verdict(node, honest())
     assert (found.verdict, found.failed) == ("passed", {"frozen": 1})
 
 
-async def test_what_is_refused_and_final_is_a_violation_and_what_waits_is_none(
+def test_what_is_refused_and_final_is_a_violation_and_what_waits_is_none(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    found = await verdict(honest(), honest(), refused={1: "mempool_full"})
+    found = verdict(honest(), honest(), refused={1: "mempool_full"})
     assert "final although they were refused" in found.problems[0]
-    found = await verdict(honest(), honest(), waiting=7)
+    found = verdict(honest(), honest(), waiting=7)
     assert (found.verdict, found.unfinished[0][:26]) == ("incomplete", "7 transactions still waite")
     monkeypatch.setattr(checks, "CATCH_UP_S", 0.0)
     behind = honest()
-    behind.height = 1
-    found = await verdict(honest(), behind)
+    behind.status["height"] = 1
+    found = verdict(honest(), behind)
     assert found.verdict == "incomplete"
     assert "heights are [2, 1]" in found.unfinished[0]
 
@@ -192,8 +196,8 @@ def test_report_needs_nothing_from_outside_and_runs_no_foreign_text() -> None:
 
 async def test_an_answer_that_breaks_off_is_an_error_and_the_next_request_connects_again() -> None:
     node = honest()
-    node.cuts["/v1/blocks/1/ids"] = b"half"
-    async with serving(node) as running:
+    node.documents["/v1/blocks/1/ids"] = HALF
+    with serving(node) as running:
         connection = Connection(running.url)
         with pytest.raises(Unreachable, match="did not answer /v1/blocks/1/ids"):
             await connection.ask("/v1/blocks/1/ids")
@@ -202,7 +206,5 @@ async def test_an_answer_that_breaks_off_is_an_error_and_the_next_request_connec
         connection.close()
 
 
-def test_a_report_that_cannot_be_written_is_noticed_before_the_load(mbi: Runner) -> None:
-    done = mbi("bench run --report /dev/null/out")
-    assert done.code == 2
-    assert "/dev/null/out cannot be used" in done.err
+def test_a_report_that_cannot_be_written_is_noticed_before_the_load() -> None:
+    assert "/dev/null/out cannot be used" in complaint("bench run --report /dev/null/out")

@@ -5,24 +5,26 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable
 from contextlib import closing
-from typing import Any
 
 import pytest
 
 from mbi.client import Client, NotReady, parse_node_url
 from mbi.errors import ApiProblem, MbiError, OutcomeUnknown, Unreachable, UsageError
-from tests.unit.mbi.fake_node import CHAIN_ID, FakeNode
+from tests.unit.mbi.fake_node import (
+    HALF,
+    ID,
+    NOT_READY,
+    NOTHING,
+    SIMULATE,
+    SUBMIT,
+    FakeNode,
+    problem,
+    raw,
+)
 
-ID = "ab" * 32
 FINAL = {"id": ID, "status": "finalized", "height": 3}
-POST = "/v1/transactions"
 SAFE = "sending the same bytes again is safe"
 Call = Callable[[Client], object]
-
-
-@pytest.fixture
-def client(node: FakeNode) -> Client:
-    return Client(node.url, 5.0)
 
 
 def submit(client: Client) -> object:
@@ -33,62 +35,48 @@ def finish(client: Client) -> object:
     return client.submit_and_wait(b"x", 0.2)
 
 
-def test_lists_are_followed_to_their_end_or_their_limit(client: Client, node: FakeNode) -> None:
-    node.height = 250
-    assert [item["height"] for item in client.items("/v1/blocks")] == list(range(251))
-    assert len(list(client.items("/v1/blocks", limit=130))) == 130
+def test_lists_are_followed_to_their_end_or_their_limit(node: FakeNode) -> None:
+    node.documents["/v1/blocks"] = [{"height": height} for height in range(251)]
+    assert [item["height"] for item in Client(node.url).items("/v1/blocks")] == list(range(251))
+    assert len(list(Client(node.url).items("/v1/blocks", limit=130))) == 130
 
 
-def test_documents_and_submitted_bytes_are_as_they_are(client: Client, node: FakeNode) -> None:
-    assert client.status()["chain_id"] == CHAIN_ID
-    answer = client.submit(b"\x97wire")
-    assert (answer.id, answer.status, node.submitted) == (ID, "pending", [b"\x97wire"])
+def test_waiting_asks_the_node_to_wait_and_goes_on_when_it_gives_up(node: FakeNode) -> None:
+    node.documents[f"{SUBMIT}/{ID}"] = FINAL
+    assert Client(node.url).submit_and_wait(b"x", 3.0).status == "finalized"
+    assert node.last_query == "wait=finalized&timeout=3"
 
 
-def test_waiting_asks_the_node_to_wait_and_goes_on_when_it_gives_up(
-    client: Client, node: FakeNode
-) -> None:
-    node.statuses[ID] = FINAL
-    assert client.submit_and_wait(b"x", 3.0).status == "finalized"
-    assert node.queries == ["wait=finalized&timeout=3"]
-
-
-def test_a_problem_keeps_its_code(client: Client, node: FakeNode) -> None:
-    node.on_submit = lambda _: (409, {"code": "nonce_used"})
+def test_a_problem_keeps_its_code(node: FakeNode) -> None:
+    node.documents[SUBMIT] = problem(409, "nonce_used")
     with pytest.raises(ApiProblem, match=r"nonce_used: refused by the test \(request r-1\)") as e:
-        client.submit(b"x")
+        Client(node.url).submit(b"x")
     assert (e.value.status, e.value.problem_code) == (409, "nonce_used")
 
 
 @pytest.mark.parametrize(
-    ("changes", "call", "error", "words"),
+    ("path", "answer", "call", "error", "words"),
     [
-        ({"ready": False}, lambda c: c.get("/readyz"), NotReady, "is not ready: peers: 1"),
-        ({"proxied": {"/v1/status": 200}}, Client.status, Unreachable, "as no node does; check"),
+        ("/v1/status", NOT_READY, Client.status, NotReady, "is not ready: peers: 1"),
+        ("/v1/status", raw(200, "text/html", b""), Client.status, Unreachable, "node does; check"),
         # A question changes nothing, a dry run neither: there is no outcome to be unknown.
-        ({"cuts": {"/v1/status": b""}}, Client.status, Unreachable, "broke off"),
-        ({"cuts": {f"{POST}/simulate": b""}}, lambda c: c.simulate(b"x"), Unreachable, "broke off"),
+        ("/v1/status", NOTHING, Client.status, Unreachable, "broke off"),
+        (SIMULATE, NOTHING, lambda client: client.simulate(b"x"), Unreachable, "broke off"),
         # A submission may have arrived although its answer did not.
-        ({"cuts": {POST: b""}}, submit, OutcomeUnknown, SAFE),
-        ({"cuts": {POST: b'{"id":'}}, submit, OutcomeUnknown, SAFE),
-        ({"proxied": {POST: 502}}, submit, OutcomeUnknown, f"HTTP 502.*{SAFE}"),
-        ({"proxied": {POST: 404}}, submit, Unreachable, "as no node does"),
-        ({"cuts": {f"{POST}/{ID}": b""}}, finish, OutcomeUnknown, f"mbi tx wait {ID}"),
-        ({"statuses": {ID: {"id": ID, "status": "pending"}}}, finish, OutcomeUnknown, "is pending"),
+        (SUBMIT, NOTHING, submit, OutcomeUnknown, SAFE),
+        (SUBMIT, HALF, submit, OutcomeUnknown, SAFE),
+        (SUBMIT, raw(502, "text/html", b""), submit, OutcomeUnknown, f"HTTP 502.*{SAFE}"),
+        (SUBMIT, raw(404, "text/html", b""), submit, Unreachable, "as no node does"),
+        (f"{SUBMIT}/{ID}", NOTHING, finish, OutcomeUnknown, f"mbi tx wait {ID}"),
+        (SUBMIT, {"id": ID, "status": "pending"}, finish, OutcomeUnknown, "is pending"),
     ],
 )
 def test_what_an_error_means(
-    client: Client,
-    node: FakeNode,
-    changes: dict[str, Any],
-    call: Call,
-    error: type[MbiError],
-    words: str,
+    node: FakeNode, path: str, answer: object, call: Call, error: type[MbiError], words: str
 ) -> None:
-    for name, value in changes.items():
-        setattr(node, name, value)
+    node.documents[path] = answer
     with pytest.raises(error, match=words):
-        call(client)
+        call(Client(node.url))
 
 
 @pytest.mark.parametrize(

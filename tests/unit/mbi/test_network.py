@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -18,15 +17,13 @@ from ledger.values import Digest, format_address
 from mbi.localnet.builder import make_certificate
 from node.keyfiles import write_key
 from tests.unit.ledger.builders import address, make_genesis
-from tests.unit.mbi.commands import Outcome, Runner
-from tests.unit.mbi.fake_node import CHAIN_ID, FakeNode
+from tests.unit.mbi.commands import Outcome, complaint, mbi
+from tests.unit.mbi.fake_node import CHAIN_ID, SIMULATE, SUBMIT, FakeNode
 
 ADMIN, NEW_ADMIN = (format_address(address(name)) for name in ("alice", "bob"))
 NODE_KEY = SigningKey.from_seed(b"n" * 32).public_key.hex()
 JOIN = "--join home --organisation treasury"
 FILE = Path("change.json")
-
-Propose = Callable[[str], Outcome]
 
 
 def member(name: str) -> dict[str, Any]:
@@ -40,10 +37,9 @@ def member(name: str) -> dict[str, Any]:
     }
 
 
-@pytest.fixture
-def propose(mbi: Runner, node: FakeNode, keys: Path, monkeypatch: pytest.MonkeyPatch) -> Propose:
-    """Proposes a change to a network of four; beside it is the home of a node that could join."""
-    monkeypatch.setenv("MBI_NODE", node.url)
+@pytest.fixture(autouse=True)
+def network(node: FakeNode, keys: Path) -> None:
+    """A network of four; beside it is the home of a node that could join."""
     members = [member(name) for name in ("gov-1", "com-1", "gov-2", "com-2")]
     treasury = {"kind": "government", "weight": 3, "powers": ["e_money"], "admin": ADMIN}
     node.documents |= {
@@ -57,7 +53,10 @@ def propose(mbi: Runner, node: FakeNode, keys: Path, monkeypatch: pytest.MonkeyP
     Path("home/genesis.json").write_bytes(genesis_json(make_genesis()))
     write_key(Path("home/keys/validator.pem"), b"c" * 32, None)
     Path("home/keys/node.crt").write_bytes(make_certificate(b"a" * 32, "gov-3", b"n" * 32))
-    return lambda words: mbi(f"network propose {FILE} {words}")
+
+
+def propose(words: str, code: int = 0) -> Outcome:
+    return mbi(f"network propose {FILE} {words}", code)
 
 
 def change() -> Any:
@@ -68,7 +67,7 @@ def names() -> list[str]:
     return sorted(item["name"] for item in change()["validators"])
 
 
-def test_a_set_is_changed_by_one_file_until_it_holds(propose: Propose, node: FakeNode) -> None:
+def test_a_set_is_changed_by_one_file_until_it_holds(node: FakeNode) -> None:
     joined = propose(JOIN)
     assert names() == ["com-1", "com-2", "gov-1", "gov-2", "gov-3"]
     assert "gov-3 joins" in joined.out
@@ -81,7 +80,7 @@ def test_a_set_is_changed_by_one_file_until_it_holds(propose: Propose, node: Fak
     assert names() == ["com-2", "gov-1", "gov-2"]
 
 
-def test_a_member_gets_the_next_key_of_its_home(propose: Propose, node: FakeNode) -> None:
+def test_a_member_gets_the_next_key_of_its_home(node: FakeNode) -> None:
     own = member("gov-2") | {"node_key": NODE_KEY}
     node.documents["/v1/consensus"]["validators"] = [member("gov-1"), own]
     write_key(Path("home/keys/validator-next.pem"), b"x" * 32, None)
@@ -90,8 +89,8 @@ def test_a_member_gets_the_next_key_of_its_home(propose: Propose, node: FakeNode
     assert keys == [SigningKey.from_seed(b"x" * 32).public_key.hex()]
 
 
-def test_what_is_not_named_stays_and_nothing_is_signed_unseen(propose: Propose) -> None:
-    assert propose("--set block_transactions_max=9").code == 0
+def test_what_is_not_named_stays_and_nothing_is_signed_unseen() -> None:
+    propose("--set block_transactions_max=9")
     assert change()["parameters"] == to_json(DEFAULT_PARAMETERS) | {"block_transactions_max": 9}
     shown = propose(f"--organisation treasury --weight 5 --admin {NEW_ADMIN}").out
     expected = {"organisation": "treasury", "weight": 5, "powers": ["e_money"], "admin": NEW_ADMIN}
@@ -116,31 +115,28 @@ def test_what_is_not_named_stays_and_nothing_is_signed_unseen(propose: Propose) 
         ("no key", JOIN, "mbi keys new validator --key-dir home/keys"),
     ],
 )
-def test_what_cannot_be_meant_is_refused(
-    propose: Propose, config: str | None, words: str, reason: str
-) -> None:
+def test_what_cannot_be_meant_is_refused(config: str | None, words: str, reason: str) -> None:
     if config is None:
         Path("home/config.toml").unlink()
     elif config == "no key":
         Path("home/keys/validator.pem").unlink()
     elif config:
         Path("home/config.toml").write_text(config)
-    done = propose(words)
-    assert (done.code, FILE.exists()) == (2, False)
-    assert reason in done.err
+    assert reason in propose(words, 2).err
+    assert not FILE.exists()
 
 
 def test_all_keys_of_a_home_sign_and_anybody_submits(
-    propose: Propose, mbi: Runner, node: FakeNode, monkeypatch: pytest.MonkeyPatch
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The old key counts for the present set, the new one joins. What would fail is not sent."""
     write_key(Path("home/keys/validator-next.pem"), b"x" * 32, None)
     propose("--remove gov-1")
-    assert "nobody has signed" in mbi(f"network submit {FILE} --from alice").err
+    assert "nobody has signed" in complaint(f"network submit {FILE} --from alice")
     with monkeypatch.context() as elsewhere:
         elsewhere.delenv("MBI_NODE")  # the home says where its node answers
         for _ in range(2):
-            assert mbi(f"network approve {FILE} --home home").code == 0
+            mbi(f"network approve {FILE} --home home")
     signed = from_json(ChangeNetwork, json.loads(FILE.read_text()))
     terms = signed.number, signed.until_ms, signed.change
     preimage = change_preimage(chain_id(make_genesis()), *terms)
@@ -149,14 +145,12 @@ def test_all_keys_of_a_home_sign_and_anybody_submits(
 
     for key in Path("home/keys").glob("validator*"):
         key.unlink()
-    assert "make one" in mbi(f"network approve {FILE} --home home").err
+    assert "make one" in complaint(f"network approve {FILE} --home home")
 
-    success = node.outcome
-    node.outcome = {"would_succeed": False, "code": "x", "detail": "no gov-2"}
-    refused = mbi(f"network submit {FILE} --from alice")
-    assert (refused.code, node.submitted) == (1, [])
-    assert "x: no gov-2" in refused.err
-    node.outcome = success
-    assert mbi(f"network submit {FILE} --from alice").code == 0
-    sent = decode_transaction(Digest(bytes.fromhex(CHAIN_ID)), node.submitted[0])
+    node.documents[SIMULATE] = {"would_succeed": False, "code": "x", "detail": "no gov-2"}
+    assert "x: no gov-2" in complaint(f"network submit {FILE} --from alice", 1)
+    assert not node.posted[SUBMIT]
+    node.documents[SIMULATE]["would_succeed"] = True
+    mbi(f"network submit {FILE} --from alice")
+    sent = decode_transaction(Digest(bytes.fromhex(CHAIN_ID)), node.posted[SUBMIT][0])
     assert sent.transaction.operations == (signed,)

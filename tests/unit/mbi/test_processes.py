@@ -18,7 +18,6 @@ from mbi.localnet.network import NodeEntry, demand_free
 from mbi.localnet.processes import (
     child_environment,
     log_tail,
-    report_all,
     running,
     send_signal,
     start_node,
@@ -26,7 +25,7 @@ from mbi.localnet.processes import (
     stop_nodes,
     wait_ready,
 )
-from tests.unit.mbi.fake_node import FakeNode
+from tests.unit.mbi.fake_node import NOT_READY, FakeNode
 from tests.unit.waiting import DEADLINE_S, wait_until
 
 PATIENT = "import time; print('up', flush=True); time.sleep(60)"
@@ -91,7 +90,7 @@ def test_a_node_that_ends_at_once_is_an_error_with_its_last_words(
 ) -> None:
     """Nobody waits for a node that cannot become ready."""
     become(monkeypatch, DYING)
-    node.ready = False
+    node.documents["/readyz"] = NOT_READY
     said: list[str] = []
     with (
         pytest.raises(ProcessFailed, match=r"(?s)node com-3 has ended.*disk full"),
@@ -144,7 +143,7 @@ def test_log_tail_returns_the_last_lines(tmp_path: Path) -> None:
     assert log_tail(tmp_path / "none") == []
 
 
-def test_taken_port_is_named_with_a_way_out(entry: NodeEntry) -> None:
+def test_taken_port_is_named_with_a_way_out() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         taken = NodeEntry("a", "observer", None, "http://h:1025", f"h:{port}")
@@ -153,29 +152,11 @@ def test_taken_port_is_named_with_a_way_out(entry: NodeEntry) -> None:
     demand_free([taken])
 
 
-# --- What a network tells of its nodes ------------------------------------------------------------
-
-
-def test_the_role_of_the_present_epoch_counts(
-    entry: NodeEntry, node: FakeNode, begin: Begin
-) -> None:
-    begin(PATIENT)
-    members = [{"name": "com-3", "chamber": "commercial"}]
-    node.documents["/v1/consensus"] = {"validator": "com-3", "validators": members}
-    node.role = "validator"
-    (found,) = report_all([entry])
-    assert (found["state"], found["height"]) == ("ready", 7)
-    assert (found["role"], found["chamber"]) == ("validator", "commercial")
-    node.documents["/v1/consensus"]["validator"], node.role = None, "observer"
-    (found,) = report_all([entry])
-    assert (found["role"], found["chamber"]) == ("observer", None)
-
-
 def test_who_is_not_ready_in_time_is_named_with_the_reason(
     entry: NodeEntry, node: FakeNode, begin: Begin
 ) -> None:
     begin(PATIENT)
     wait_ready([entry], DEADLINE_S)
-    node.ready = False
+    node.documents["/readyz"] = NOT_READY
     with pytest.raises(Unreachable, match=r"com-3: .*peers: 1"):
         wait_ready([entry], 0.3)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import time
 from hashlib import sha256
 from io import BytesIO, TextIOWrapper
@@ -20,9 +21,11 @@ from ledger.transaction import DecodedTransaction, decode_transaction
 from ledger.values import Digest, format_address, name_of, units_text
 from mbi.errors import UsageError
 from mbi.wallet import Wallet, add_signatures, minor_units, operation
-from tests.unit.mbi.commands import Runner
-from tests.unit.mbi.fake_node import CHAIN_ID, FakeNode
+from tests.unit.mbi.commands import complaint, mbi, mbi_json
+from tests.unit.mbi.fake_node import CHAIN_ID, ID, NOTHING, SIMULATE, SUBMIT, FakeNode, problem
 from tests.vectors import build
+
+pytestmark = pytest.mark.usefixtures("keys", "node")
 
 CHAIN = Digest(bytes.fromhex(CHAIN_ID))
 ALICE, BOB = SigningKey.from_seed(b"a" * 32), SigningKey.from_seed(b"b" * 32)
@@ -33,19 +36,11 @@ PAY = f"tx send --from alice --to {ADDRESS} --asset issuer/MYR --amount 100"
 
 def sent(node: FakeNode) -> DecodedTransaction:
     """Return the one transaction that the node got."""
-    (wire,) = node.submitted
+    (wire,) = node.posted[SUBMIT]
     return decode_transaction(CHAIN, wire)
 
 
 # --- Signing --------------------------------------------------------------------------------------
-
-
-def test_signature_covers_chain_and_body() -> None:
-    decoded = decode_transaction(CHAIN, Wallet(CHAIN, [ALICE]).transfer("a/B", ADDRESS, 5).wire)
-    assert decoded.transaction.sender == address_of(ALICE.public_key)
-    assert all(verify_many(decoded.signature_items()))
-    other = decode_transaction(Digest(b"\x22" * 32), decoded.wire)
-    assert not any(verify_many(other.signature_items()))
 
 
 def test_nonces_are_drawn_anew_each_time() -> None:
@@ -89,7 +84,7 @@ def test_what_cannot_be_signed_is_refused_and_no_key_shown() -> None:
 # --- Typing ---------------------------------------------------------------------------------------
 
 
-def typed(example: Any) -> list[str]:
+def typed(example: Any) -> str:
     """Return the fields of an operation as people type them."""
     words = []
     for field, value in operation_to_json(example).items():
@@ -99,21 +94,19 @@ def typed(example: Any) -> list[str]:
             value = "yes" if value else "no"
         if field != "type" and value is not None:
             words += [f"--{field}", value if isinstance(value, str) else json.dumps(value)]
-    return words
+    return shlex.join(words)
 
 
 @pytest.mark.parametrize("example", build.OPERATIONS, ids=lambda one: name_of(type(one)))
-def test_every_operation_can_be_typed(mbi: Runner, node: FakeNode, example: Any) -> None:
+def test_every_operation_can_be_typed(node: FakeNode, example: Any) -> None:
     asset = getattr(example, "asset", None)
     node.documents[f"/v1/assets/{asset}"] = {"asset": {"decimals": 2}}
     name = name_of(type(example))
-    built = mbi("tx", "build", name, *typed(example), "--node", node.url)
-    assert built.code == 0, built.err
-    assert built.document["operations"] == [operation_to_json(example)]
-    assert "--source" in mbi("tx", "op", name).out, "without fields it says which there are"
+    built = mbi_json(f"tx build {name} {typed(example)}")
+    assert built["operations"] == [operation_to_json(example)]
+    assert "--source" in mbi(f"tx op {name}").out, "without fields it says which there are"
 
 
-@pytest.mark.usefixtures("keys")
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
@@ -131,23 +124,18 @@ def test_every_operation_can_be_typed(mbi: Runner, node: FakeNode, example: Any)
         (f"set_status --account {ADDRESS} --status x", "one of active, suspended, got 'x'"),
     ],
 )
-def test_what_is_typed_wrongly_is_named(
-    mbi: Runner, node: FakeNode, words: str, reason: str
-) -> None:
+def test_what_is_typed_wrongly_is_named(node: FakeNode, words: str, reason: str) -> None:
     for line in (f"tx op {words} --from alice", f"tx build {words}"):
-        found = mbi(f"{line} --node {node.url}")
-        assert (found.code, node.submitted) == (2, [])
-        assert reason in found.err
+        assert reason in complaint(line)
+    assert not node.posted[SUBMIT]
 
 
-@pytest.mark.usefixtures("keys")
-def test_structures_are_words_and_names_of_keys_and_files_do(mbi: Runner, node: FakeNode) -> None:
+def test_structures_are_words_and_names_of_keys_and_files_do() -> None:
     """Nobody has to write JSON, look addresses up, hash files or count milliseconds."""
-    node.documents["/v1/assets/issuer/MYR"] = {"asset": {"decimals": 2}}
-    assert mbi("keys new bob --unencrypted").code == 0
+    mbi("keys new bob --unencrypted")
     legs = "--legs 'alice bob issuer/MYR 7.5, bob alice issuer/MYR 1' --until 1d"
-    (built,) = mbi(f"tx build propose_settlement {legs} --node {node.url}").document["operations"]
-    alice, bob = (mbi(f"keys show {name} --json").document["address"] for name in ("alice", "bob"))
+    (built,) = mbi_json(f"tx build propose_settlement {legs}")["operations"]
+    alice, bob = (mbi_json(f"keys show {name}")["address"] for name in ("alice", "bob"))
     assert built["legs"] == [
         {"giver": alice, "receiver": bob, "asset": "issuer/MYR", "amount": "750"},
         {"giver": bob, "receiver": alice, "asset": "issuer/MYR", "amount": "100"},
@@ -156,8 +144,8 @@ def test_structures_are_words_and_names_of_keys_and_files_do(mbi: Runner, node: 
     assert abs(built["until_ms"] / 1000 - time.time() - 86_400) < 60
     Path("server.log").write_text("all is well\n")
     anchor = "tx build anchor_record --reference log-1 --document server.log"
-    assert mbi(f"{anchor} --out draft.json").code == 0
-    assert mbi(f"{anchor} --add-to draft.json").code == 0, "both or none"
+    mbi(f"{anchor} --out draft.json")
+    mbi(f"{anchor} --add-to draft.json")
     both = json.loads(Path("draft.json").read_text())["operations"]
     assert [each["document"] for each in both] == 2 * [sha256(b"all is well\n").hexdigest()]
 
@@ -169,13 +157,11 @@ def test_amounts_are_typed_and_shown_in_units(text: str, amount: int) -> None:
     assert units_text(amount, 0) == str(amount)
 
 
-@pytest.mark.usefixtures("keys")
-def test_who_proposes_a_settlement_is_told_its_id(mbi: Runner, node: FakeNode) -> None:
+def test_who_proposes_a_settlement_is_told_its_id(node: FakeNode) -> None:
     """The others need it to affirm; only the proposer's address gives it."""
     (example,) = (one for one in build.OPERATIONS if name_of(type(one)) == "propose_settlement")
-    words = [*typed(example), "--node", node.url]
-    built = mbi("tx", "build", "propose_settlement", *words, "--sender", "alice")
-    told = mbi("tx", "op", "propose_settlement", *words, "--from", "alice")
+    built = mbi(f"tx build propose_settlement {typed(example)} --sender alice")
+    told = mbi(f"tx op propose_settlement {typed(example)} --from alice")
     transaction = sent(node).transaction
     expected = settlement_id(transaction.sender, transaction.operations[0]).hex()
     assert f"settlement {expected}" in built.err
@@ -185,31 +171,31 @@ def test_who_proposes_a_settlement_is_told_its_id(mbi: Runner, node: FakeNode) -
 # --- Files ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.usefixtures("keys")
 def test_draft_is_built_signed_by_two_and_submitted(
-    mbi: Runner, node: FakeNode, monkeypatch: pytest.MonkeyPatch
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    bob = mbi("keys new bob --unencrypted --json").document["public_key"]
-    pay = f"--to bob --asset issuer/MYR --amount 7.5 --memo rent --sender alice --node {node.url}"
-    assert mbi(f"tx build transfer {pay} --out draft.json").code == 0
+    bob = mbi_json("keys new bob --unencrypted")["public_key"]
+    pay = "--to bob --asset issuer/MYR --amount 7.5 --memo rent --sender alice"
+    mbi(f"tx build transfer {pay} --out draft.json")
     half = mbi(f"tx sign draft.json --from alice --cosigner {bob} --chain-id {CHAIN_ID}")
     monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(half.out.encode())))
     both = mbi(f"tx sign - --from bob --chain-id {CHAIN_ID}")
     Path("both.json").write_text(both.out)
     assert half.err.split(",")[0] == both.err.split(",")[0], "the id does not depend on signatures"
-    assert set(both.document) == {"tx"}, "curl can post the file"
-    shown = mbi(f"tx decode both.json --chain-id {CHAIN_ID} --json").document
+    assert set(json.loads(both.out)) == {"tx"}, "curl can post the file"
+    shown = mbi_json(f"tx decode both.json --chain-id {CHAIN_ID}")
     assert len(shown["signatures"]) == 2
-    assert mbi(f"tx submit both.json --node {node.url}").code == 0
-    assert mbi(f"tx simulate both.json --node {node.url}").code == 0
-    assert node.simulated == node.submitted == [bytes.fromhex(both.document["tx"])]
+    mbi("tx submit both.json")
+    mbi("tx simulate both.json")
+    wire = bytes.fromhex(json.loads(both.out)["tx"])
+    assert node.posted == {SIMULATE: [wire], SUBMIT: [wire]}
     first = sent(node).transaction
     assert operation_to_json(first.operations[0])["amount"] == "750"
-    assert mbi(f"tx submit both.json --from alice --node {node.url}").code == 2
-    assert mbi(f"tx submit draft.json --from bob --node {node.url}").code == 0
-    drafted = decode_transaction(CHAIN, node.submitted[-1]).transaction
+    complaint("tx submit both.json --from alice")
+    mbi("tx submit draft.json --from bob")
+    drafted = decode_transaction(CHAIN, node.posted[SUBMIT][-1]).transaction
     assert (drafted.sender, drafted.memo) == (first.sender, "rent")
-    assert mbi(f"tx simulate draft.json --node {node.url}").code == 2
+    complaint("tx simulate draft.json")
 
 
 @pytest.mark.parametrize(
@@ -229,17 +215,14 @@ def test_draft_is_built_signed_by_two_and_submitted(
         b"\xff\xfe",
     ],
 )
-def test_wrong_files_are_refused_with_their_name(mbi: Runner, content: bytes) -> None:
+def test_wrong_files_are_refused_with_their_name(content: bytes) -> None:
     Path("draft.json").write_bytes(content)
-    found = mbi(f"tx sign draft.json --from alice --chain-id {CHAIN_ID}")
-    assert found.code == 2
-    assert "draft.json: " in found.err
+    assert "draft.json: " in complaint(f"tx sign draft.json --from alice --chain-id {CHAIN_ID}")
 
 
 # --- Sending --------------------------------------------------------------------------------------
 
 
-@pytest.mark.usefixtures("keys")
 @pytest.mark.parametrize(
     ("status", "options", "code", "told"),
     [
@@ -252,64 +235,42 @@ def test_wrong_files_are_refused_with_their_name(mbi: Runner, content: bytes) ->
     ],
 )
 def test_the_exit_code_is_the_outcome(
-    mbi: Runner, node: FakeNode, status: str, options: str, code: int, told: str
+    node: FakeNode, status: str, options: str, code: int, told: str
 ) -> None:
-    answer = {"id": "ab" * 32, "status": status, "code": "insufficient_balance", "height": 4}
-    node.statuses["ab" * 32] = answer
-    node.on_submit = lambda _: (200, answer)
-    node.outcome |= {"code": "insufficient_balance", "detail": "has 3, needs 5"}
-    found = mbi(f"{PAY} {options} --node {node.url}")
-    assert found.code == code
+    answer = {"id": ID, "status": status, "code": "insufficient_balance", "height": 4}
+    node.documents[SUBMIT] = answer
+    node.documents[SIMULATE] |= {"code": "insufficient_balance", "detail": "has 3, needs 5"}
+    found = mbi(f"{PAY} {options}", code)
     assert told in (found.err if code else found.out)
     assert sent(node).id.hex() in found.err
 
 
-@pytest.mark.usefixtures("keys")
 @pytest.mark.parametrize("option", ["", "--wait"])
-def test_a_lost_answer_to_a_submission_exits_with_4(
-    mbi: Runner, node: FakeNode, option: str
-) -> None:
+def test_a_lost_answer_to_a_submission_exits_with_4(node: FakeNode, option: str) -> None:
     """Exit code 3 would tell a script that it may pay once more."""
-    node.cuts = {"/v1/transactions": b""}
-    found = mbi(f"{PAY} {option} --node {node.url}")
-    assert found.code == 4
-    assert "mbi tx status" in found.err
+    node.documents[SUBMIT] = NOTHING
+    assert "mbi tx status" in mbi(f"{PAY} {option}", 4).err
 
 
-@pytest.mark.usefixtures("keys")
-def test_refusals_exit_with_1_and_the_code(mbi: Runner, node: FakeNode) -> None:
-    node.on_submit = lambda _: (422, {"code": "sender_unknown"})
-    found = mbi(f"{PAY} --json --node {node.url}")
-    assert found.code == 1
-    assert "sender_unknown" in found.document["error"]["detail"]
-    node.submitted.clear()
-    node.outcome = {"would_succeed": False, "code": "no_consent", "detail": "not allowed"}
-    found = mbi(f"{PAY} --dry-run --node {node.url}")
-    assert (found.code, node.submitted) == (1, [])
-    assert "no_consent: not allowed" in found.err
+def test_refusals_exit_with_1_and_the_code(node: FakeNode) -> None:
+    node.documents[SIMULATE] = {"would_succeed": False, "code": "no_consent", "detail": "not yours"}
+    assert "no_consent: not yours" in complaint(f"{PAY} --dry-run", 1)
+    assert not node.posted[SUBMIT]
+    node.documents[SUBMIT] = problem(422, "sender_unknown")
+    assert "sender_unknown" in mbi_json(PAY, 1)["error"]["detail"]
 
 
-def test_an_account_of_ones_own_takes_one_command(mbi: Runner, node: FakeNode) -> None:
-    node.documents["/dev/faucet"] = {"status": "failed", "detail": "no such sponsor"}
-    assert "no such sponsor" in mbi(f"account new mary --node {node.url}").err
-    assert not Path("data/mbi/keys/mary.pem").exists()
-    del node.documents["/dev/faucet"], node.gifts[:]
-    made = mbi(f"account new mary --node {node.url} --json")
-    key = mbi("keys show mary --json").document
-    assert node.gifts == [{"public_key": key["public_key"], "amount": "10000"}]
-    assert made.document["address"] == key["address"]
+def test_an_account_that_is_refused_leaves_no_key(node: FakeNode, keys: Path) -> None:
+    assert "--organisation" in complaint("account new mary"), "there is no faucet"
+    node.documents["/dev/faucet"] = {"outcome": {"status": "failed", "detail": "no such sponsor"}}
+    assert "no such sponsor" in complaint("account new mary", 1)
+    assert not (keys / "mary.pem").exists()
 
 
-def test_elsewhere_the_sponsor_gets_a_request_that_it_can_send(mbi: Runner, node: FakeNode) -> None:
-    node.is_development = False
-    refused = mbi(f"account new mary --node {node.url}")
-    assert refused.code == 2
-    assert "--organisation" in refused.err
-    assert not Path("data/mbi/keys/mary.pem").exists()
-    for name in ("mary", "admin"):
-        assert mbi(f"keys new {name} --unencrypted").code == 0
-    made = mbi("account new mary --organisation bank --json").document
-    assert mbi(f"tx submit {made['request']} --from admin --node {node.url}").code == 0
+def test_the_sponsor_gets_a_request_that_it_can_send(node: FakeNode) -> None:
+    mbi("keys new mary --unencrypted")
+    made = mbi_json("account new mary --organisation bank")
+    mbi(f"tx submit {made['request']} --from alice")
     (registration,) = sent(node).transaction.operations
     assert isinstance(registration, RegisterAccount)
     assert registration.organisation == "bank"
