@@ -16,7 +16,7 @@ from click.shell_completion import get_completion_class
 
 from mbi.cli.base import MbiCommand, Session
 from mbi.cli.output import print_line
-from mbi.errors import OperationFailed, OutcomeUnknown, Unreachable, UsageError
+from mbi.errors import ExitCode, OutcomeUnknown, Unreachable, UsageError
 
 WAIT_S: Final = 60.0
 POLL_S: Final = 0.2
@@ -76,8 +76,8 @@ def doctor(session: Session) -> None:
         sign, style = ("ok  ", "") if finding.ok else ("FAIL", "red")
         session.output.text(f"{sign}  {finding.name}: {finding.value}", style)
     if failed := [finding.name for finding in findings if not finding.ok]:
-        counted = f"{len(failed)} of {len(findings)} checks failed"
-        raise OperationFailed(f"{counted}: {', '.join(failed)}")
+        session.output.error(f"{len(failed)} of {len(findings)} checks failed: {', '.join(failed)}")
+        raise click.exceptions.Exit(ExitCode.FAILED)  # an error would print a second document
 
 
 def _findings(session: Session) -> Iterator[Finding]:

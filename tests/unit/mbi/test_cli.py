@@ -125,6 +125,7 @@ def test_the_exit_code_says_what_is_wrong_with_a_node(node: FakeNode) -> None:
     assert "is at height 7, not 99" in complaint("wait --height 99 --timeout 0.1", 4)
     assert "is at height 7" in mbi("wait --height 7").out
     assert "1 of 5 checks failed: node" in mbi("doctor", 1).err
+    assert not mbi_json("doctor", 1)["checks"][-1]["ok"]
 
 
 def test_flag_is_over_environment_over_file(
