@@ -18,7 +18,6 @@ from typing import Annotated, Any, BinaryIO, Final, TypeVar, get_args, get_origi
 
 import click
 from msgspec import Meta, structs
-from msgspec.structs import replace
 
 from ledger.block import TRANSACTION_BYTES_MAX
 from ledger.errors import InvalidField, LedgerError
@@ -279,7 +278,9 @@ def _build_one(
         earlier = _load(file)
     if not isinstance(earlier, Draft):
         raise UsageError(f"{add_to} is signed already; nothing can be added")
-    draft = replace(earlier, operations=(*earlier.operations, operation))
+    if account not in (None, earlier.sender):
+        raise UsageError(f"{add_to} has another sender; name who acts here with --source")
+    draft = Draft((*earlier.operations, operation), memo or earlier.memo, earlier.sender)
     add_to.write_text(json.dumps(to_json(draft), indent=2, ensure_ascii=False) + "\n")
     session.output.answer({"file": str(add_to)}, f"added to {add_to}")
 

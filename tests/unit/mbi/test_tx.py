@@ -145,7 +145,9 @@ def test_structures_are_words_and_names_of_keys_and_files_do() -> None:
     Path("server.log").write_text("all is well\n")
     anchor = "tx build anchor_record --reference log-1 --document server.log"
     mbi(f"{anchor} --out draft.json")
-    mbi(f"{anchor} --add-to draft.json")
+    mbi(f"{anchor} --add-to draft.json --memo nightly")
+    assert json.loads(Path("draft.json").read_text())["memo"] == "nightly"
+    mbi(f"{anchor} --add-to draft.json --sender bob", 2)
     both = json.loads(Path("draft.json").read_text())["operations"]
     assert [each["document"] for each in both] == 2 * [sha256(b"all is well\n").hexdigest()]
 
