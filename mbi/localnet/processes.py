@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -32,7 +33,6 @@ POLL_S: Final = 0.05
 QUERY_TIMEOUT_S: Final = 2.0
 READY_TIMEOUT_S: Final = 30.0
 LOG_TAIL_LINES: Final = 8
-LOG_TAIL_BYTES: Final = 16 * 1024
 
 PROGRAM: Final = (sys.executable, "-m", "node")
 EXIT_WITH_PARENT: Final = "MBI_EXIT_WITH_PARENT"
@@ -151,9 +151,8 @@ def stop_nodes(nodes: Sequence[NodeEntry], grace_s: float = STOP_GRACE_S) -> lis
 def log_tail(path: Path, lines: int = LOG_TAIL_LINES) -> list[str]:
     """Return the last lines of a log, for a report; empty if there is none."""
     try:
-        with path.open("rb") as file:
-            file.seek(max(0, path.stat().st_size - LOG_TAIL_BYTES))
-            return file.read().decode(errors="replace").splitlines()[-lines:]
+        with path.open(encoding="utf-8", errors="replace") as file:
+            return [line.rstrip("\n") for line in deque(file, max(0, lines))]
     except FileNotFoundError:
         return []
 

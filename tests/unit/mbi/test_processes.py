@@ -140,7 +140,8 @@ def test_log_tail_returns_the_last_lines(tmp_path: Path) -> None:
     path = tmp_path / "node.log"
     path.write_text("".join(f"line {number}\n" for number in range(5000)))
     assert log_tail(path, 2) == ["line 4998", "line 4999"]
-    assert log_tail(tmp_path / "none") == []
+    assert log_tail(path, 4000)[0] == "line 1000"
+    assert log_tail(tmp_path / "none") == log_tail(path, 0) == []
 
 
 def test_taken_port_is_named_with_a_way_out() -> None:
