@@ -10,8 +10,8 @@ as empty because its file is broken (see :meth:`LevelDBStore.iterate`). Every er
 from __future__ import annotations
 
 import os
-import random
 import re
+import secrets
 from typing import TYPE_CHECKING, Final, cast
 
 import plyvel
@@ -205,7 +205,7 @@ def _open(path: Path, *, is_new: bool) -> plyvel.DB:
             create_if_missing=is_new,
             error_if_exists=is_new,
             paranoid_checks=True,
-            write_buffer_size=random.choice(WRITE_BUFFER_BYTES),
+            write_buffer_size=secrets.choice(WRITE_BUFFER_BYTES),
             lru_cache_size=CACHE_BYTES,
             bloom_filter_bits=BLOOM_BITS,
             block_size=BLOCK_BYTES,
