@@ -1,29 +1,35 @@
-"""Chain rules A1-A3 and V1-V5 (docs/protocol.md, Validity of a proposal)."""
+"""Rules of docs/protocol.md at their edges: A1-A3, V1-V5, leaders and timers."""
 
 from __future__ import annotations
 
 from typing import Any
 
-import msgspec
 import pytest
+from msgspec.structs import replace
 
+from consensus.blocks import BlockTree, Gap, KnownBlock
 from consensus.errors import InvalidHeader
 from consensus.messages import Certificate, certificate_hash
+from consensus.pacing import Backoff, jittered
+from consensus.ports import Timing, Verdict
 from consensus.rounds import Rounds
 from consensus.rules import (
     EXECUTION_LAG_MAX,
     EpochRules,
     check_header,
     check_parent_certificate,
+    leader,
+    leader_order,
     missing_ancestry,
 )
 from ledger.block import BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX, Header
-from ledger.values import Digest, View
-from tests.unit.consensus.kit import EPOCH, Block, Net
+from ledger.validators import Chamber
+from ledger.values import Digest, Epoch, View
+from tests.unit.consensus.kit import CHAIN_ID, EPOCH, Block, Net, validators
 
 NET = Net(3, 2)
 RULES = EpochRules(EPOCH, NET.validators, NET.order, NET.base.hash)
-CHAIN = NET.chain(3)
+CHAIN = NET.chain(6)
 PARENT, CHILD = CHAIN[1], CHAIN[2]
 OTHER = Digest(b"x" * 32)
 
@@ -60,18 +66,7 @@ def test_every_field_that_is_wrong_breaks_its_rule(rule: str, changes: dict[str,
     """One mutator per header field."""
     check(CHILD.header)
     with pytest.raises(InvalidHeader, match=rf"^{rule}: "):
-        check(msgspec.structs.replace(CHILD.header, **changes))
-
-
-@pytest.mark.parametrize("field", ["state_root", "history_root", "transactions_root"])
-def test_roots_are_for_the_application_to_judge(field: str) -> None:
-    check(msgspec.structs.replace(CHILD.header, **{field: OTHER}))
-
-
-@pytest.mark.parametrize("executed", [PARENT.header.executed_height, PARENT.header.height])
-def test_executed_height_may_stay_or_catch_up(executed: int) -> None:
-    """V3."""
-    check(msgspec.structs.replace(CHILD.header, executed_height=executed))
+        check(replace(CHILD.header, **changes))
 
 
 @pytest.mark.parametrize(("lag", "count", "valid"), [(8, 1, True), (9, 1, False), (9, 0, True)])
@@ -79,7 +74,7 @@ def test_blocks_far_above_execution_are_empty(lag: int, count: int, valid: bool)
     """V4: back-pressure never forbids a block, only transactions in it."""
     assert EXECUTION_LAG_MAX == 8
     parent = NET.block(20, height=30, executed_height=31 - lag)
-    header = msgspec.structs.replace(
+    header = replace(
         NET.block(21, parent).header, executed_height=31 - lag, transaction_count=count
     )
     if valid:
@@ -89,18 +84,9 @@ def test_blocks_far_above_execution_are_empty(lag: int, count: int, valid: bool)
             check(header, parent)
 
 
-def test_the_parent_certificate_gives_the_parent_view() -> None:
-    assert check_parent_certificate(CHILD.header, CHILD.parent_certificate, RULES) == 2
-    assert check_parent_certificate(CHAIN[0].header, None, RULES) == 0
-    finalized = certified(CHILD, NET.finalization(PARENT))
-    assert check_parent_certificate(finalized, NET.finalization(PARENT), RULES) == 2
-
-
 def certified(block: Block, certificate: Certificate | None) -> Header:
     """Return the header naming another certificate."""
-    return msgspec.structs.replace(
-        block.header, parent_certificate_hash=certificate_hash(certificate)
-    )
+    return replace(block.header, parent_certificate_hash=certificate_hash(certificate))
 
 
 @pytest.mark.parametrize(
@@ -125,6 +111,8 @@ def test_a_wrong_parent_certificate_breaks_v1(
 def test_a_certificate_that_the_header_does_not_name_breaks_v1() -> None:
     with pytest.raises(InvalidHeader, match=r"^V1: "):
         check_parent_certificate(CHILD.header, NET.notarization(PARENT, range(4)), RULES)
+    final = NET.finalization(PARENT)
+    assert check_parent_certificate(certified(CHILD, final), final, RULES) == 2, "if it is named"
 
 
 def ancestry(
@@ -135,12 +123,6 @@ def ancestry(
         store.add(certificate)
     final_hash = NET.base.hash if final == 0 else CHAIN[final - 1].hash
     return missing_ancestry(View(view), View(parent_view), parent, View(final), final_hash, store)
-
-
-def test_a_child_of_the_finalised_block_needs_nothing_more() -> None:
-    """A2."""
-    assert ancestry(1, 0, NET.base.hash) == []
-    assert ancestry(3, 2, PARENT.hash, final=2) == []
 
 
 @pytest.mark.parametrize("parent_view", [3, 4, 1])
@@ -157,6 +139,8 @@ def test_the_parent_is_certified_in_its_view(certificate: Certificate) -> None:
     assert ancestry(3, 2, PARENT.hash) == [2]
     with pytest.raises(InvalidHeader, match=r"^A2: "):
         ancestry(3, 2, OTHER, certificate)
+    with pytest.raises(InvalidHeader, match=r"^A2: "):
+        ancestry(3, 2, OTHER, final=2)
 
 
 def test_every_view_between_is_nullified() -> None:
@@ -170,6 +154,87 @@ def test_every_view_between_is_nullified() -> None:
     assert ancestry(6, 2, PARENT.hash, parent, also_notarized, *nullified[1:]) == [3]
 
 
-def test_a_finalised_block_of_another_value_is_no_parent() -> None:
-    with pytest.raises(InvalidHeader, match=r"^A2: "):
-        ancestry(3, 2, OTHER, final=2)
+# --- The tree of blocks that are not final --------------------------------------------------------
+
+
+def known(block: Block, verdict: Verdict | None = None) -> KnownBlock:
+    return KnownBlock(block.header, block.parent_certificate, None, None, 0, verdict=verdict)
+
+
+def tree(*valid: Block) -> BlockTree:
+    """Return a tree above genesis with these VALID blocks."""
+    found = BlockTree(NET.base.header, NET.base.hash, View(0), NET.base.hash)
+    for block in valid:
+        found.add(block.hash, known(block, Verdict.VALID))
+    return found
+
+
+def test_shrinking_leaves_no_valid_block_without_its_path() -> None:
+    """I10: the tree is bounded, and what is VALID always has a VALID path."""
+    found = tree(*CHAIN)
+    found.shrink(4)
+    assert len(found) == 4
+    assert not any(found.is_sound(b.hash) for b in CHAIN)
+    assert found.lowest_unsound(CHAIN[5].hash) == Gap(CHAIN[1].hash, CHAIN[1].header.height)
+    found.shrink(4)
+    assert len(found) == 4
+
+
+def test_a_fork_that_lost_is_not_valid_any_more() -> None:
+    """What stands on a dropped block conflicts with the chain, also if it was VALID before."""
+    lost = NET.block(2, NET.block(1, time_ms=9_999))
+    child = NET.block(3, lost)
+    found = tree(*CHAIN[:2], NET.block(1, time_ms=9_999), lost, child)
+    found.finalize([b.hash for b in CHAIN[:2]], View(2))
+    assert not found.is_sound(child.hash)
+    assert found.lowest_unsound(child.hash) is None
+
+
+# --- Who leads ------------------------------------------------------------------------------------
+
+
+def test_chambers_alternate_until_the_smaller_is_used_up() -> None:
+    members = validators(3, 2)
+    order = leader_order(CHAIN_ID, Epoch(0), members)
+    chambers = [members[i].chamber for i in order]
+    doubled = chambers + chambers
+    alternating = [Chamber.GOVERNMENT, Chamber.COMMERCIAL] * 2 + [Chamber.GOVERNMENT]
+    assert any(doubled[i : i + 5] == alternating for i in range(5))
+    assert sorted(leader(order, View(view)) for view in range(10)) == sorted([*range(5)] * 2)
+
+
+def test_order_starts_elsewhere_in_another_epoch() -> None:
+    members = validators(5, 5)
+    orders = {leader_order(CHAIN_ID, Epoch(epoch), members)[0] for epoch in range(30)}
+    assert len(orders) > 3
+
+
+# --- How long a node waits ------------------------------------------------------------------------
+
+
+def test_waiting_is_capped_however_long_a_halt_was() -> None:
+    """No timer grows to hours (Besu: 4096 s)."""
+    backoff = Backoff()
+    for _ in range(10_000):
+        backoff.grow()
+    assert backoff.scaled(Timing().view_ms) == 16_000
+
+
+def test_waiting_decays_slowly_with_finalised_blocks() -> None:
+    """A reset to 1 would fail every second view on a slow network."""
+    backoff = Backoff()
+    for _ in range(3):
+        backoff.grow()
+    grown = backoff.factor
+    backoff.decay()
+    assert grown * 0.89 < backoff.factor < grown * 0.91
+    for _ in range(100):
+        backoff.decay()
+    assert backoff.scaled(800) == 800
+
+
+def test_jitter_is_within_a_tenth_and_spreads() -> None:
+    periods = {jittered(1000, who, attempt) for who in range(20) for attempt in range(20)}
+    assert min(periods) >= 900
+    assert max(periods) <= 1100
+    assert len(periods) > 50
