@@ -373,9 +373,9 @@ def blocks() -> JsonObject:
 def network() -> JsonObject:
     """Two changes of the set, each from its signatures to the boundary block."""
     chain = Electorate()
-    chain.change(SetValidators(chain.members_with(validator("com-9"))))
+    chain.enact(SetValidators(chain.members_with(validator("com-9"))))
     chain.settle()
-    chain.change(SetValidators(chain.members_with(without=["com-2"])))
+    chain.enact(SetValidators(chain.members_with(without=["com-2"])))
     chain.settle()
     return {
         "genesis": json.loads(genesis_json(chain.genesis)),
@@ -394,7 +394,7 @@ def network() -> JsonObject:
                     [key.hex(), record.value.hex()] for key, record in outcome.state_writes
                 ],
             }
-            for block, outcome in zip(chain.executed, chain.outcomes, strict=True)
+            for _, block, outcome, _ in chain.steps[1:]
         ],
     }
 

@@ -1,30 +1,58 @@
-"""Builders for tests of the ledger: keys, a small network, and a chain that executes blocks."""
+"""The world of the tests: keys, a small network, and a chain that executes and stores blocks.
+
+Every other chain is this one with something added: ``World`` has a whole country, ``Electorate``
+validator sets that change, ``StoredChain`` the headers and certificates of consensus, and ``Busy``
+random traffic. Accounts are called by their names. Who signs is written ``alice+bank``; the first
+one sends.
+"""
 
 from __future__ import annotations
 
-from bisect import bisect_right, insort
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from functools import cache
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
-from ledger.accounts import Account, KeyWeight, address_of, new_account
-from ledger.assets import Asset, AssetPolicy
-from ledger.block import HEADER_VERSION, Header, transactions_root
+from consensus.messages import Certificate
+from ledger.accounts import Account, KeyWeight, RegisterAccount, address_of, new_account
+from ledger.assets import Asset, AssetPolicy, Mint, Transfer
+from ledger.block import HEADER_VERSION, Block, Header, block_hash, transactions_root
 from ledger.crypto import SigningKey, sha256
 from ledger.execution import BlockExecution, BlockOutcome, execute_genesis
-from ledger.genesis import DEFAULT_PARAMETERS, Genesis, chain_id, founded, issued, keyed
+from ledger.genesis import (
+    DEFAULT_PARAMETERS,
+    Genesis,
+    chain_id,
+    founded,
+    genesis_block,
+    issued,
+    keyed,
+)
 from ledger.instrument import AssetClass, Operation
-from ledger.merkle import History
 from ledger.network import Parameters
 from ledger.organisations import Organisation
-from ledger.state import State, StateProof, StateRecord
+from ledger.state import StateProof
 from ledger.transaction import DecodedTransaction, Receipt, decode_transaction, sign_transaction
 from ledger.validators import Chamber, Validator
-from ledger.values import ZERO_DIGEST, Address, Amount, Digest, Epoch, Height, TimeMs, View, encode
+from ledger.values import (
+    DAY_MS,
+    ZERO_DIGEST,
+    Address,
+    Amount,
+    Digest,
+    Epoch,
+    Height,
+    TimeMs,
+    View,
+    encode,
+)
 from mbi.cli.check_proof import check_claim
+from node.home import Records
+from storage.kv import Batch, KeyValueStore, MemoryStore
+from storage.signer import initialise
 
 GENESIS_TIME_MS: Final = 1_700_000_000_000
 BLOCK_INTERVAL_MS: Final = 1_000
@@ -67,7 +95,6 @@ def make_asset(asset: str, issuer: str, asset_class: AssetClass = AssetClass.E_M
 
 def make_genesis(
     *,
-    network: str = "test network",
     policy: AssetPolicy = OPEN_POLICY,
     parameters: Parameters = DEFAULT_PARAMETERS,
     holders: Sequence[str] = ("alice", "bob", "carol"),
@@ -86,7 +113,7 @@ def make_genesis(
     )
     asset = replace(make_asset(MYR, "issuer"), policy=policy)
     return Genesis(
-        network=network,
+        network="test network",
         time_ms=TimeMs(GENESIS_TIME_MS),
         dev=True,
         parameters=parameters,
@@ -131,58 +158,68 @@ def make_header(
     )
 
 
-class MemoryReader:
-    """Stored records and history pages in dictionaries."""
+def maybe(name: str | None) -> Address | None:
+    return None if name is None else address(name)
 
-    def __init__(self) -> None:
-        self.records: dict[bytes, StateRecord] = {}
-        self.pages: dict[bytes, bytes] = {}
-        self._keys: list[bytes] = []
 
-    def write(self, outcome: BlockOutcome) -> None:
-        """Store what a block changed."""
-        for key, record in outcome.state_writes:
-            if key not in self.records:
-                insort(self._keys, key)
-            self.records[key] = record
-        self.pages.update(outcome.history_writes)
+def register(name: str, organisation: str = "bank") -> RegisterAccount:
+    return RegisterAccount(None, organisation, (key_weight(name),), 1, 1)
 
-    def get(self, key: bytes) -> StateRecord | None:
-        """Return the record of a key, or None."""
-        return self.records.get(key)
 
-    def predecessor(self, key: bytes) -> tuple[bytes, StateRecord]:
-        """Return the greatest stored key not above ``key``, with its record."""
-        found = self._keys[bisect_right(self._keys, key) - 1]
-        return found, self.records[found]
+def pay(to: str, amount: int, asset: str = MYR, source: str | None = None) -> Transfer:
+    return Transfer(maybe(source), address(to), asset, Amount(amount))
 
-    def history_page(self, key: bytes) -> bytes | None:
-        """Return a page of the history tree."""
-        return self.pages.get(key)
+
+def mint(to: str, amount: int, asset: str = MYR) -> Mint:
+    return Mint(None, asset, address(to), Amount(amount))
+
+
+@contextmanager
+def written(store: KeyValueStore) -> Iterator[Batch]:
+    """Give a batch, and write it when it is filled."""
+    batch = store.batch()
+    yield batch
+    store.write(batch)
+
+
+class Step(NamedTuple):
+    """An executed block, as ``ChainStore.add_finalized`` takes it."""
+
+    digest: Digest
+    block: Block
+    outcome: BlockOutcome
+    certificate: Certificate | None
 
 
 class Chain:
-    """A network's state, to which tests apply transactions block by block."""
+    """A node's database and state, to which tests apply transactions block by block."""
 
-    def __init__(self, genesis: Genesis | None = None) -> None:
-        self.genesis = make_genesis() if genesis is None else genesis
+    def __init__(self, genesis: Genesis | None = None, store: KeyValueStore | None = None) -> None:
+        """Begin in an empty store, by default in memory."""
+        self.genesis, self.store = genesis or make_genesis(), store or MemoryStore()
         self.chain_id: Digest = chain_id(self.genesis)
-        self.reader = MemoryReader()
-        self.reader.write(execute_genesis(self.genesis))
-        self.state = self.reopen()
+        self.base, outcome = genesis_block(self.genesis), execute_genesis(self.genesis)
+        """The block that opened the present epoch."""
+        initialise(self.store, self.chain_id, self.base, outcome, rejoin=False)
+        first = Block(self.base, b"", [], ())
+        self.steps = [Step(block_hash(self.chain_id, self.base), first, outcome, None)]
+        """By height."""
         self._nonce = 0
+        self.restart()
 
-    def reopen(self) -> State:
-        """Return the state as a restarted node would load it."""
-        records = self.reader.records
-        count = 1 if not hasattr(self, "state") else self.state.history.count
-        history = History.load(count, self.reader.history_page)
-        return State.load(self.chain_id, self.reader, records.items(), history)
+    def restart(self) -> None:
+        """Go on from the store alone; raises unless it gives the roots of the head."""
+        self.records = Records(self.store, self.chain_id)
+        self.chain, self.state = self.records.chain, self.records.state
 
     @property
     def next_time_ms(self) -> TimeMs:
         """Time of the next block unless a test chooses another."""
         return TimeMs(GENESIS_TIME_MS + (self.state.height + 1) * BLOCK_INTERVAL_MS)
+
+    def until(self, days: int = 1) -> TimeMs:
+        """Return the end of what lasts some days from the next block on."""
+        return TimeMs(self.next_time_ms + days * DAY_MS)
 
     def transaction(
         self,
@@ -197,12 +234,12 @@ class Chain:
         self._nonce += 1
         wire = sign_transaction(
             self.chain_id,
-            address(sender),
+            address(sender.partition("+")[0]),
             self._nonce if nonce is None else nonce,
             self.next_time_ms + 60_000 if until_ms is None else until_ms,
             operations,
             memo,
-            [make_key(name) for name in signers or [sender]],
+            [make_key(name) for name in signers or sender.split("+")],
         )
         return decode_transaction(self.chain_id, wire)
 
@@ -210,34 +247,73 @@ class Chain:
         """Return the bytes of a signed transaction."""
         return self.transaction(*arguments, **options).wire
 
+    def decoded(self, wires: Sequence[bytes]) -> list[DecodedTransaction]:
+        return [decode_transaction(self.chain_id, wire) for wire in wires]
+
+    def next_block(
+        self, wires: Sequence[bytes] = (), next_members: tuple[Validator, ...] = ()
+    ) -> Block:
+        """Return the next block without executing it."""
+        header = make_header(self.state.height + 1, self.decoded(wires))
+        return Block(header, b"", list(wires), next_members)
+
+    def finalization(self, block: Block) -> Certificate | None:
+        """Return what is stored with the next block: nobody votes here."""
+        return None
+
+    def apply(self, block: Block) -> Step:
+        """Execute a block; nothing of it reaches the store yet."""
+        digest, certificate = block_hash(self.chain_id, block.header), self.finalization(block)
+        execution = BlockExecution(self.state, block.header, block.next_validators or None)
+        for transaction in self.decoded(block.transactions):
+            execution.apply(transaction)
+        self.steps.append(Step(digest, block, execution.finish(), certificate))
+        if block.next_validators:
+            self.base = block.header
+        return self.steps[-1]
+
+    def save(self, step: Step) -> None:
+        with written(self.store) as batch:
+            self.chain.add_finalized(batch, *step)
+        self.state.stored(step.outcome.height)
+
+    def add(self, block: Block, **changes: object) -> Step:
+        """Execute and store a block, with some fields of its header changed."""
+        self.save(self.apply(replace(block, header=replace(block.header, **changes))))
+        return self.steps[-1]
+
     def execute(
         self, *transactions: DecodedTransaction, time_ms: int | None = None
     ) -> BlockOutcome:
-        """Execute a block of these transactions and store it."""
-        header = make_header(self.state.height + 1, transactions, time_ms=time_ms)
-        execution = BlockExecution(self.state, header)
-        for transaction in transactions:
-            execution.apply(transaction)
-        outcome = execution.finish()
-        self.reader.write(outcome)
-        self.state.stored(outcome.height)
-        return outcome
+        """Add a block of these transactions."""
+        block = self.next_block([transaction.wire for transaction in transactions])
+        return self.add(block, time_ms=time_ms or self.next_time_ms).outcome
 
-    def run(
-        self,
-        sender: str,
-        *operations: Operation,
-        signers: Sequence[str] | None = None,
-        memo: str = "",
-        time_ms: int | None = None,
+    def send(
+        self, who: str, *operations: Operation, time_ms: int | None = None, **options: Any
     ) -> Receipt:
         """Execute one transaction in a block of its own and return its receipt."""
-        transaction = self.transaction(sender, *operations, signers=signers, memo=memo)
+        transaction = self.transaction(who, *operations, **options)
         return self.execute(transaction, time_ms=time_ms).receipts[0]
+
+    def ok(self, who: str, *operations: Operation, **options: Any) -> None:
+        """Do something that takes effect."""
+        receipt = self.send(who, *operations, **options)
+        assert (receipt.code, receipt.operation_index) == ("ok", -1)
+
+    def no(self, code: str, who: str, *operations: Operation, **options: Any) -> None:
+        """Try something that is refused, and changes nothing."""
+        before = self.state.root
+        receipt = self.send(who, *operations, **options)
+        assert (receipt.code, receipt.events, self.state.root) == (code, (), before)
 
     def balance(self, name: str, asset: str = MYR) -> int:
         """Return what the account of a name holds."""
         return self.state.balance(address(name), asset)
+
+    def balances(self, asset: str, *names: str) -> tuple[int, ...]:
+        """Return what accounts hold of an asset."""
+        return tuple(self.balance(name, asset) for name in names)
 
     def supply(self, asset: str = MYR) -> int:
         """Return the supply of an asset."""

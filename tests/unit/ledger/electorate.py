@@ -7,31 +7,25 @@ executed height covers a schedule, as the rules of consensus make it come.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from functools import cache
-from typing import Final
 
-import msgspec
+from msgspec.structs import replace
 
-from ledger.block import Block, Header
+from ledger.block import Block
 from ledger.crypto import SigningKey
-from ledger.execution import BlockExecution, BlockOutcome
 from ledger.genesis import DEFAULT_PARAMETERS, Genesis, founded, keyed
 from ledger.instrument import Record
-from ledger.network import Change, ChangeNetwork, Parameters, SetValidators, approve
-from ledger.transaction import DecodedTransaction, Receipt
+from ledger.network import Change, ChangeNetwork, SetValidators, approve
+from ledger.transaction import Receipt
 from ledger.validators import Chamber, Validator, ValidatorSet
-from ledger.values import DAY_MS, Height, PublicKey, TimeMs
+from ledger.values import DAY_MS, ZERO_DIGEST, Epoch, Height, TimeMs
+from storage.kv import KeyValueStore
 from tests.unit.ledger.builders import (
     GENESIS_TIME_MS,
     Chain,
     make_account,
-    make_header,
     make_key,
     make_organisation,
 )
-
-EXECUTION_LAG: Final = 2
-"""Heights between a block and the executed height in its header."""
 
 
 def chamber_of(name: str) -> Chamber:
@@ -44,15 +38,10 @@ def consensus_key(name: str, number: int = 0) -> SigningKey:
     return make_key(f"{name} consensus {number}")
 
 
-def validator(name: str, number: int = 0, *, organisation: str | None = None) -> Validator:
+def validator(name: str, number: int = 0) -> Validator:
     """Return the validator of a name with its keys."""
-    return Validator(
-        name,
-        organisation or name,
-        chamber_of(name),
-        consensus_key(name, number).public_key,
-        make_key(f"{name} node {number}").public_key,
-    )
+    keys = consensus_key(name, number).public_key, make_key(f"{name} node {number}").public_key
+    return Validator(name, name, chamber_of(name), *keys)
 
 
 def names(government: int, commercial: int) -> list[str]:
@@ -62,19 +51,13 @@ def names(government: int, commercial: int) -> list[str]:
     ]
 
 
-def make_network(
-    government: int = 2,
-    commercial: int = 3,
-    *,
-    waiting: Sequence[str] = ("gov-8", "gov-9", "com-8", "com-9"),
-    parameters: Parameters = DEFAULT_PARAMETERS,
-) -> Genesis:
-    """Return a network with these validators; ``waiting`` organisations run none yet.
+def make_network(government: int = 2, commercial: int = 3) -> Genesis:
+    """Return a network with these validators; four more organisations run none yet.
 
     Each organisation has an admin account named like it and an ordinary one, ``NAME clerk``.
     """
     running = names(government, commercial)
-    everyone = [*running, *waiting]
+    everyone = [*running, "gov-8", "gov-9", "com-8", "com-9"]
     records: dict[bytes, Record] = {}
     for name in everyone:
         records |= founded(make_organisation(name, chamber_of(name)))
@@ -83,7 +66,7 @@ def make_network(
         network="electorate",
         time_ms=TimeMs(GENESIS_TIME_MS),
         dev=True,
-        parameters=parameters,
+        parameters=DEFAULT_PARAMETERS,
         validators=tuple(validator(name) for name in running),
         records=records,
     )
@@ -92,80 +75,52 @@ def make_network(
 class Electorate(Chain):
     """A chain whose blocks have executed heights and boundaries."""
 
-    def __init__(self, genesis: Genesis | None = None) -> None:
-        super().__init__(make_network() if genesis is None else genesis)
-        self.boundaries: list[Header] = []
-        self.executed: list[Block] = []
-        """Blocks, without certificates."""
-        self.outcomes: list[BlockOutcome] = []
-        self._schedules: list[tuple[Height, tuple[Validator, ...]]] = []
-        self._base_executed = Height(0)
+    lag = 2
+    """Heights between the parent of a block and the executed height in its header."""
+
+    def __init__(self, genesis: Genesis | None = None, store: KeyValueStore | None = None) -> None:
+        super().__init__(genesis or make_network(), store)
 
     # --- Blocks ---
 
     @property
-    def members(self) -> list[str]:
-        """Names of the present set, sorted."""
-        return sorted(member.name for member in self.state.validators.members)
+    def members(self) -> ValidatorSet:
+        return ValidatorSet(self.state.validators.members)
 
-    def next_header(
-        self, transactions: Sequence[DecodedTransaction], time_ms: int | None
-    ) -> Header:
-        """Return the header of the next block: a boundary if a schedule is covered."""
-        record = self.state.validators
-        height = self.state.height + 1
-        executed = Height(max(height - 1 - EXECUTION_LAG, 0))
-        header = make_header(height, transactions, time_ms=time_ms)
-        header = msgspec.structs.replace(
-            header,
-            epoch=record.epoch,
-            executed_height=executed,
-            proposer=height % len(record.members),
+    @property
+    def epoch(self) -> Epoch:
+        """Of the next block."""
+        return self.state.validators.epoch
+
+    def _executed_height(self) -> Height:
+        head = self.chain.head().header
+        return Height(max(head.height - self.lag, head.executed_height, 0))
+
+    def due(self) -> tuple[Validator, ...]:
+        """Return the set that the next block must bring; empty if it is no boundary block."""
+        executed = self._executed_height()
+        later = self.chain.schedules(self.base.executed_height)
+        due = [members for height, members in later if height <= executed]
+        return due[-1] if due else ()
+
+    def next_block(
+        self, wires: Sequence[bytes] = (), next_members: tuple[Validator, ...] = ()
+    ) -> Block:
+        block = super().next_block(wires, next_members)
+        following = ValidatorSet(next_members).hash if next_members else ZERO_DIGEST
+        header = replace(
+            block.header,
+            epoch=self.epoch,
+            executed_height=self._executed_height(),
+            proposer=block.header.height % len(self.members),
+            next_validator_set_hash=following,
         )
-        pending = self._pending(executed)
-        if pending is not None:
-            header = msgspec.structs.replace(
-                header, next_validator_set_hash=ValidatorSet(pending).hash
-            )
-        return header
-
-    def _pending(self, executed: Height) -> tuple[Validator, ...] | None:
-        covered = [members for h, members in self._schedules if self._base_executed < h <= executed]
-        return covered[-1] if covered else None
-
-    def execute(
-        self, *transactions: DecodedTransaction, time_ms: int | None = None
-    ) -> BlockOutcome:
-        """Execute the next block; boundary blocks come before it as long as one is due."""
-        while self._pending(Height(max(self.state.height - EXECUTION_LAG, 0))) is not None:
-            self._execute((), None)
-        return self._execute(transactions, time_ms)
-
-    def _execute(
-        self, transactions: Sequence[DecodedTransaction], time_ms: int | None
-    ) -> BlockOutcome:
-        header = self.next_header(transactions, time_ms)
-        pending = self._pending(header.executed_height)
-        wires = [transaction.wire for transaction in transactions]
-        self.executed.append(Block(header, b"", wires, pending or ()))
-        execution = BlockExecution(self.state, header, pending)
-        for transaction in transactions:
-            execution.apply(transaction)
-        outcome = execution.finish()
-        self.reader.write(outcome)
-        self.state.stored(outcome.height)
-        self.outcomes.append(outcome)
-        if outcome.schedule is not None:
-            self._schedules.append(outcome.schedule)
-        if pending is not None:
-            self._base_executed = header.executed_height
-            self.boundaries.append(header)
-        return outcome
+        return replace(block, header=header)
 
     def blocks(self, count: int) -> None:
-        """Execute empty blocks."""
+        """Add empty blocks, and boundary blocks where they are due."""
         for _ in range(count):
-            self._execute((), None)
+            self.add(self.next_block((), self.due()))
 
     # --- Changes of the network ---
 
@@ -198,22 +153,16 @@ class Electorate(Chain):
         staying = [m for m in self.state.validators.members if m.name not in set(without)]
         return ValidatorSet([*staying, *joining]).members
 
-    def change(self, change: Change, by: str = "gov-9 clerk") -> Receipt:
-        """Send a change that all have signed."""
-        return self.run(by, self.signed(change))
+    def enact(self, change: Change) -> Receipt:
+        """Let an ordinary account send a change that all have signed."""
+        return self.send("gov-9 clerk", self.signed(change))
 
     def settle(self) -> None:
         """Execute blocks until a scheduled set has had its boundary."""
-        self.blocks(EXECUTION_LAG + 2)
-
-
-@cache
-def _keys() -> dict[PublicKey, SigningKey]:
-    everyone = [*names(9, 9), "gov-10", "com-10"]
-    keys = [consensus_key(name, number) for name in everyone for number in range(3)]
-    return {key.public_key: key for key in keys}
+        self.blocks(self.lag + 2)
 
 
 def key_of(member: Validator) -> SigningKey:
     """Return the consensus key of a validator of :func:`validator`."""
-    return _keys()[member.consensus_key]
+    keys = (consensus_key(name, n) for name in (member.name, *names(9, 9)) for n in range(3))
+    return next(key for key in keys if key.public_key == member.consensus_key)

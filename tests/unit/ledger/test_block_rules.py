@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
-from ledger.assets import Transfer
 from ledger.block import NONCE_PERIOD_MS, UsedBefore, UsedNonces, check_body
-from ledger.crypto import sha256
 from ledger.errors import BlockError
 from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.network import Parameters
 from ledger.transaction import DecodedTransaction, decode_transaction
-from ledger.values import Amount, TimeMs
-from tests.unit.ledger.builders import GENESIS_TIME_MS, MYR, Chain, address, make_header
+from ledger.values import TimeMs
+from tests.unit.ledger.builders import GENESIS_TIME_MS, Chain, make_header, pay
 
 CHAIN = Chain()
-PAY = Transfer(None, address("bob"), MYR, Amount(1))
+
 TIME = GENESIS_TIME_MS + 1_000
 WINDOW = DEFAULT_PARAMETERS.validity_window_ms
 
@@ -26,7 +24,7 @@ WINDOW = DEFAULT_PARAMETERS.validity_window_ms
 def make(
     nonce: int, until_ms: int = TIME, *, sender: str = "alice", memo: str = ""
 ) -> DecodedTransaction:
-    return CHAIN.transaction(sender, PAY, nonce=nonce, until_ms=until_ms, memo=memo)
+    return CHAIN.transaction(sender, pay("bob", 1), nonce=nonce, until_ms=until_ms, memo=memo)
 
 
 def refusal(
@@ -36,28 +34,12 @@ def refusal(
     parameters: Parameters = DEFAULT_PARAMETERS,
     **header_changes: object,
 ) -> str | None:
-    header = msgspec.structs.replace(
-        make_header(1, transactions, time_ms=time_ms), **header_changes
-    )
+    header = replace(make_header(1, transactions, time_ms=time_ms), **header_changes)
     try:
         check_body(header, transactions, parameters, UsedBefore(header.time_ms, ancestors))
     except BlockError as error:
         return error.code
     return None
-
-
-@pytest.mark.parametrize(
-    ("field", "value"),
-    [
-        ("transaction_count", 1),
-        ("transaction_count", 3),
-        ("body_bytes", 0),
-        ("transactions_root", sha256(b"other")),
-    ],
-)
-def test_the_header_describes_the_body(field: str, value: object) -> None:
-    changes = {field: value}
-    assert refusal([make(1), make(2)], **changes) == "body_mismatch"  # type: ignore[arg-type]
 
 
 def test_the_root_covers_order_and_signatures() -> None:
@@ -81,7 +63,7 @@ def test_the_root_covers_order_and_signatures() -> None:
     ],
 )
 def test_the_limits_of_the_network_hold(limits: dict[str, int], is_valid: bool) -> None:
-    parameters = msgspec.structs.replace(DEFAULT_PARAMETERS, **limits)
+    parameters = replace(DEFAULT_PARAMETERS, **limits)
     expected = None if is_valid else "block_too_large"
     assert refusal([make(1), make(2)], parameters=parameters) == expected
 

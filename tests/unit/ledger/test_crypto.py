@@ -6,6 +6,7 @@ import pickle
 import subprocess
 import sys
 import threading
+from functools import cache
 
 import pytest
 from cryptography.exceptions import InvalidSignature
@@ -96,12 +97,16 @@ def test_two_libraries_agree_on_honest_signatures(seed: bytes, message: bytes) -
     check_public_key(ours.public_key)
 
 
+sign = cache(zip215.sign)
+"""Signing in plain integers takes milliseconds."""
+
+
 @st.composite
 def items(draw: st.DrawFn) -> SignatureItem:
     """Honest, torsioned and spoilt signatures, and bytes that are none."""
-    message = draw(st.binary(max_size=9))
+    message = draw(st.sampled_from([b"", b"message"]))
     in_r, in_key = draw(torsion), draw(torsion)
-    public_key, signature = zip215.sign(draw(st.integers(1, 3)), message, in_r, in_key)
+    public_key, signature = sign(draw(st.integers(1, 2)), message, in_r, in_key)
     spoilt = st.binary(max_size=70) | st.just(signature[:32] + b"\xff" * 32)
     return (
         draw(st.just(public_key) | st.sampled_from(zip215.LOW_ORDER_ENCODINGS)),

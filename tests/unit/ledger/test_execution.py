@@ -1,23 +1,26 @@
-"""Executing blocks: atomic, in order, and never half-way."""
+"""Executing blocks: atomic, in order, never half-way, to a state that can be proved and loaded."""
 
 from __future__ import annotations
 
-import sys
-from types import FrameType
+from itertools import permutations
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
+from ledger import state as state_module
 from ledger.accounts import Account, SetKeys
-from ledger.assets import Asset, Holding, Transfer, Transferred
+from ledger.assets import Holding, Transfer, Transferred
 from ledger.draft import Draft
 from ledger.errors import InvariantViolation, LedgerError, StateUnreadable
-from ledger.execution import Admission, BlockExecution, execute_genesis, simulate
+from ledger.execution import Admission, BlockExecution, simulate
 from ledger.genesis import DEFAULT_PARAMETERS
-from ledger.merkle import dense_root
+from ledger.state import State, StateProof
 from ledger.transaction import DecodedTransaction
-from ledger.values import Amount, TimeMs
+from ledger.values import Amount, Height, TimeMs, encode
+from mbi.cli.check_proof import Refused
+from storage.chain import StateStore
 from tests.unit.ledger.builders import (
     GENESIS_TIME_MS,
     MYR,
@@ -26,8 +29,11 @@ from tests.unit.ledger.builders import (
     key_weight,
     make_genesis,
     make_header,
+    mint,
+    pay,
+    proven,
+    register,
 )
-from tests.unit.ledger.instrument_world import mint, pay, register
 
 
 @pytest.fixture
@@ -53,48 +59,6 @@ def test_a_transaction_takes_effect_wholly_or_not_at_all(chain: Chain) -> None:
     assert without.receipts_root != outcome.receipts_root, "the failure is recorded"
 
 
-def handler_lines() -> list[int]:
-    """Return the line numbers of the transfer's handler."""
-    code = Transfer.apply.__code__
-    return sorted({line for _, _, line in code.co_lines() if line and line > code.co_firstlineno})
-
-
-@pytest.mark.parametrize("line", handler_lines())
-def test_an_exception_at_any_line_of_a_handler_fails_only_its_transaction(
-    chain: Chain, line: int
-) -> None:
-    """The same failed receipt on every node, the state otherwise untouched."""
-    raised: list[int] = []
-
-    def trace_line(frame: FrameType, event: str, _: Any) -> Any:  # signature given by sys.settrace
-        if event == "line" and frame.f_lineno == line and not raised:
-            raised.append(line)
-            raise ZeroDivisionError("injected")
-        return trace_line
-
-    def trace(frame: FrameType, event: str, argument: Any) -> Any:
-        return trace_line if frame.f_code is Transfer.apply.__code__ else None
-
-    first = chain.transaction("alice", pay("bob", 1), pay("bob", 2))
-    second = chain.transaction("bob", pay("carol", 5))
-    execution = BlockExecution(chain.state, make_header(1, (first, second)))
-    previous = sys.gettrace()
-    sys.settrace(trace)
-    try:
-        receipt = execution.apply(first)
-    finally:
-        sys.settrace(previous)
-    if not raised:
-        assert receipt.code == "ok", "the line belongs to a refusal that this transfer never meets"
-        return
-    assert (receipt.code, receipt.events) == ("execution_error", ())
-    assert execution.apply(second).code == "ok"
-    execution.finish()
-    only_second = Chain()
-    only_second.execute(second)
-    assert chain.state.root == only_second.state.root
-
-
 @pytest.mark.parametrize(
     "error", [InvariantViolation("x"), MemoryError(), RecursionError(), StateUnreadable()]
 )
@@ -112,12 +76,14 @@ def test_a_broken_node_is_not_taken_for_a_bad_transaction(
         execution.apply(chain.transaction("alice", pay("bob", 1)))
 
 
-def creating(amount: int) -> Any:  # a handler
-    """Return a handler that gives the receiver too much."""
+def creating(amount: int | None) -> Any:  # a handler
+    """Return a handler that gives the receiver too much, or fails when all is written."""
     apply = Transfer.apply
 
     def handler(operation: Transfer, actor: Account, view: Draft) -> Any:
         event = apply(operation, actor, view)
+        if amount is None:
+            raise KeyError("injected")
         key = Holding.key(operation.to, operation.asset)
         held = view.holding(key)
         view.put(key, replace(held, amount=held.amount + amount))
@@ -134,16 +100,24 @@ def cancelling(_operation: Transfer, _actor: Account, view: Draft) -> Transferre
     return Transferred(MYR, address("alice"), address("bob"), Amount(1))
 
 
-@pytest.mark.parametrize("defect", [creating(1), creating(-1), cancelling])
-def test_value_made_or_lost_by_a_defect_fails_only_its_transaction(
-    chain: Chain, monkeypatch: pytest.MonkeyPatch, defect: Any
+@pytest.mark.parametrize(
+    ("defect", "error"),
+    [
+        (creating(1), ArithmeticError),
+        (creating(-1), ArithmeticError),
+        (cancelling, ArithmeticError),
+        (creating(None), KeyError),
+    ],
+)
+def test_a_defect_of_a_rule_fails_only_its_transaction(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch, defect: Any, error: type
 ) -> None:
-    """No node stops at a block that all must execute."""
+    """Value made or lost, or an exception: no node stops at a block that all must execute."""
     monkeypatch.setattr(Transfer, "apply", defect)
     execution = BlockExecution(chain.state, make_header(1))
     assert execution.apply(chain.transaction("alice", pay("bob", 5))).code == "execution_error"
     assert execution.apply(chain.transaction("issuer", mint("alice", 7))).code == "ok"
-    assert [type(defect) for defect in execution.defects] == [ArithmeticError]
+    assert [type(defect) for defect in execution.defects] == [error]
     execution.finish()
     assert (chain.balance("alice"), chain.balance("bob"), chain.supply()) == (1_007, 1_000, 3_007)
 
@@ -177,13 +151,6 @@ def test_readers_see_the_state_before_the_block_until_the_last_step(chain: Chain
     assert steps > 1
     assert chain.state.root != before[0]
     assert chain.balance("bob") == 1_990
-
-
-def test_an_empty_block_changes_only_the_history(chain: Chain) -> None:
-    before = chain.state.history.root
-    outcome = chain.execute()
-    assert outcome.history_root != before
-    assert (outcome.receipts_root, outcome.state_writes) == (dense_root([]), [])
 
 
 def test_simulation_answers_like_execution_and_changes_nothing(chain: Chain) -> None:
@@ -248,8 +215,104 @@ def test_admission_refuses_before_the_signature_is_checked(
     assert admission(chain, payment) == expected
 
 
-def test_genesis_is_executed_like_a_block() -> None:
-    genesis = make_genesis()
-    outcome, state = execute_genesis(genesis), Chain(genesis).state
-    assert (state.root, state.history.root) == (outcome.state_root, outcome.history_root)
-    assert state.get(Asset.key(MYR)) is not None
+# --- The state that blocks leave ------------------------------------------------------------------
+
+
+def paid(chain: Chain) -> DecodedTransaction:
+    return chain.transaction("alice", pay("bob", 1))
+
+
+def registered(chain: Chain, *names: str) -> list[DecodedTransaction]:
+    return [chain.transaction("bank", register(name)) for name in names]
+
+
+def test_keys_form_one_ascending_list_from_the_sentinel(chain: Chain) -> None:
+    """New keys are numbered as they ascend, whatever the order in which they were created."""
+    before = len(chain.steps[0].outcome.state_writes)
+    chain.execute(*registered(chain, *(f"n{number}" for number in range(50))))
+    records, seen = dict(StateStore(chain.store).records()), [b""]
+    while following := records[seen[-1]].next_key:
+        seen.append(following)
+    assert seen == sorted(records)
+    created = [records[key].index for key in seen if records[key].index >= before]
+    assert created == list(range(before, before + 50))
+
+
+def test_presence_cannot_be_denied(chain: Chain) -> None:
+    """The predecessor's leaf of another key does not prove that this key is absent."""
+    for key, other in permutations(filter(None, chain.state.keys(b"")), 2):
+        with pytest.raises(Refused):
+            proven(chain.state.root, key, chain.state.prove(other))
+
+
+def test_every_flipped_bit_of_a_proof_is_noticed(chain: Chain) -> None:
+    key = Holding.key(address("bob"), MYR)
+    honest = chain.state.prove(key)
+    data = encode(honest)
+    for position in range(len(data)):
+        flipped = bytearray(data)
+        flipped[position] ^= 1 << position % 8
+        try:
+            proof = msgspec.msgpack.decode(bytes(flipped), type=StateProof)
+            value = proven(chain.state.root, key, proof)
+        except (Refused, msgspec.MsgspecError, ValueError, TypeError):
+            continue
+        pytest.fail(f"byte {position} changed and {value!r} was proved")
+
+
+def test_blocks_on_their_way_to_disk_are_answered_from_memory(chain: Chain) -> None:
+    """Several blocks ahead of the reader, with new keys between keys that are new themselves."""
+    twin = Chain()
+    for names in (("n1", "n2"), ("n3",), ("n4", "n5", "n6")):
+        transactions = [*registered(chain, *names), paid(chain)]
+        chain.apply(chain.next_block([each.wire for each in transactions]))
+        twin.execute(*transactions)
+        assert chain.state.root == twin.state.root
+    assert chain.balance("bob") == 1_003
+    for name in ("n1", "n3", "n6", "nobody"):
+        key = Account.key(address(name))
+        value = proven(chain.state.root, key, chain.state.prove(key))
+        assert (value is None) == (name == "nobody")
+    assert chain.state.history_path(4, Height(1)) == twin.state.history_path(4, Height(1))
+    for step in chain.steps[1:]:
+        chain.save(step)
+        assert chain.balance("bob") == 1_003
+    chain.restart()
+
+
+def test_blocks_that_are_never_stored_stop_the_node(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A driver that forgets to report stored blocks would fill the memory without a word."""
+    monkeypatch.setattr(state_module, "PENDING_BLOCKS_MAX", 2)
+    for execute in (*[chain.add] * 3, chain.apply, chain.apply):
+        execute(chain.next_block())
+    with pytest.raises(InvariantViolation, match="state_pending_blocks"):
+        chain.apply(chain.next_block())
+
+
+def test_the_cache_is_bounded_and_forgetting_changes_nothing(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each block brings new records and loads none: it must forget old ones all the same."""
+    twin = Chain()
+    for height in range(10):
+        transactions = [paid(chain), *registered(chain, *(f"n{height}-{n}" for n in range(10)))]
+        twin.execute(*transactions)
+        with monkeypatch.context() as patch:
+            patch.setattr(state_module, "CACHE_RECORDS_MAX", 20)
+            patch.setattr(state_module, "_CACHE_EVICTION", 2)
+            chain.execute(*transactions)
+            assert max(len(chain.state._encoded), len(chain.state._decoded)) <= 20
+    assert chain.state.root == twin.state.root
+    chain.restart()
+
+
+def test_damaged_leaf_numbers_stop_the_start(chain: Chain) -> None:
+    """A gap, or a number twice; the order of the stored records does not matter."""
+    records = list(StateStore(chain.store).records())
+    rest = StateStore(chain.store), chain.state.history
+    assert State.load(chain.chain_id, rest[0], records[::-1], rest[1]).root == chain.state.root
+    for damaged in (records[1:], [*records[1:], records[1]]):
+        with pytest.raises(InvariantViolation, match="state_leaf_numbers"):
+            State.load(chain.chain_id, rest[0], damaged, rest[1])

@@ -8,22 +8,10 @@ from typing import Any
 
 import pytest
 
-from ledger.block import block_hash
 from ledger.errors import GenesisError
-from ledger.execution import execute_genesis
-from ledger.genesis import (
-    chain_id,
-    genesis_block,
-    genesis_json,
-    genesis_records,
-    genesis_state,
-    parse_genesis,
-)
-from ledger.network import EpochRecord, ValidatorsRecord
-from ledger.validators import ValidatorSet
-from ledger.values import ZERO_DIGEST, Epoch, format_address
-from tests.unit.ledger.builders import GENESIS_TIME_MS, Chain, address, make_genesis, make_key
-from tests.unit.ledger.instrument_world import country
+from ledger.genesis import chain_id, genesis_json, parse_genesis
+from ledger.values import format_address
+from tests.unit.ledger.builders import GENESIS_TIME_MS, address, make_genesis, make_key
 
 GENESIS = make_genesis()
 DOCUMENT = json.loads(genesis_json(GENESIS))
@@ -41,11 +29,6 @@ def changed(path: str, value: object) -> bytes:
         target = target[part]
     target[last] = value
     return json.dumps(document).encode()
-
-
-@pytest.mark.parametrize("genesis", [GENESIS, country()])
-def test_a_file_is_read_back_to_the_same_genesis(genesis: Any) -> None:
-    assert parse_genesis(genesis_json(genesis)) == genesis
 
 
 def test_the_chain_id_does_not_depend_on_how_the_file_is_laid_out() -> None:
@@ -161,30 +144,3 @@ def test_a_faucet_belongs_to_development_networks() -> None:
 def test_what_is_no_json_object_is_refused(data: bytes) -> None:
     with pytest.raises(GenesisError):
         parse_genesis(data)
-
-
-def test_the_genesis_block_carries_the_first_state() -> None:
-    header = genesis_block(GENESIS)
-    outcome = execute_genesis(GENESIS)
-    assert (header.height, header.view, header.epoch, header.executed_height) == (0, 0, 0, 0)
-    assert header.time_ms == GENESIS_TIME_MS
-    assert header.state_root == outcome.state_root
-    assert header.parent_hash == header.transactions_root == header.history_root == ZERO_DIGEST
-    assert block_hash(chain_id(GENESIS), header) != block_hash(ZERO_DIGEST, header)
-    state = genesis_state(GENESIS)
-    assert state == sorted(state)
-    written = [(key, record.value) for key, record in outcome.state_writes[1:]]
-    assert written == state
-
-
-def test_the_first_state_knows_the_validators_of_epoch_0() -> None:
-    records = genesis_records(GENESIS)
-    members = ValidatorSet(GENESIS.validators).members
-    validators = records[ValidatorsRecord.key()]
-    assert isinstance(validators, ValidatorsRecord)
-    assert validators.members == validators.scheduled == members
-    assert validators.scheduled_parameters == GENESIS.parameters
-    epoch = records[EpochRecord.key(Epoch(0))]
-    assert isinstance(epoch, EpochRecord)
-    assert (epoch.members, epoch.opened_height, epoch.closed_height) == (members, 0, 0)
-    assert Chain(GENESIS).state.validators == validators

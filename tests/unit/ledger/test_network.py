@@ -1,14 +1,15 @@
-"""Changes of the network: who must sign them, what they do, and why they are refused."""
+"""Validator sets and changes of the network: who must sign, what follows, what is refused."""
 
 from __future__ import annotations
 
+from itertools import combinations
 from typing import Any
 
 import pytest
 from msgspec.structs import astuple, replace
 
 from ledger.accounts import AccountStatus, SetStatus
-from ledger.errors import InvalidOperation, InvariantViolation
+from ledger.errors import InvalidOperation, InvalidValidatorSet, InvariantViolation
 from ledger.execution import simulate
 from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.instrument import AssetClass, Operation
@@ -21,7 +22,9 @@ from ledger.network import (
     SetParameters,
     SetValidators,
 )
+from ledger.validators import VALIDATORS_MAX, Chamber, ValidatorSet, mask_of, members_of
 from ledger.values import PublicKey, TimeMs
+from tests.unit.consensus.kit import validators
 from tests.unit.ledger.builders import address, make_key
 from tests.unit.ledger.electorate import Electorate, consensus_key, key_of, make_network, validator
 
@@ -45,27 +48,26 @@ def refusal(chain: Electorate, operation: Operation) -> tuple[str, str]:
 
 def test_a_set_votes_from_the_next_boundary_block_on(chain: Electorate) -> None:
     after = chain.members_with(validator("gov-9"), without=["com-3"])
-    receipt = chain.change(SetValidators(after))
+    receipt = chain.enact(SetValidators(after))
     assert receipt.events == (NetworkChanged(1, address("gov-9 clerk")),)
-    assert "gov-9" not in chain.members
+    assert validator("gov-9") not in chain.members.members
     chain.settle()
-    assert chain.members == ["com-1", "com-2", "gov-1", "gov-2", "gov-9"]
-    assert (chain.state.validators.epoch, len(chain.boundaries)) == (1, 1)
+    assert (chain.members.members, chain.epoch) == (after, 1)
 
 
 def test_parameters_hold_from_the_next_boundary_block_on(chain: Electorate) -> None:
-    chain.change(SetParameters(FEWER))
+    chain.enact(SetParameters(FEWER))
     assert chain.state.parameters == DEFAULT_PARAMETERS
-    members = chain.members
+    members = chain.members.hash
     chain.settle()
     assert chain.state.parameters == FEWER
-    assert (chain.members, chain.state.validators.epoch) == (members, 1)
+    assert (chain.members.hash, chain.state.validators.epoch) == (members, 1)
 
 
 def test_rights_of_an_organisation_hold_from_the_next_transaction_on(chain: Electorate) -> None:
     """A withdrawn power must not wait for a boundary; and offices get successors."""
     change = SetOrganisation("com-2", 7, (AssetClass.DEPOSIT,), address("com-2 clerk"))
-    [event] = chain.change(change).events
+    [event] = chain.enact(change).events
     assert event == OrganisationChanged(1, *astuple(change))
     organisation = chain.state.organisation("com-2")
     assert organisation is not None
@@ -80,18 +82,18 @@ def test_a_validator_gets_new_keys_by_the_word_of_the_new_ones(chain: Electorate
     present = [key_of(member) for member in chain.state.validators.members]
     code, reason = refusal(chain, chain.signed(SetValidators(after), present))
     assert (code, reason) == ("quorum_missing", "who joins must have signed: com-1 has not")
-    assert chain.change(SetValidators(after)).code == "ok"
+    assert chain.enact(SetValidators(after)).code == "ok"
     chain.settle()
     assert validator("com-1", 1) in chain.state.validators.members
 
 
 def test_a_set_that_is_scheduled_is_replaced_by_a_later_one(chain: Electorate) -> None:
     for name in ("gov-8", "gov-9"):
-        assert chain.change(SetValidators(chain.members_with(validator(name)))).code == "ok"
+        assert chain.enact(SetValidators(chain.members_with(validator(name)))).code == "ok"
     chain.settle()
     chain.settle()
-    assert "gov-9" in chain.members
-    assert "gov-8" not in chain.members
+    assert validator("gov-9") in chain.members.members
+    assert validator("gov-8") not in chain.members.members
 
 
 # --- Who must sign --------------------------------------------------------------------------------
@@ -172,7 +174,7 @@ def test_of_two_changes_that_compete_one_takes_effect(chain: Electorate) -> None
     """Nobody's signature supports a set that he has not seen."""
     first = chain.signed(SetValidators(chain.members_with(validator("gov-8"))))
     second = chain.signed(SetValidators(chain.members_with(validator("gov-9"))))
-    assert chain.run("gov-9 clerk", first).code == "ok"
+    assert chain.send("gov-9 clerk", first).code == "ok"
     for late in (second, first):
         code, reason = refusal(chain, late)
         assert code == "change_number"
@@ -199,9 +201,7 @@ def test_a_signature_is_a_sign_of_life_for_a_week(
 
 def test_a_change_stands_alone_in_its_transaction(chain: Electorate) -> None:
     operation = chain.signed(SetParameters(FEWER))
-    transaction = chain.transaction("gov-9 clerk", operation, operation)
-    receipt, _ = simulate(chain.state, transaction, TimeMs(chain.next_time_ms))
-    assert receipt.code == "not_alone"
+    chain.no("not_alone", "gov-9 clerk", operation, operation)
 
 
 # --- Which sets are possible ----------------------------------------------------------------------
@@ -251,7 +251,7 @@ def test_who_joins_is_new_and_of_a_known_organisation(
 
 def test_an_organisation_is_given_an_account_of_its_own(chain: Electorate) -> None:
     """An active one: only its admin could lift a suspension, and so nobody."""
-    chain.run("com-2", SetStatus(None, address("com-2 clerk"), AccountStatus.SUSPENDED))
+    chain.send("com-2", SetStatus(None, address("com-2 clerk"), AccountStatus.SUSPENDED))
     for organisation, admin, code in (
         ("com-2", "com-2 clerk", "admin_lockout"),
         ("nobody", "gov-1", "organisation_unknown"),
@@ -268,7 +268,7 @@ def test_an_organisation_that_lost_all_its_keys_gets_an_account_of_another_spons
 ) -> None:
     """It changes to the organisation, which nobody could ask to register one."""
     successor = address("com-1 clerk")
-    chain.run("com-1", chain.signed(SetOrganisation("com-2", 1, (), successor)))
+    chain.send("com-1", chain.signed(SetOrganisation("com-2", 1, (), successor)))
     organisation, account = chain.state.organisation("com-2"), chain.state.account(successor)
     assert organisation is not None
     assert organisation.admin == successor
@@ -296,6 +296,67 @@ def test_one_change_has_one_encoding(chain: Electorate) -> None:
 
 def test_a_program_stops_where_rules_begin_that_it_does_not_know(chain: Electorate) -> None:
     newer = replace(DEFAULT_PARAMETERS, protocol_version=PROTOCOL_VERSION + 1)
-    assert chain.change(SetParameters(newer)).code == "ok"
+    assert chain.enact(SetParameters(newer)).code == "ok"
     with pytest.raises(InvariantViolation, match="follows version 2 of the protocol"):
         chain.settle()
+
+
+# --- Quorums (docs/protocol.md, Validators and quorum) --------------------------------------------
+
+
+def plain_quorum(members: ValidatorSet, chosen: tuple[int, ...]) -> bool:
+    """The rule of the specification, word by word, in exact integers."""
+    if not 3 * len(chosen) > 2 * len(members):
+        return False
+    for chamber in Chamber:
+        inside = [i for i, member in enumerate(members) if member.chamber is chamber]
+        if inside and not 2 * len(set(inside) & set(chosen)) >= len(inside):
+            return False
+    return True
+
+
+@pytest.mark.parametrize("government", range(11))
+def test_quorum_is_the_rule_for_every_subset_of_every_set_up_to_ten(government: int) -> None:
+    """N = 1 to 10, every split into chambers, every subset."""
+    for commercial in range(11 - government):
+        if government + commercial == 0:
+            continue
+        members = validators(government, commercial)
+        for size in range(len(members) + 1):
+            for chosen in combinations(range(len(members)), size):
+                is_quorum = plain_quorum(members, chosen)
+                assert members.is_quorum((*chosen, *chosen)) == is_quorum
+                assert (members.missing_for_quorum(mask_of(chosen)).members == 0) == is_quorum
+                assert tuple(members_of(mask_of(chosen))) == chosen
+
+
+@pytest.mark.parametrize(("size", "blocking"), [(1, 1), (3, 1), (4, 2), (5, 2), (6, 2), (7, 3)])
+def test_blocking_is_a_third(size: int, blocking: int) -> None:
+    members = validators(size, 0)
+    assert members.is_blocking(mask_of(range(blocking)))
+    assert not members.is_blocking(mask_of(range(blocking - 1)))
+
+
+def test_members_are_sorted_and_found_by_their_keys() -> None:
+    members = validators(2, 3)
+    keys = [member.consensus_key for member in members]
+    assert keys == sorted(keys)
+    for index, member in enumerate(members):
+        assert members.index_of_key(member.consensus_key) == index
+        assert members.index_of_node(member.node_key) == index
+    assert members.index_of_node(bytes(32)) is None
+
+
+@pytest.mark.parametrize("field", ["consensus_key", "node_key"])
+def test_keys_are_unique(field: str) -> None:
+    """A duplicate key cannot make one validator count twice."""
+    first, second = validators(1, 1)
+    twin = replace(second, **{field: getattr(first, field)})
+    with pytest.raises(InvalidValidatorSet, match="expected 2 different"):
+        ValidatorSet([first, twin])
+
+
+@pytest.mark.parametrize("size", [0, VALIDATORS_MAX + 1])
+def test_size_is_bounded(size: int) -> None:
+    with pytest.raises(InvalidValidatorSet, match=f"received {size}"):
+        validators(size, 0)

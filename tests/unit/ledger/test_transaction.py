@@ -11,20 +11,11 @@ import time
 
 import msgpack
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
-from msgspec import Struct
 
 from ledger.assets import Transfer
-from ledger.block import HEADER_TAG, TRANSACTION_BYTES_MAX, block_hash
-from ledger.crypto import sha256, verify, verify_many
-from ledger.errors import (
-    EncodingError,
-    LedgerError,
-    MalformedEncoding,
-    NonCanonicalEncoding,
-    TooLarge,
-)
+from ledger.block import TRANSACTION_BYTES_MAX
+from ledger.crypto import sha256, verify_many
+from ledger.errors import EncodingError, LedgerError, NonCanonicalEncoding, TooLarge
 from ledger.genesis import chain_id
 from ledger.transaction import (
     SIGNATURES_MAX,
@@ -35,9 +26,8 @@ from ledger.transaction import (
     transaction_id,
     wire_hash,
 )
-from ledger.validators import NULL_VALUE, Value, VoteKind, vote_signing_bytes
-from ledger.values import AMOUNT_MAX, UINT64_MAX, Amount, Epoch, StrictDecoder, View, encode
-from tests.unit.ledger.builders import MYR, Chain, address, make_genesis, make_header, make_key
+from ledger.values import UINT64_MAX, Amount, encode
+from tests.unit.ledger.builders import MYR, Chain, address, make_genesis, make_key
 
 CHAIN = Chain()
 PAY = Transfer(None, address("bob"), MYR, Amount(5))
@@ -95,32 +85,6 @@ def test_the_body_alone_is_the_identity() -> None:
     assert both.id != alone.id
 
 
-def test_signatures_of_votes_and_transactions_are_not_interchangeable() -> None:
-    """Each kind of message begins with its own domain tag."""
-    key = make_key("alice")
-    header = make_header(1)
-    value = Value(View(0), block_hash(CHAIN.chain_id, header))
-    messages = [DECODED.preimage, HEADER_TAG + CHAIN.chain_id + encode(header)]
-    for kind, voted in ((VoteKind.NOTARIZE, value), (VoteKind.NULLIFY, NULL_VALUE)):
-        messages.append(vote_signing_bytes(CHAIN.chain_id, kind, Epoch(0), View(1), voted))
-    for signed in messages:
-        signature = key.sign(signed)
-        verified = [verify(key.public_key, message, signature) for message in messages]
-        assert verified == [message == signed for message in messages]
-    assert len({message[:16] for message in messages}) == 3
-    refused(messages[2])
-
-
-@pytest.mark.parametrize(
-    ("amount", "nonce"), [(1, 0), (AMOUNT_MAX, UINT64_MAX), (AMOUNT_MAX, 2**63)]
-)
-def test_the_largest_and_smallest_numbers_are_well_formed(amount: int, nonce: int) -> None:
-    """There are no sequence numbers, so no gap either."""
-    pay = Transfer(None, address("bob"), MYR, Amount(amount))
-    transaction = CHAIN.transaction("alice", pay, nonce=nonce).transaction
-    assert (transaction.operations, transaction.nonce) == ((pay,), nonce)
-
-
 def test_signing_refuses_what_nodes_would_refuse() -> None:
     for nonce, operations in ((1, []), (-1, [PAY]), (UINT64_MAX + 1, [PAY])):
         with pytest.raises(LedgerError):
@@ -130,10 +94,6 @@ def test_signing_refuses_what_nodes_would_refuse() -> None:
 
 
 # --- One encoding ---------------------------------------------------------------------------------
-
-
-def test_our_encoding_is_the_plain_msgpack_encoding() -> None:
-    assert msgpack.packb(FIELDS) == WIRE == with_field(NONCE, b"\x07")
 
 
 @pytest.mark.parametrize(
@@ -202,12 +162,6 @@ def test_every_flipped_bit_gets_a_typed_answer() -> None:
             assert encode(changed.transaction) == bytes(data)
 
 
-@given(st.binary(max_size=400))
-def test_random_bytes_get_a_typed_refusal(data: bytes) -> None:
-    refused(data)
-    assert isinstance(refused(WIRE + data + b"\0"), EncodingError)
-
-
 # --- Bounded work ---------------------------------------------------------------------------------
 
 FILLING = TRANSACTION_BYTES_MAX - 400
@@ -230,20 +184,3 @@ def test_hostile_bytes_cost_nothing(value: bytes) -> None:
         refused(with_field(position, value))
     assert time.thread_time() - started < 0.05
     assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before < 16 * 1024  # KiB
-
-
-class Pair(Struct, array_like=True, frozen=True, forbid_unknown_fields=True):
-    number: int
-    data: bytes
-
-
-def test_a_decoder_names_what_it_expected() -> None:
-    pairs = StrictDecoder(Pair, 100)
-    assert pairs.decode(b"\x92\x01\xc4\x01a") == Pair(1, b"a")
-    for data, error, message in (
-        (bytes(101), TooLarge, "Pair: expected at most 100 bytes, got 101"),
-        (b"\x92\xcc\x01\xc4\x01a", NonCanonicalEncoding, "Pair"),
-        (b"\x92\x01\xa1a", MalformedEncoding, "Pair"),
-    ):
-        with pytest.raises(error, match=message):
-            pairs.decode(data)

@@ -13,14 +13,19 @@ from typing import Any, cast
 from ledger.crypto import SignatureItem, verify, verify_many
 from mbi.localnet.builder import build_network
 from mbi.localnet.network import plan
+from node.blocks import Blocks
 from node.clock import Costs
 from node.config import load_config
+from node.epochs import Epochs
 from node.home import OpenHome
+from node.mempool import Mempool
 from node.metrics import Metrics
 from node.node import Node
+from node.pacing import Pacing
+from node.progress import Progress
 from node.sync import Server
 from node.threads import Verifier
-from storage.chain import ChainStore
+from tests.unit.ledger.builders import Chain
 
 DEADLINE_S = 10.0
 
@@ -62,9 +67,15 @@ def metrics_page() -> str:
         return page
 
 
-def server_of(chain: ChainStore) -> Server:
-    """Return who answers for a node with this chain and nothing above it."""
-    return Server(context(chain=chain, blocks=SimpleNamespace(get=lambda _: None)))
+def node_over(world: Chain, **parts: Any) -> Any:  # a node whose parts a test may replace
+    """Return the context of a node that starts on a chain; it has no threads and no peers."""
+    node = context(home=world.records, chain=world.chain, state=world.state)
+    node.chain_id, node.used, node.mempool = world.chain_id, world.records.used, Mempool({})
+    node.epochs, node.progress = Epochs(world.chain, world.state), Progress(world.chain)
+    node.now_ms = lambda: world.next_time_ms
+    vars(node).update(parts)
+    node.pacing, node.blocks, node.server = Pacing(node), Blocks(node), Server(node)
+    return node
 
 
 class InlineVerifier(Verifier):

@@ -1,24 +1,30 @@
-"""The replay of a chain: an honest one is intact, and whatever is changed in it is found."""
+"""What an outsider can check: the replay of a chain finds every change, and proofs hold."""
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
-from ledger.accounts import SetKeys
-from ledger.block import Block
+from ledger.accounts import Account, SetKeys
+from ledger.errors import InvariantViolation
 from ledger.genesis import chain_id
-from ledger.validators import Validator, VoteKind
-from ledger.values import ZERO_DIGEST, Digest, Epoch, Height
+from ledger.network import ValidatorsRecord
+from ledger.organisations import Organisation
+from ledger.validators import NULL_VALUE, VoteKind
+from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, encode
+from mbi.cli.check_proof import check_proof
 from node.audit import Mismatch, Replay, Report, audit_home
 from node.home import DATA, read_genesis
+from node.proofs import Prover
 from storage.chain import ChainStore
-from storage.kv import KeyValueStore
+from storage.kv import Batch, KeyValueStore
 from storage.leveldb import LevelDBStore
 from storage.schema import (
     BLOCKS,
@@ -31,10 +37,8 @@ from storage.schema import (
     Table,
     encode_height,
 )
-from tests.unit.ledger.builders import key_weight
+from tests.unit.ledger.builders import address, key_weight, written
 from tests.unit.node.stored_chain import StoredChain
-
-T = TypeVar("T")
 
 
 @pytest.fixture(scope="module")
@@ -44,10 +48,6 @@ def honest(tmp_path_factory: pytest.TempPathFactory) -> Path:
     with StoredChain(home) as chain:
         chain.run()
     return home
-
-
-def audit(home: Path) -> Report:
-    return audit_home(home, lambda _head: None)
 
 
 def test_a_chain_through_three_set_changes_is_intact(honest: Path) -> None:
@@ -80,26 +80,19 @@ class Shown:
         return replay.finish()
 
     def change(self, at: int, **fields: Any) -> None:
-        self.blocks[at] = msgspec.structs.replace(self.blocks[at], **fields)
+        self.blocks[at] = replace(self.blocks[at], **fields)
 
     def change_header(self, **fields: Any) -> None:
-        self.change(5, header=msgspec.structs.replace(self.blocks[5].header, **fields))
+        self.change(5, header=replace(self.blocks[5].header, **fields))
 
     def change_finalization(self, at: int, **fields: Any) -> None:
         certificate = self.finalizations[at]
         assert certificate is not None
-        self.finalizations[at] = msgspec.structs.replace(certificate, **fields)
+        self.finalizations[at] = replace(certificate, **fields)
 
     def forge_a_transaction(self) -> None:
         wire = self.blocks[self.busy[0]].transactions[0]
         self.change(self.busy[0], transactions=[wire[:-1] + bytes([wire[-1] ^ 1])])
-
-    def swap_finalizations(self) -> None:
-        first, second, _ = self.boundaries
-        self.finalizations[first], self.finalizations[second] = (
-            self.finalizations[second],
-            self.finalizations[first],
-        )
 
 
 @pytest.fixture
@@ -122,7 +115,10 @@ def shown(honest: Path) -> Shown:
         (lambda shown: shown.change(shown.busy[0], transactions=[]), "transactions"),
         (Shown.forge_a_transaction, "does not verify"),
         (lambda shown: shown.blocks.__delitem__(5), "V1"),
-        (Shown.swap_finalizations, "expected a finalization"),
+        (
+            lambda shown: shown.finalizations.insert(5, shown.finalizations[-1]),
+            "expected a finalization",
+        ),
         (lambda shown: shown.change_finalization(5, kind=VoteKind.NOTARIZE), "a finalization"),
         (lambda shown: shown.change_finalization(5, signatures=bytes(64 * 5)), "signature"),
         (lambda shown: shown.change_finalization(5, bitmap=b"\1"), "signatures"),
@@ -158,143 +154,210 @@ def test_checkpoints_are_respected(shown: Shown) -> None:
 # --- What a quorum should never have finalised ----------------------------------------------------
 
 
-class Traitors(StoredChain):
-    """A chain whose whole quorum signs a header with another field."""
-
-    lie: dict[str, Any] = {}  # noqa: RUF012 - replaced, never changed
-
-    def next_block(
-        self, wires: Sequence[bytes] = (), next_members: tuple[Validator, ...] = ()
-    ) -> Block:
-        block = super().next_block(wires, next_members)
-        header = msgspec.structs.replace(block.header, **self.lie)
-        return msgspec.structs.replace(block, header=header)
-
-
-def another_state(chain: Traitors) -> None:
-    chain.lie = {"state_root": ZERO_DIGEST}
-    chain.blocks(1)
-
-
-def a_transaction_twice(chain: Traitors) -> None:
+def a_transaction_twice(chain: StoredChain) -> None:
     wire = chain.wire("gov-1", SetKeys(None, (key_weight("gov-1"),), 1, 1))
     chain.block(wire)
     chain.block(wire)
 
 
-def a_set_that_was_not_scheduled(chain: Traitors) -> None:
-    chain.add_boundary(chain.genesis.validators[1:])
-
-
-def no_boundary_block(chain: Traitors) -> None:
-    chain.honours_schedules = False
+def no_boundary_block(chain: StoredChain) -> None:
     chain.request(without=["com-3"])
-    chain.blocks(12)
+    for _ in range(12):
+        chain.block()
 
 
 @pytest.mark.parametrize(
     ("betray", "reason"),
     [
-        (another_state, "certified roots"),
+        (lambda chain: chain.add(chain.next_block(), state_root=ZERO_DIGEST), "certified roots"),
         (a_transaction_twice, "nonce"),
-        (a_set_that_was_not_scheduled, "next validator set"),
+        (lambda chain: chain.add_boundary(chain.genesis.validators[1:]), "next validator set"),
         (no_boundary_block, "next validator set"),
     ],
 )
 def test_what_a_quorum_finalised_against_the_rules_is_found(
-    tmp_path: Path, betray: Callable[[Traitors], None], reason: str
+    tmp_path: Path, betray: Callable[[StoredChain], None], reason: str
 ) -> None:
-    chain = Traitors(tmp_path / "home")
-    with chain:
+    with StoredChain(tmp_path / "home") as chain:
         chain.blocks(4)
         betray(chain)
     with pytest.raises(Mismatch, match=reason):
-        audit(tmp_path / "home")
+        audit_home(tmp_path / "home", lambda _head: None)
 
 
 # --- What was changed on disk ---------------------------------------------------------------------
 
 
-def put(store: KeyValueStore, table: Table[T], key: bytes, value: T) -> None:
-    batch = store.batch()
-    table.put(batch, key, value)
-    store.write(batch)
+Damage = Callable[[KeyValueStore, Batch], None]
 
 
-def change_a_block(store: KeyValueStore) -> None:
-    key, block = next(item for item in BLOCKS.scan(store) if item[1].next_validators)
-    put(store, BLOCKS, key, msgspec.structs.replace(block, next_validators=()))
+def edit(table: Table[Any], change: Callable[[Any], object]) -> Damage:
+    """Change the last record of a table to which that makes a difference."""
+
+    def damage(store: KeyValueStore, batch: Batch) -> None:
+        *_, (key, record) = (item for item in table.scan(store) if change(item[1]) != item[1])
+        table.put(batch, key, change(record))
+
+    return damage
 
 
-def change_a_root(store: KeyValueStore) -> None:
-    key, executed = list(EXECUTED.scan(store))[-1]
-    put(store, EXECUTED, key, msgspec.structs.replace(executed, receipts_root=ZERO_DIGEST))
+def copy(table: Table[Any], height: int) -> Damage:
+    """Put the last record of a table at another height as well."""
+    return lambda store, batch: table.put(batch, encode_height(height), [*table.scan(store)][-1][1])
 
 
-def change_the_genesis_block(store: KeyValueStore) -> None:
-    key, executed = next(EXECUTED.scan(store))
-    put(store, EXECUTED, key, msgspec.structs.replace(executed, block_hash=ZERO_DIGEST))
-
-
-def lose_a_header(store: KeyValueStore) -> None:
-    batch = store.batch()
-    batch.delete(EXECUTED.prefix + encode_height(5))
-    store.write(batch)
-
-
-def change_a_receipt(store: KeyValueStore) -> None:
-    key, receipts = next(item for item in RECEIPTS.scan(store) if item[1])
-    put(store, RECEIPTS, key, [msgspec.structs.replace(receipts[0], code="changed")])
-
-
-def change_a_state_record(store: KeyValueStore) -> None:
-    key, record = list(STATE.scan(store))[-1]
-    put(store, STATE, key, msgspec.structs.replace(record, value=b"changed"))
-
-
-def name_a_holder(store: KeyValueStore) -> None:
-    batch = store.batch()
-    batch.put(PART + b"made up", b"")
-    store.write(batch)
-
-
-def schedule_another_set(store: KeyValueStore) -> None:
-    _, members = next(SCHEDULES.scan(store))
-    put(store, SCHEDULES, encode_height(3), members)
-
-
-def forget_a_schedule(store: KeyValueStore) -> None:
-    batch = store.batch()
-    batch.delete(SCHEDULES.prefix + next(SCHEDULES.scan(store))[0])
-    store.write(batch)
-
-
-def swap_a_finalization(store: KeyValueStore) -> None:
-    first, second, *_ = CERTIFICATES.scan(store)
-    put(store, CERTIFICATES, first[0], second[1])
+def lose(table: Table[Any], index: int) -> Damage:
+    return lambda store, batch: batch.delete(table.prefix + [*table.scan(store)][index][0])
 
 
 @pytest.mark.parametrize(
     ("damage", "reason"),
     [
-        (change_a_block, "next validators"),
-        (change_a_root, "results of block"),
-        (change_the_genesis_block, "genesis block"),
-        (lose_a_header, "block 5 is missing"),
-        (change_a_receipt, "receipts of block"),
-        (change_a_state_record, "stored state"),
-        (name_a_holder, "stored holders"),
-        (schedule_another_set, "scheduled sets"),
-        (forget_a_schedule, "scheduled sets"),
-        (swap_a_finalization, "expected a finalization"),
+        (edit(BLOCKS, lambda block: replace(block, next_validators=())), "next validators"),
+        (edit(EXECUTED, lambda at: replace(at, receipts_root=ZERO_DIGEST)), "results of block"),
+        (copy(EXECUTED, 0), "genesis block"),
+        (lose(EXECUTED, 5), "block 5 is missing"),
+        (edit(RECEIPTS, lambda some: [replace(r, code="x") for r in some]), "receipts of block"),
+        (edit(STATE, lambda record: replace(record, value=b"changed")), "stored state"),
+        (lambda _, batch: batch.put(PART + b"made up", b""), "stored holders"),
+        (copy(SCHEDULES, 3), "scheduled sets"),
+        (lose(SCHEDULES, 0), "scheduled sets"),
+        (copy(CERTIFICATES, 1), "expected a finalization"),
+        (edit(CERTIFICATES, lambda last: replace(last, value=NULL_VALUE)), "a finalization"),
     ],
 )
 def test_what_was_changed_on_disk_is_found(
-    honest: Path, tmp_path: Path, damage: Callable[[KeyValueStore], None], reason: str
+    honest: Path, tmp_path: Path, damage: Damage, reason: str
 ) -> None:
     home = Path(shutil.copytree(honest, tmp_path / "home"))
-    store = LevelDBStore.open(home / DATA)
-    damage(store)
-    store.close()
+    with closing(LevelDBStore.open(home / DATA)) as store, written(store) as batch:
+        damage(store, batch)
     with pytest.raises(Mismatch, match=reason):
-        audit(home)
+        audit_home(home, lambda _head: None)
+
+
+# --- Proofs of each transaction and key, through three set changes --------------------------------
+
+
+@pytest.fixture
+def chain() -> StoredChain:
+    return StoredChain()
+
+
+def prover_of(chain: StoredChain) -> Prover:
+    return Prover(chain.chain, chain.chain_id)
+
+
+def check(
+    chain: StoredChain, data: bytes | None, checkpoints: dict[int, bytes] | None = None
+) -> dict[str, Any]:
+    """Return what a file proves to the checker that shares no code with the prover."""
+    assert data is not None
+    validators = msgspec.msgpack.decode(encode(chain.genesis.validators))
+    facts: dict[str, Any] = check_proof(data, chain.chain_id, validators, checkpoints or {})
+    return facts
+
+
+def test_every_transaction_of_every_epoch_is_proved(chain: StoredChain) -> None:
+    chain.run()
+    prover = prover_of(chain)
+    epochs = set()
+    for identifier in chain.ids:
+        for newest in (False, True):
+            proven = check(chain, prover.transaction(chain.state, identifier, newest=newest))
+            assert proven["id"] == identifier
+            epochs.add(proven["set_changes"])
+            if newest:
+                assert proven["set_changes"] == 3
+    assert epochs == {0, 1, 2, 3}
+
+
+def test_proofs_that_end_with_the_latest_header_pass_every_checkpoint(chain: StoredChain) -> None:
+    """Also of a prover that had begun before the set changed."""
+    chain.blocks(3)
+    prover = prover_of(chain)
+    assert prover.change(0) is None
+    chain.run()
+    proof = prover.transaction(chain.state, chain.ids[0], newest=True)
+    passed = [text.split(":") for text in check(chain, proof)["checkpoints"]]
+    assert [epoch for epoch, _ in passed] == ["0", "1", "2", "3"]
+    check(chain, proof, {int(epoch): bytes.fromhex(digest) for epoch, digest in passed})
+    closed = [prover.change(epoch) for epoch in range(-1, 4)]
+    assert [change is not None for change in closed] == [False, True, True, True, False]
+    assert all(change in (proof or b"") for change in closed if change is not None)
+
+
+KEYS = [
+    ValidatorsRecord.key(),
+    Account.key(address("gov-1")),
+    Organisation.key("x"),
+    b"\0",
+    b"\xff",
+]
+"""Two that are there, and three that are not."""
+
+
+@pytest.mark.parametrize("key", KEYS[:3])
+def test_a_key_is_proved_once_a_later_header_covers_the_state(
+    chain: StoredChain, key: bytes
+) -> None:
+    chain.run()
+    chain.record()
+    prover = prover_of(chain)
+    record, height = chain.state.record(key), chain.state.height
+    found = prover.key(chain.state, key)
+    assert prover.key_file(chain.state, found) is None
+    chain.blocks(5)
+    proven = check(chain, prover.key_file(chain.state, found))
+    assert (proven["key"], proven["height"]) == (key, height)
+    assert proven["value"] == (None if record is None else encode(record))
+
+
+def test_a_key_proof_outlives_a_set_change(chain: StoredChain) -> None:
+    chain.blocks(3)
+    found = prover_of(chain).key(chain.state, ValidatorsRecord.key())
+    chain.run()
+    proven = check(chain, prover_of(chain).key_file(chain.state, found))
+    assert (proven["height"], proven["set_changes"]) == (0, 3)
+
+
+def test_the_newest_transaction_is_not_provable_yet(chain: StoredChain) -> None:
+    chain.blocks(3)
+    chain.record()
+    prover = prover_of(chain)
+    assert prover.transaction(chain.state, chain.ids[0]) is None
+    chain.blocks(1)
+    assert prover.transaction(chain.state, chain.ids[0]) is None
+    chain.blocks(3)
+    assert prover.transaction(chain.state, chain.ids[0]) is not None
+    assert prover.transaction(chain.state, Digest(bytes(32))) is None
+
+
+def test_a_closing_finalization_that_is_gone_is_a_broken_invariant(chain: StoredChain) -> None:
+    chain.run()
+    prover = prover_of(chain)
+    with written(chain.store) as batch:
+        batch.delete(CERTIFICATES.prefix + encode_height(chain.base.height))
+    with pytest.raises(InvariantViolation, match="closing_certificates"):
+        prover.change(0)
+
+
+def test_what_has_not_changed_is_proved_at_once() -> None:
+    """On an idle network no block is made for the sake of the last, which certifies its parent.
+
+    A last block that changed anything, by a transaction or as a boundary, is not passed over.
+    """
+    chain = StoredChain(lag=0)
+    prover = prover_of(chain)
+    assert prover.key(chain.state, KEYS[0]).height == 0
+    for _, block, outcome, _ in StoredChain(lag=0).run().steps[1:]:
+        chain.add(block)
+        for key in KEYS:
+            found = prover.key(chain.state, key)
+            data = prover.key_file(chain.state, found)
+            if block.transactions or block.next_validators:
+                assert (found.height, data) == (outcome.height, None)
+            else:
+                proven = check(chain, data)
+                assert found.height == proven["height"] == outcome.height - 1
+                assert (proven["key"], proven["value"]) == (key, chain.state.get(key))

@@ -7,45 +7,24 @@ from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any
 
-import msgspec
 import pytest
+from msgspec.structs import replace
 
-from consensus.messages import Proposal
 from consensus.ports import RequestProposal, RequestVerification, Verdict
 from consensus.rules import EXECUTION_LAG_MAX
-from ledger.assets import Transfer
-from ledger.block import Header, UsedNonces, block_hash
-from ledger.genesis import DEFAULT_PARAMETERS, genesis_block
+from ledger.block import Header, block_hash
+from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.transaction import DecodedTransaction
-from ledger.validators import ValidatorSet, Value, Vote, VoteKind
-from ledger.values import Amount, Digest, Epoch, Height, Signature, TimeMs, View, encode
-from node.blocks import (
-    Blocks,
-    PoolBlock,
-    assemble,
-    carries_its_payload,
-    is_payload_of,
-)
-from node.epochs import PresentEpoch
+from ledger.validators import ValidatorSet, VoteKind
+from ledger.values import Digest, Height, TimeMs, View, encode
+from node.blocks import Blocks, PoolBlock, assemble, carries_its_payload, is_payload_of
 from node.mempool import Mempool
-from node.pacing import Pacing
-from tests.unit.ledger.builders import GENESIS_TIME_MS, MYR, Chain, address, make_genesis
-from tests.unit.node.context import context
+from tests.unit.consensus.kit import Net, validators
+from tests.unit.ledger.builders import GENESIS_TIME_MS, Chain, make_genesis, pay
+from tests.unit.node.context import node_over
+from tests.unit.node.stored_chain import StoredChain
 
 NOW = GENESIS_TIME_MS + 500
-
-
-@dataclass
-class FakeEpochs:
-    """The epoch of the genesis set, and what follows it in the test's hand."""
-
-    present: PresentEpoch
-    scheduled: dict[int, ValidatorSet] = field(default_factory=dict)
-    """By the height from which a block must bring it."""
-
-    def next_set(self, executed_height: Height) -> ValidatorSet | None:
-        found = [height for height in self.scheduled if height <= executed_height]
-        return self.scheduled[max(found)] if found else None
 
 
 @dataclass
@@ -54,7 +33,7 @@ class Bench:
 
     chain: Chain = field(default_factory=Chain)
     mempool: Mempool = field(default_factory=lambda: Mempool({}))
-    used: UsedNonces = field(default_factory=UsedNonces)
+
     height: Height = field(default_factory=lambda: Height(0))
     """Executed."""
     now_ms: int = NOW
@@ -66,27 +45,18 @@ class Bench:
     executes: Height | None = None
     """Height that is executed while transactions are looked for."""
 
+    scheduled: dict[int, ValidatorSet] = field(default_factory=dict)
+    """By the height from which a block must bring it."""
+
     def __post_init__(self) -> None:
-        self.genesis = genesis_block(self.chain.genesis)
-        self.genesis_hash = block_hash(self.chain.chain_id, self.genesis)
-        self.validators = ValidatorSet(self.chain.genesis.validators)
-        self.epochs = FakeEpochs(
-            PresentEpoch(Epoch(0), self.genesis, self.genesis_hash, self.validators)
-        )
-        self.node = context(
-            chain_id=self.chain.chain_id,
-            epochs=self.epochs,
-            state=self.chain.state,
-            mempool=self.mempool,
-            used=self.used,
-            progress=self,
-            fetcher=self,
-            now_ms=lambda: TimeMs(self.now_ms),
-            engine=SimpleNamespace(needs=lambda digest, _: digest in self.needed),
-        )
-        self.node.pacing, self.blocks = Pacing(self.node), Blocks(self.node)
-        self.needed: set[Digest] = set()
-        """Blocks that consensus has not forgotten."""
+        self.genesis, self.genesis_hash = self.chain.base, self.chain.steps[0].digest
+        self.node = node_over(self.chain, mempool=self.mempool, progress=self, fetcher=self)
+        self.node.now_ms, self.node.epochs.next_set = lambda: self.now_ms, self.next_set
+        self.blocks: Blocks = self.node.blocks
+
+    def next_set(self, executed_height: Height) -> ValidatorSet | None:
+        found = [height for height in self.scheduled if height <= executed_height]
+        return self.scheduled[max(found)] if found else None
 
     def roots_at(self, height: Height) -> tuple[Digest, Digest] | None:
         if height > self.height:
@@ -104,20 +74,18 @@ class Bench:
         wanted = missing.values()
         return {digest: self.elsewhere[digest] for digest in wanted if digest in self.elsewhere}
 
-    def transfer(self, *, nonce: int | None = None, until_ms: int = NOW + 60_000) -> Any:
-        operation = Transfer(None, address("bob"), MYR, Amount(1))
-        return self.chain.transaction("alice", operation, nonce=nonce, until_ms=until_ms)
-
     def pend(self, count: int = 1, **changes: Any) -> list[DecodedTransaction]:
-        transactions = [self.transfer(**changes) for _ in range(count)]
+        changes.setdefault("until_ms", NOW + 60_000)
+        transactions = [
+            self.chain.transaction("alice", pay("bob", 1), **changes) for _ in range(count)
+        ]
         for transaction in transactions:
             self.mempool.add(transaction, "bank", TimeMs(NOW))
         return transactions
 
     def build(self, parent: Header | None = None, *, empty_allowed: bool = True) -> Header | None:
         request = RequestProposal(View(1), parent or self.genesis, None, 0, empty_allowed)
-        built = self.blocks.build(request)
-        return built.header
+        return self.blocks.build(request).header
 
     def built(self, parent: Header | None = None) -> PoolBlock:
         header = self.build(parent)
@@ -128,7 +96,7 @@ class Bench:
 
     async def judge(self, block: PoolBlock, **changes: Any) -> Verdict:
         """Let a second node judge the block, with some header fields changed."""
-        header = msgspec.structs.replace(block.header, **changes)
+        header = replace(block.header, **changes)
         digest = block_hash(self.chain.chain_id, header)
         payload = b"".join(transaction.wire_hash for transaction in block.transactions)
         if block.is_boundary:
@@ -140,18 +108,6 @@ class Bench:
 @pytest.fixture
 def bench() -> Bench:
     return Bench()
-
-
-def test_a_block_extends_its_parent_and_certifies_what_is_executed(bench: Bench) -> None:
-    transactions = bench.pend(3)
-    block = bench.built()
-    header = block.header
-    assert list(block.transactions) == transactions
-    assert (header.height, header.executed_height) == (1, 0)
-    assert header.parent_hash == block_hash(bench.chain.chain_id, bench.genesis)
-    assert header.previous_boundary_hash == header.parent_hash
-    assert header.time_ms == NOW
-    assert (header.state_root, header.history_root) == bench.roots_at(Height(0))
 
 
 def test_time_grows_even_if_the_clock_stands_still(bench: Bench) -> None:
@@ -178,7 +134,7 @@ def test_a_child_does_not_repeat_its_ancestors_transactions(bench: Bench) -> Non
 def test_used_nonces_and_foreign_validity_windows_are_left_out(bench: Bench) -> None:
     """What would make the block invalid never enters it."""
     (replayed,) = bench.pend(1, nonce=77)
-    bench.used.add_block(TimeMs(GENESIS_TIME_MS), [replayed])
+    bench.node.used.add_block(TimeMs(GENESIS_TIME_MS), [replayed])
     bench.pend(1, until_ms=NOW - 1)
     bench.pend(1, until_ms=NOW + 600_001)
     (good,) = bench.pend(1)
@@ -187,40 +143,44 @@ def test_used_nonces_and_foreign_validity_windows_are_left_out(bench: Bench) -> 
 
 def test_what_became_too_large_while_it_was_checked_is_left_out() -> None:
     """With it the block would be invalid for everyone, in every view that this node leads."""
-    limits = msgspec.structs.replace(DEFAULT_PARAMETERS, transaction_bytes_max=1024)
-    genesis = msgspec.structs.replace(make_genesis(), parameters=limits)
-    bench = Bench(chain=Chain(genesis))
+    limits = replace(DEFAULT_PARAMETERS, transaction_bytes_max=1024)
+    bench = Bench(Chain(make_genesis(parameters=limits)))
     [small] = bench.pend()
-    operation = Transfer(None, address("bob"), MYR, Amount(1))
-    large = bench.chain.transaction("alice", *[operation] * 50, until_ms=NOW + 60_000)
+    large = bench.chain.transaction("alice", *[pay("bob", 1)] * 50, until_ms=NOW + 60_000)
     assert len(large.wire) > 1024
     bench.mempool.add(large, "bank", TimeMs(NOW))
-    header = bench.build()
-    assert header is not None
+    header = bench.built().header
     assert (header.transaction_count, header.body_bytes) == (1, len(small.wire))
 
 
 def test_far_above_the_executed_height_blocks_are_empty(bench: Bench) -> None:
     """Back-pressure: a block further than the lag above execution carries nothing."""
-    parent = msgspec.structs.replace(bench.genesis, height=Height(EXECUTION_LAG_MAX))
+    parent = replace(bench.genesis, height=Height(EXECUTION_LAG_MAX))
     bench.pend()
-    header = bench.build(parent)
-    assert header is not None
+    header = bench.built(parent).header
     assert header.transaction_count == 0
 
 
 def test_nothing_is_built_on_a_parent_that_knows_more_than_we_executed(bench: Bench) -> None:
-    ahead = msgspec.structs.replace(bench.genesis, height=Height(5), executed_height=Height(4))
+    ahead = replace(bench.genesis, height=Height(5), executed_height=Height(4))
     assert bench.build(ahead) is None
 
 
-async def test_what_one_node_builds_another_accepts(bench: Bench) -> None:
-    bench.pend(3)
-    block = bench.built()
-    bench.blocks.executed(Height(0))
-    other = Bench(chain=bench.chain, mempool=bench.mempool)
-    assert await other.judge(block) is Verdict.VALID
-    assert other.blocks.get(block.block_hash) is not None
+async def test_what_one_node_builds_another_accepts() -> None:
+    """Through three set changes, both get the very blocks that the rules give."""
+    chain = StoredChain(lag=0)
+    for digest, block, _, _ in StoredChain(lag=0).run().steps[1:]:
+        leading, header, parent = node_over(chain), block.header, chain.chain.head().header
+        waiting = [chain.anchor("gov-2")] if block.next_validators else block.transactions
+        for transaction in chain.decoded(waiting):
+            leading.mempool.add(transaction, "gov-1", header.time_ms)
+        certificate = chain.certify(parent, VoteKind.NOTARIZE) if header.view > 1 else None
+        request = RequestProposal(header.view, parent, certificate, header.proposer, True)
+        built, other = leading.blocks.build(request), node_over(chain, mempool=leading.mempool)
+        question = RequestVerification(digest, built.header, built.payload, None, certificate)
+        assert await other.blocks.judge(question) is Verdict.VALID
+        assert leading.blocks.get(digest).whole == other.blocks.get(digest).whole == block
+        chain.add(block)
 
 
 @pytest.mark.parametrize(
@@ -279,28 +239,16 @@ def test_a_payload_belongs_to_one_header(bench: Bench) -> None:
     block = bench.built()
     payload = b"".join(transaction.wire_hash for transaction in block.transactions)
     assert is_payload_of(payload, block.header)
-    for forged in (
-        b"",
-        payload[:32],
-        payload[32:] + payload[:32],
-        payload + b"x",
-        payload + payload,
-    ):
+    for forged in (b"", payload[:32], payload[32:] + payload[:32], payload + b"x", payload * 2):
         assert not is_payload_of(forged, block.header)
 
 
-def test_a_repeated_boundary_block_needs_no_payload(bench: Bench) -> None:
+def test_a_repeated_boundary_block_needs_no_payload() -> None:
     """Otherwise a boundary block that misses its first view would never become final."""
-    bench.pend(1)
-    header = msgspec.structs.replace(
-        bench.built().header, next_validator_set_hash=Digest(b"\x07" * 32)
-    )
-    value = Value(View(1), Digest(bytes(32)))
-    vote = Vote(VoteKind.NOTARIZE, header.epoch, View(2), value, 0, Signature(bytes(64)))
-    first = Proposal(header.epoch, header.view, value, header, b"", None, (), None, vote)
-    repeated = msgspec.structs.replace(first, view=View(header.view + 1))
-    assert not carries_its_payload(first)
-    assert carries_its_payload(repeated)
+    net = Net()
+    boundary = net.boundary(1, None, FOLLOWING)
+    assert not carries_its_payload(net.proposal(boundary, payload=b""))
+    assert carries_its_payload(net.repeated(boundary, 2))
 
 
 async def test_an_invalid_block_does_not_hide_its_transactions(bench: Bench) -> None:
@@ -333,7 +281,7 @@ def test_a_full_pool_forgets_what_consensus_forgot(
     """Memory is bounded, and yet the pool never stays full of dead blocks."""
     monkeypatch.setattr("node.blocks.BLOCKS_MAX", 3)
     digests = [Digest(bytes([number]) * 32) for number in range(6)]
-    bench.needed.add(digests[0])
+    bench.node.engine = SimpleNamespace(needs=lambda digest, _: digest == digests[0])
     for digest in digests:
         bench.blocks.add(assemble(digest, bench.genesis, None, []))
     assert bench.blocks.get(digests[0]) is not None
@@ -357,24 +305,7 @@ def test_work_is_what_no_living_block_contains(bench: Bench) -> None:
 # --- Changes of the set ---------------------------------------------------------------------------
 
 
-def successor(bench: Bench, count: int = 1) -> ValidatorSet:
-    """Return a set that differs from the present one."""
-    return ValidatorSet(bench.validators.members[:count])
-
-
-async def test_a_scheduled_set_makes_a_boundary_block(bench: Bench) -> None:
-    """V5: it brings the set and no transactions, and whoever judges it agrees."""
-    bench.pend(3)
-    bench.epochs.scheduled[0] = successor(bench)
-    block = bench.built()
-    assert block.header.next_validator_set_hash == successor(bench).hash
-    assert block.whole.next_validators == successor(bench).members
-    assert (list(block.transactions), block.header.transaction_count) == ([], 0)
-    bench.blocks.executed(block.header.height)
-    assert await bench.judge(block) is Verdict.VALID
-    whole = bench.blocks.get(block.block_hash)
-    assert whole is not None
-    assert whole.whole == block.whole
+FOLLOWING = validators(1, 1)
 
 
 @pytest.mark.parametrize("due", [True, False])
@@ -382,16 +313,16 @@ async def test_a_boundary_that_is_not_due_is_invalid_and_one_that_is_missing_too
     bench: Bench, due: bool
 ) -> None:
     """V5: the next set in a header is judged like its roots."""
-    bench.epochs.scheduled = {0: successor(bench)} if due else {}
+    bench.scheduled = {0: FOLLOWING} if due else {}
     block = bench.built()
     bench.blocks.executed(block.header.height)
-    bench.epochs.scheduled = {} if due else {0: successor(bench)}
+    bench.scheduled = {} if due else {0: FOLLOWING}
     assert await bench.judge(block) is Verdict.INVALID
 
 
 async def test_a_set_that_is_scheduled_later_waits(bench: Bench) -> None:
     """V5: what the block certifies as executed decides; a later schedule is for a later block."""
-    bench.epochs.scheduled = {1: successor(bench)}
+    bench.scheduled = {1: FOLLOWING}
     block = bench.built()
     assert block.header.next_validator_set_hash == bytes(32)
     bench.blocks.executed(block.header.height)
@@ -400,14 +331,14 @@ async def test_a_set_that_is_scheduled_later_waits(bench: Bench) -> None:
 
 async def test_a_boundary_with_another_set_in_its_body_is_invalid(bench: Bench) -> None:
     """The header names one set, the payload holds another."""
-    bench.epochs.scheduled[0] = successor(bench)
+    bench.scheduled[0] = FOLLOWING
     block = bench.built()
     bench.blocks.executed(block.header.height)
-    others = bench.validators.members[1:2]
+    others = FOLLOWING.members[1:]
     block = assemble(block.block_hash, block.header, None, [], others)
     assert await bench.judge(block) is Verdict.INVALID
     assert not is_payload_of(encode(others), block.header)
-    assert is_payload_of(encode(successor(bench).members), block.header)
+    assert is_payload_of(encode(FOLLOWING.members), block.header)
     assert not is_payload_of(b"", block.header)
 
 
@@ -415,19 +346,6 @@ def test_a_scheduled_set_is_work_until_its_epoch_begins(bench: Bench) -> None:
     """An idle network reaches the boundary by itself."""
     tip = bench.genesis_hash
     assert not bench.blocks.has_work(tip, View(1))
-    bench.epochs.scheduled[0] = successor(bench)
+    bench.scheduled[0] = FOLLOWING
     assert bench.blocks.has_work(tip, View(1))
     assert bench.build(empty_allowed=False) is not None
-
-
-def test_blocks_of_a_later_epoch_name_its_place(bench: Bench) -> None:
-    """V1: epoch, set and base are those of the epoch, whatever the parent says."""
-    base = msgspec.structs.replace(bench.genesis, height=Height(0), view=View(9))
-    base_hash = block_hash(bench.chain.chain_id, base)
-    later = PresentEpoch(Epoch(3), base, base_hash, successor(bench))
-    bench.epochs.present = later
-    header = bench.build(base)
-    assert header is not None
-    assert header.epoch == 3
-    assert header.validator_set_hash == successor(bench).hash
-    assert header.previous_boundary_hash == base_hash

@@ -28,16 +28,8 @@ def test_an_empty_file_gives_loopback_defaults(tmp_path: Path) -> None:
 
 
 def test_peers_are_read_with_and_without_an_address(tmp_path: Path) -> None:
-    text = f"""
-[[p2p.peers]]
-name = "com-1"
-node_id = "{NODE_ID}"
-address = "10.0.0.7:26110"
-
-[[p2p.peers]]
-name = "obs-1"
-node_id = "{"cd" * 32}"
-"""
+    text = PEER + 'address = "10.0.0.7:26110"\n'
+    text += f'[[p2p.peers]]\nname = "obs-1"\nnode_id = "{"cd" * 32}"'
     assert load_config(write(tmp_path, text), {}).p2p.peers == (
         PeerEntry("com-1", NODE_ID, "10.0.0.7:26110"),
         PeerEntry("obs-1", "cd" * 32),

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.crypto import SigningKey, sha256
-from ledger.validators import ValidatorSet
+from ledger.validators import Validator, ValidatorSet
 from node.config import load_config
 from node.errors import HomeError
 from node.home import DATA, NEXT_VALIDATOR_KEY, VALIDATOR_KEY, OpenHome, init_home
@@ -32,19 +32,14 @@ def home(tmp_path: Path) -> Iterator[OpenHome]:
     found.store.close()
 
 
-def test_a_member_has_the_seat_of_its_keys(home: OpenHome) -> None:
-    members = ValidatorSet(home.state.validators.members)
-    seat = home.seat_in(members)
-    assert seat is not None
-    assert members[seat.place].consensus_key == seat.key.public_key
-    assert bytes(members[seat.place].node_key) == home.node_id
+def both(home: OpenHome) -> list[Validator]:
+    """Return the validator of this home, then the other one."""
+    return sorted(home.state.validators.members, key=lambda v: bytes(v.node_key) != home.node_id)
 
 
 def test_who_is_not_named_with_both_keys_observes(home: OpenHome) -> None:
     """The copy of a consensus key on another channel, or a channel whose key is elsewhere."""
-    me, other = home.state.validators.members
-    if bytes(me.node_key) != home.node_id:
-        me, other = other, me
+    me, other = both(home)
     assert home.seat_in(ValidatorSet([other])) is None
     assert home.seat_in(ValidatorSet([replace(me, node_key=other.node_key)])) is None
     assert home.seat_in(ValidatorSet([replace(me, consensus_key=NEW.public_key)])) is None
@@ -52,12 +47,13 @@ def test_who_is_not_named_with_both_keys_observes(home: OpenHome) -> None:
 
 def test_a_key_that_was_put_there_later_is_found(home: OpenHome) -> None:
     """A rotation needs no restart."""
-    (me,) = (one for one in home.state.validators.members if bytes(one.node_key) == home.node_id)
+    me, other = both(home)
     write_key(home.path / NEXT_VALIDATOR_KEY, sha256(b"new"), None)
     for key in (NEW.public_key, me.consensus_key):
-        seat = home.seat_in(ValidatorSet([replace(me, consensus_key=key)]))
+        members = ValidatorSet([replace(me, consensus_key=key), other])
+        seat = home.seat_in(members)
         assert seat is not None
-        assert seat.key.public_key == key
+        assert seat.key.public_key == members[seat.place].consensus_key == key
 
 
 def test_a_start_with_half_of_a_member_is_refused(tmp_path: Path) -> None:
@@ -73,14 +69,10 @@ def test_a_start_with_half_of_a_member_is_refused(tmp_path: Path) -> None:
 
 def test_who_lost_its_database_need_not_keep_the_keys_of_old_epochs(tmp_path: Path) -> None:
     one, other = make_homes(tmp_path, 2)
-    for path, key in ((one, None), (other, one / VALIDATOR_KEY)):
+    for path in (one, other):
         shutil.rmtree(path / DATA)
         init_home(path, rejoin=True)
-        if key is None:
-            (path / VALIDATOR_KEY).rename(tmp_path / "old.pem")
-            opened(path).store.close()
-            (tmp_path / "old.pem").rename(path / VALIDATOR_KEY)
-        else:
-            shutil.copy(key, path / NEXT_VALIDATOR_KEY)
-            with pytest.raises(HomeError):
-                opened(path)
+    (one / VALIDATOR_KEY).rename(other / NEXT_VALIDATOR_KEY)
+    opened(one).store.close()
+    with pytest.raises(HomeError):
+        opened(other)

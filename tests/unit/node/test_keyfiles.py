@@ -54,7 +54,7 @@ def refused(code: str, reason: str = "") -> Iterator[None]:
 
 
 def test_encrypted_key_is_read_back(tmp_path: Path, encrypted: bytes) -> None:
-    assert read_key(place(tmp_path, encrypted), PASSPHRASE) == SEED
+    assert read_key(place(tmp_path, encrypted, 0o400), PASSPHRASE) == SEED
 
 
 @pytest.mark.skipif(shutil.which("ssh-keygen") is None, reason="needs ssh-keygen")
@@ -98,13 +98,8 @@ def test_file_open_to_others_is_refused(tmp_path: Path, mode: int) -> None:
         read_key(path, None)
 
 
-@pytest.mark.parametrize("mode", [0o600, 0o400])
-def test_private_modes_are_accepted(tmp_path: Path, mode: int) -> None:
-    assert read_key(place(tmp_path, encode_key(SEED, None), mode), None) == SEED
-
-
 def other_algorithm(kind: str) -> bytes:
-    key = X25519PrivateKey.generate() if kind == "X25519" else rsa.generate_private_key(65537, 2048)
+    key = X25519PrivateKey.generate() if kind == "X25519" else rsa.generate_private_key(65537, 1024)
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 

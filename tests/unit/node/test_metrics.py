@@ -1,58 +1,41 @@
-"""What ``/metrics`` shows: names, units, the fast histogram, a quorum at risk."""
+"""What a node tells about itself: metrics, processor time, and its log."""
 
 from __future__ import annotations
 
+import asyncio
+import json
+import logging
 import re
+import sys
+import time
+from contextlib import suppress
+from unittest.mock import patch
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry, Histogram
 from prometheus_client.parser import text_string_to_metric_families
 
-from ledger.validators import Chamber, Validator, ValidatorSet, mask_of
-from ledger.values import PublicKey
+from ledger.validators import members_of
+from node.clock import STAGES, Costs
 from node.metrics import LATENCY_SECONDS, BatchHistogram, spare_validators
+from node.process import EventFormatter
+from tests.unit.consensus.kit import validators
 from tests.unit.node.context import metrics_page
+from tests.unit.node.test_intake import Desk
 
 
-def validator_set(governments: int, commercials: int) -> ValidatorSet:
-    """Return a set with keys that are only different from each other."""
-    chambers = [Chamber.GOVERNMENT] * governments + [Chamber.COMMERCIAL] * commercials
-    return ValidatorSet(
-        Validator(
-            name=f"node-{index}",
-            organisation=f"node-{index}",
-            chamber=chamber,
-            consensus_key=PublicKey(bytes([index]) * 32),
-            node_key=PublicKey(bytes([100 + index]) * 32),
-        )
-        for index, chamber in enumerate(chambers)
-    )
-
-
-def test_four_validators_can_spare_one() -> None:
-    members = validator_set(2, 2)
-    assert spare_validators(members, range(4)) == 1
-    assert spare_validators(members, (0, 1, 2)) == 0
-    assert spare_validators(members, (0, 2)) == -1
-
-
-def test_half_of_a_chamber_is_the_limit_where_it_is_reached_first() -> None:
-    """Six of seven stand, but one of two commercial ones is all that its chamber can lose."""
-    members = validator_set(5, 2)
-    assert spare_validators(members, range(7)) == 1
-    assert spare_validators(members, range(6)) == 0
-
-
-@given(
-    st.integers(1, 5).flatmap(lambda g: st.tuples(st.just(g), st.integers(0, 5))),
-    st.integers(min_value=0, max_value=2**10 - 1),
-)
-def test_spare_is_not_negative_exactly_with_a_quorum(sizes: tuple[int, int], mask: int) -> None:
-    members = validator_set(*sizes)
-    connected = [index for index in range(len(members)) if mask >> index & 1]
-    spare = spare_validators(members, connected)
-    assert (spare >= 0) == members.has_quorum(mask_of(connected))
+@pytest.mark.parametrize("sizes", [(1, 0), (2, 2), (5, 2), (3, 4)])
+def test_spare_is_how_many_may_fail_whoever_they_are(sizes: tuple[int, int]) -> None:
+    """Negative without a quorum; with one, it is one more than after the worst loss."""
+    members = validators(*sizes)
+    for mask in range(1 << len(members)):
+        up = set(members_of(mask))
+        spare = spare_validators(members, up)
+        assert (spare >= 0) == members.has_quorum(mask)
+        if spare >= 0:
+            assert spare == 1 + min(spare_validators(members, up - {lost}) for lost in up)
 
 
 def test_every_metric_has_the_prefix_and_a_family() -> None:
@@ -71,14 +54,80 @@ def test_fast_histogram_counts_like_the_library(values: list[float]) -> None:
     for value in values:
         histogram.observe(value)
 
-    def samples(
-        registry: CollectorRegistry,
-    ) -> list[tuple[str, tuple[tuple[str, str], ...], float]]:
-        return [
-            (sample.name, tuple(sample.labels.items()), sample.value)
-            for family in registry.collect()
-            for sample in family.samples
-            if not sample.name.endswith("_created")
-        ]
+    [ours], [theirs] = fast.collect(), plain.collect()
+    for one, other in zip(ours.samples, theirs.samples, strict=True):
+        assert one == other or one.name == "x_created"
 
-    assert samples(fast) == samples(plain)
+
+# --- Processor time per stage ---------------------------------------------------------------------
+
+
+def test_an_inner_stage_suspends_the_outer_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each look at the clock takes a second here; a part of the same stage needs none."""
+    looks = iter(range(100))
+    monkeypatch.setattr(time, "thread_time", lambda: float(next(looks)))
+    costs = Costs()
+    outer = costs.measure("resolve")
+    with outer, costs.measure("resolve"), suppress(KeyError), costs.measure("gossip"):
+        raise KeyError
+    with costs.measure("gossip"):
+        pass
+    costs.add("signature", 0.5)
+    expected = {"resolve": 2.0, "gossip": 2.0, "signature": 0.5}
+    assert costs.seconds == dict.fromkeys(STAGES, 0.0) | expected
+    assert next(looks) == 6
+
+
+async def test_no_transaction_is_measured_by_itself() -> None:
+    """A look at the clock is a system call: one for each would cost more than what it measures."""
+    looks = []
+    for count in (10, 100):
+        desk = Desk()
+        running = asyncio.create_task(desk.intake.run())
+        with patch.object(time, "thread_time", wraps=time.thread_time) as clock:
+            results = await desk.intake.submit([desk.wire() for _ in range(count)])
+        running.cancel()
+        assert {result.status for result in results} == {"accepted"}
+        looks.append(clock.call_count)
+    assert looks[0] == looks[1] > 0
+
+
+# --- A line of the log, for programs and for people -----------------------------------------------
+
+
+def record(**fields: object) -> logging.LogRecord:
+    """Return what a call with these fields makes."""
+    made = logging.getLogger("node").makeRecord(
+        "node", logging.WARNING, "file", 1, "not_ready", (), None, extra=fields
+    )
+    made.created = 1.5
+    return made
+
+
+def test_a_line_for_programs_is_one_document_with_every_field() -> None:
+    line = EventFormatter("gov-1", is_json=True).format(record(reason="a\nb", missing=["com-1"]))
+    assert "\n" not in line
+    assert json.loads(line) == {
+        "timestamp": "1970-01-01T00:00:01.500000Z",
+        "level": "warning",
+        "event": "not_ready",
+        "node": "gov-1",
+        "logger": "node",
+        "reason": "a\nb",
+        "missing": ["com-1"],
+    }
+
+
+def test_a_line_for_people_has_the_fields_as_words() -> None:
+    line = EventFormatter("gov-1", is_json=False).format(record(height=7))
+    assert line.endswith("[warning] not_ready node=gov-1 logger=node height=7")
+
+
+def test_an_exception_is_in_the_same_document() -> None:
+    made = record()
+    try:
+        raise ValueError("out of range")
+    except ValueError:
+        made.exc_info = sys.exc_info()
+    line = EventFormatter("gov-1", is_json=True).format(made)
+    assert "ValueError: out of range" in json.loads(line)["exception"]

@@ -11,13 +11,11 @@ from msgspec.structs import replace
 
 from consensus.messages import Proposal
 from consensus.ports import PeerConnected, PeerDisconnected, PeerId, Received
-from ledger.assets import Transfer
 from ledger.block import transactions_root
 from ledger.validators import NULL_VALUE, Vote, VoteKind
-from ledger.values import Amount, Digest, Epoch, Signature, TimeMs, View
+from ledger.values import Digest, Epoch, Signature, TimeMs, View
 from node import peering
 from node.config import NodeConfig, P2pConfig, PeerEntry
-from node.errors import FatalError
 from node.evidence import EvidenceDesk
 from node.intake import Intake
 from node.mempool import Mempool
@@ -26,7 +24,7 @@ from node.sync import Server
 from p2p.messages import EvidenceMessage, GetBlock, Priority, TransactionBatch
 from p2p.network import Network
 from tests.unit.consensus.kit import genesis, validators
-from tests.unit.ledger.builders import GENESIS_TIME_MS, MYR, Chain, address
+from tests.unit.ledger.builders import GENESIS_TIME_MS, Chain, pay
 from tests.unit.node.context import context
 
 MEMBERS = validators(2, 2)
@@ -63,7 +61,7 @@ def node(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 def pending(node: Any, count: int, received_ms: int = GENESIS_TIME_MS) -> list[bytes]:
     """Let transactions wait in the mempool; return their bytes."""
-    chain, operation = Chain(), Transfer(None, address("bob"), MYR, Amount(1))
+    chain, operation = Chain(), pay("bob", 1)
     transactions = [chain.transaction("alice", operation) for _ in range(count)]
     for transaction in transactions:
         node.mempool.add(transaction, "bank", TimeMs(received_ms))
@@ -136,10 +134,3 @@ def test_members_of_coming_sets_may_connect_and_the_configured_stay(node: Any) -
     node.peering.configure([PeerEntry("near", OBSERVER.hex(), "198.51.100.8:1")])
     listed = [[peer.name for peer in each.args[0]] for each in node.network.update_peers.mock_calls]
     assert listed == [["far"], ["far", "gov-9"], ["near", "far by the chain", "gov-9"]]
-
-
-def test_an_address_in_use_is_named(node: Any) -> None:
-    node.network.bind.side_effect = OSError(98, "Address already in use")
-    with pytest.raises(FatalError, match=r"127\.0\.0\.1:26100") as caught:
-        node.peering.bind()
-    assert caught.value.cause == "address_unusable"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -22,21 +23,30 @@ from consensus.ports import (
 )
 from ledger.block import Block
 from ledger.transaction import wire_hash
-from ledger.values import Epoch, Height, StrictDecoder, TimeMs, encode
+from ledger.values import ZERO_DIGEST, Epoch, Height, StrictDecoder, TimeMs, encode
 from node import fetching, sync
-from node.blocks import Blocks
 from node.epochs import PresentEpoch
 from node.intake import Intake
-from node.mempool import Mempool
 from node.sync import Fetcher
 from p2p.errors import RequestError
-from p2p.messages import Answer, BlockAnswer, ChainAnswer, GetChain, Request, Transactions
-from tests.unit.node.context import InlineVerifier, context, server_of
+from p2p.messages import (
+    Answer,
+    BlockAnswer,
+    ChainAnswer,
+    GetBlock,
+    GetChain,
+    GetTransactions,
+    Priority,
+    Request,
+    Transactions,
+)
+from tests.unit.ledger.builders import Chain
+from tests.unit.node.context import DEADLINE_S, InlineVerifier, node_over
 from tests.unit.node.stored_chain import StoredChain
 
 HONEST = PeerId(b"h" * 32)
 LIAR = PeerId(b"l" * 32)
-DEADLINE_S = 10.0
+
 
 Behaviour = Callable[[Request], Answer | None]
 
@@ -57,21 +67,13 @@ class Setting:
     tasks: set[asyncio.Task[None]] = field(default_factory=set)
 
     def __post_init__(self) -> None:
-        self.node = context(
-            chain_id=self.source.chain_id,
-            network=self,
-            peering=self,
-            progress=self,
-            epochs=self,
-            mempool=Mempool({}),
-            verifier=self.verifier,
-            post=self.post,
-            spawn=self.spawn,
-        )
-        self.blocks = self.node.blocks = Blocks(self.node)
+        self.node = node_over(self.source, network=self, peering=self, progress=self, epochs=self)
+        self.node.verifier, self.node.post, self.node.spawn = self.verifier, self.post, self.spawn
+        self.blocks = self.node.blocks
         self.node.intake = Intake(self.node)
         self.fetcher = Fetcher(self.node)
-        self.honest = self.peers[HONEST] = server_of(self.source.chain).answer
+        self.honest: Behaviour = node_over(self.source).server.answer
+        self.peers[HONEST] = self.honest
 
     @property
     def present(self) -> PresentEpoch:
@@ -268,7 +270,7 @@ async def test_nothing_is_fetched_far_ahead_of_execution(
     """Nor anything beyond a boundary block that is not executed: its set is not known for sure."""
     monkeypatch.setattr(fetching, "BACKLOG_BLOCKS_MAX", ahead)
     monkeypatch.setattr(fetching, "BACKLOG_MS_MAX", 0)
-    setting.node.post = setting.posted.append  # type: ignore[method-assign, assignment]
+    setting.node.post = setting.posted.append
     setting.peers[HONEST] = lambda request: setting.honest(replace(request, count=1))
     assert await setting.sync() == expected
     assert setting.penalties == []
@@ -325,9 +327,7 @@ async def test_a_silent_peer_does_not_hold_up_the_next_one(
 
 async def test_transactions_of_a_proposal_are_taken_by_hash(setting: Setting) -> None:
     """Answers with other transactions than those asked for are refused."""
-    block = setting.source.chain.block(Height(1))
-    assert block is not None
-    digest = setting.source.chain.require_executed(1).block_hash
+    digest, block, _, _ = setting.source.steps[1]
     missing = dict(enumerate(map(wire_hash, block.transactions)))
     swapped = Transactions(0, tuple(block.transactions[::-1]))
     setting.peers = {LIAR: lambda _: swapped, **setting.peers}
@@ -335,3 +335,67 @@ async def test_transactions_of_a_proposal_are_taken_by_hash(setting: Setting) ->
     found = await setting.fetcher.transactions(request, missing)
     assert {item.wire for item in found.values()} == set(block.transactions)
     assert setting.penalties == [(LIAR, "bad_answer")]
+
+
+# --- The side that answers ------------------------------------------------------------------------
+
+
+def test_one_small_question_never_makes_a_large_or_wrong_answer(setting: Setting) -> None:
+    """Transactions are sent by position; repeated, unordered or absent ones get nothing."""
+    answer, (digest, block, _, _) = setting.honest, setting.source.steps[2]
+    assert answer(GetTransactions(7, digest, (1,))) == Transactions(7, (block.transactions[1],))
+    for indexes in ((0, 0), (0,) * 4096, (1, 0), (2,), (0, 4095)):
+        assert answer(GetTransactions(1, digest, indexes)) == Transactions(1, ())
+    assert answer(GetTransactions(1, ZERO_DIGEST, (0,))) == Transactions(1, ())
+    assert answer(GetBlock(1, ZERO_DIGEST)) == BlockAnswer(1, None)
+    assert answer(GetChain(1, 10**9, 64)) == ChainAnswer(1, (), None, 6)
+
+
+def test_what_does_not_fit_a_frame_is_not_sent(
+    setting: Setting, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A stretch ends earlier, with its proof; an oversized block must not end the process."""
+    answer, steps = setting.honest, setting.source.steps[2:5]
+    blocks = tuple(encode(step.block) for step in steps)
+    assert answer(GetChain(1, 2, 64)) == ChainAnswer(1, blocks, steps[-1].certificate, 6)
+    monkeypatch.setattr(sync, "ANSWER_BYTES_MAX", len(blocks[0]) + 10)
+    assert answer(GetChain(1, 2, 64)) == ChainAnswer(1, blocks[:1], steps[0].certificate, 6)
+    monkeypatch.setattr(sync, "ANSWER_BYTES_MAX", 100)
+    monkeypatch.setattr(sync, "BLOCK_BYTES_MAX", 100)
+    assert answer(GetBlock(1, steps[0].digest)) == BlockAnswer(1, None)
+    assert answer(GetTransactions(1, steps[0].digest, (0, 1))) == Transactions(1, ())
+
+
+async def test_a_peer_that_asks_much_waits_and_nobody_else_does(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """An answer is followed by nine times its time without one, over all connections."""
+    now_s, served = 0.0, []
+
+    def send(peer: PeerId, answer: Answer, *, priority: Priority) -> None:
+        nonlocal now_s
+        served.append((peer, answer.request_id))
+        now_s += 1.0
+
+    async def turns() -> None:
+        for _ in range(20):
+            await asyncio.sleep(0)
+
+    monkeypatch.setattr(sync, "time", SimpleNamespace(monotonic=lambda: now_s))
+    glutton, modest = PeerId(b"g" * 32), PeerId(b"m" * 32)
+    server = node_over(Chain(), network=SimpleNamespace(send=send)).server
+    answering = asyncio.create_task(server.run())
+    for number in range(sync.QUESTIONS_MAX + 2):
+        server.ask(glutton, GetBlock(number, ZERO_DIGEST))
+    await turns()
+    assert served == [(glutton, 2)], "the oldest were forgotten"
+    server.leave(glutton)
+    server.ask(glutton, GetBlock(50, ZERO_DIGEST))
+    server.ask(modest, GetBlock(1, ZERO_DIGEST))
+    await turns()
+    assert served[1:] == [(modest, 1)]
+    now_s = 10.0
+    server.ask(modest, GetBlock(2, ZERO_DIGEST))
+    await turns()
+    assert served[2:] == [(glutton, 50), (modest, 2)]
+    answering.cancel()
