@@ -5,12 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Callable
-from contextlib import (
-    AbstractContextManager,
-    AsyncExitStack,
-    nullcontext,
-    suppress,
-)
+from contextlib import AbstractContextManager, AsyncExitStack, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, cast
@@ -73,10 +68,6 @@ class Node:
     def id(self) -> PeerId:
         return self.files.node_id
 
-    @property
-    def port(self) -> int:
-        return self.network.port
-
     async def stop(self) -> None:
         self.network.stop()
         await self.task
@@ -89,11 +80,6 @@ class Node:
         """Return how many connections ended for this reason before they were up."""
         return self.network.refusals[f"{code} from 127.0.0.1"]
 
-    def is_dialled_by(self, peer: PeerId) -> bool:
-        """Say whether there is a connection that the other side made."""
-        channel = self.info(peer).channel
-        return channel is not None and channel.is_inbound
-
     def info(self, peer: PeerId) -> Peer:
         return next(info for info in self.network.peers() if info.peer_id == peer)
 
@@ -105,6 +91,7 @@ class Lab:
         self.directory = directory
         self.limits = FAST
         """Of the nodes that start from now on."""
+        self.measure: Callable[[], AbstractContextManager[None]] = nullcontext
         self.authority = Authority()
         self.ca_path = self.authority.write(directory)
         self.ends = AsyncExitStack()
@@ -113,17 +100,10 @@ class Lab:
     def issue(self, name: str) -> Files:
         return self.authority.issue(self.directory, name)
 
-    def start(
-        self,
-        files: Files,
-        peers: list[PeerConfig],
-        *,
-        port: int = 0,
-        measure: Callable[[], AbstractContextManager[None]] = nullcontext,
-    ) -> Node:
+    def start(self, files: Files, peers: list[PeerConfig], *, port: int = 0) -> Node:
         seen = Recorder()
         identity = load_identity(files.key_path, files.certificate_path, self.ca_path)
-        network = Network(identity, GENESIS, "127.0.0.1", port, seen, self.limits, measure)
+        network = Network(identity, GENESIS, "127.0.0.1", port, seen, self.limits, self.measure)
         network.update_peers(peers)
         network.bind()
         node = Node(files, network, seen, asyncio.create_task(network.run()))
@@ -144,7 +124,10 @@ class Lab:
     async def connect(self, node: Node, files: Files, tls: ssl.SSLContext | None = None) -> RawPeer:
         """Connect to a node with these files and no further behaviour."""
         streams = await asyncio.open_connection(
-            "127.0.0.1", node.port, ssl=tls or self.client_context(files), ssl_shutdown_timeout=0.5
+            "127.0.0.1",
+            node.network.port,
+            ssl=tls or self.client_context(files),
+            ssl_shutdown_timeout=0.5,
         )
         peer = RawPeer(files.node_id, *streams)
         self.ends.push_async_callback(peer.close)
@@ -177,7 +160,7 @@ def listed(files: Files, name: str = "peer") -> PeerConfig:
 
 def at(node: Node, name: str = "peer") -> PeerConfig:
     """Return the entry of a node that we dial."""
-    return PeerConfig(name, node.id, "127.0.0.1", node.port)
+    return PeerConfig(name, node.id, "127.0.0.1", node.network.port)
 
 
 def hello_of(files: Files) -> Hello:
@@ -194,6 +177,7 @@ class RawPeer:
         self.id = node_id
         self.reader = reader
         self.writer = writer
+        self.transport = cast("asyncio.Transport", writer.transport)
         self._parser = FrameParser(FRAME_BYTES_MAX)
 
     def send(self, *messages: Message) -> None:
@@ -227,13 +211,6 @@ class RawPeer:
                     messages.append(message)
         return messages
 
-    def stop_reading(self) -> None:
-        """Leave what arrives in the socket."""
-        cast("asyncio.Transport", self.writer.transport).pause_reading()
-
-    def go_on_reading(self) -> None:
-        cast("asyncio.Transport", self.writer.transport).resume_reading()
-
     async def farewell(self) -> str:
         """Read to the end; return the reason of the Goodbye that must be the last message."""
         last = (await self.receive_all())[-1]
@@ -247,8 +224,9 @@ class RawPeer:
 
 
 @pytest.fixture
-async def lab(tmp_path: Path) -> AsyncIterator[Lab]:
+async def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Lab]:
     """A lab in which nothing runs yet, nor after the test."""
+    monkeypatch.setattr("p2p.network.GRACE_S", 0.0)  # only one side dials here
     made = Lab(tmp_path)
     async with made.ends:
         yield made

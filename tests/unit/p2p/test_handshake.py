@@ -5,12 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ssl
+from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
 
 import pytest
+from cryptography.hazmat.primitives import serialization as pem
+from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_private_key
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from p2p.errors import IdentityError
 from p2p.messages import Hello, encode_message
 from p2p.peers import PeerConfig
 from p2p.protocol import encode_frame
@@ -50,12 +55,10 @@ async def test_a_dialler_without_a_valid_certificate_reaches_no_code_of_ours(
     if kind == "TLS 1.2":
         context.maximum_version = ssl.TLSVersion.TLSv1_2
     received = []
-    try:
+    with contextlib.suppress(ssl.SSLError, ConnectionError):
         peer = await lab.connect(node, made, context)
         peer.send(hello_of(made))
         received = await peer.receive_all()
-    except (ssl.SSLError, ConnectionError):
-        pass
     assert received == []
     await until(lambda: node.refused("tls_handshake_failed") == 1)
     assert node.seen.connected == []
@@ -106,14 +109,17 @@ async def test_the_right_ca_opens_nothing(
 
 
 async def test_an_address_that_answers_as_another_member_is_not_accepted(lab: Lab) -> None:
-    """We dialled B's address and found A there, certified and on the list."""
+    """We dialled B's address and found A there, certified and listed; then B's new address."""
     one, a, b = lab.issue("one"), lab.issue("a"), lab.issue("b")
     found = lab.start(a, [listed(one)])
-    wrong = PeerConfig("b", b.node_id, "127.0.0.1", found.port)
+    wrong = PeerConfig("b", b.node_id, "127.0.0.1", found.network.port)
     node = lab.start(one, [listed(a, "a"), wrong])
     await until(lambda: node.refused("identity_mismatch") > 0)
     assert node.seen.connected == []
     assert found.seen.connected == []
+    moved = lab.start(b, [listed(one)])
+    node.network.update_peers([at(moved, "b")])
+    await until(lambda: node.seen.connected == [b.node_id])
 
 
 @pytest.mark.parametrize("said", [b"", bytes.fromhex("1603010200010001fc0303") + bytes(400)])
@@ -121,8 +127,9 @@ async def test_a_tls_handshake_without_an_end_is_closed_at_the_deadline(
     lab: Lab, said: bytes
 ) -> None:
     """Silence, or single bytes: progress does not buy time. Counted by reason and by address."""
+    lab.limit(tls_handshake_s=0.15)
     node = lab.start(lab.issue("one"), [])
-    reader, writer = await asyncio.open_connection("127.0.0.1", node.port)
+    reader, writer = await asyncio.open_connection("127.0.0.1", node.network.port)
     ended = asyncio.create_task(reader.read(1))
     for byte in said:
         if ended.done():
@@ -138,6 +145,7 @@ async def test_a_tls_handshake_without_an_end_is_closed_at_the_deadline(
 
 async def test_a_peer_that_never_completes_its_hello_is_closed_at_the_deadline(lab: Lab) -> None:
     """TLS done, then the hello comes byte by byte and never ends."""
+    lab.limit(hello_s=0.15)
     two = lab.issue("two")
     node = lab.start(lab.issue("one"), [listed(two)])
     peer = await lab.connect(node, two)
@@ -159,7 +167,7 @@ async def test_a_flood_of_stalled_handshakes_does_not_keep_an_honest_peer_out(la
     one, two = lab.issue("one"), lab.issue("two")
     node = lab.start(one, [listed(two)])
     for _ in range(300):
-        _, writer = await asyncio.open_connection("127.0.0.1", node.port)
+        _, writer = await asyncio.open_connection("127.0.0.1", node.network.port)
         lab.ends.callback(writer.close)
     lab.limit()
     honest = lab.start(two, [at(node)])
@@ -174,7 +182,7 @@ async def test_churn_leaves_nothing_behind(lab: Lab) -> None:
     await asyncio.sleep(0)
     tasks_before = len(asyncio.all_tasks())
     for _ in range(40):
-        _, writer = await asyncio.open_connection("127.0.0.1", node.port)
+        _, writer = await asyncio.open_connection("127.0.0.1", node.network.port)
         writer.write(b"\x16\x03\x01")
         writer.close()
     await until(lambda: node.network.refusals.total() == 40)
@@ -201,7 +209,9 @@ async def test_of_two_directions_the_one_of_the_smaller_id_wins(
         assert dialling.seen.disconnected == []
     else:
         await until(lambda: len(dialling.seen.connected) == 2)
-        assert dialling.is_dialled_by(listener.node_id)
+        channel = dialling.info(listener.node_id).channel
+        assert channel is not None
+        assert channel.is_inbound
 
 
 async def test_a_second_connection_in_one_direction_yields_to_the_first(lab: Lab) -> None:
@@ -212,3 +222,46 @@ async def test_a_second_connection_in_one_direction_yields_to_the_first(lab: Lab
     assert await twin.farewell() == "duplicate_connection"
     assert node.seen.disconnected == []
     assert first.seen.disconnected == []
+
+
+# --- The node's own key and certificates ----------------------------------------------------------
+
+
+@pytest.mark.parametrize("name", ["one.pem", "one.crt", "ca.crt"])
+async def test_a_missing_or_truncated_file_is_named(lab: Lab, name: str) -> None:
+    files, path = lab.issue("one"), lab.directory / name
+    path.write_bytes(path.read_bytes()[:60])
+    with pytest.raises(IdentityError, match=name):
+        lab.start(files, [])
+    path.unlink()
+    with pytest.raises(IdentityError, match=rf"{name}: No such file"):
+        lab.start(files, [])
+
+
+def with_key(key: Any, passphrase: bytes = b"") -> Callable[[Lab], object]:  # of any algorithm
+    protection = pem.BestAvailableEncryption(passphrase) if passphrase else pem.NoEncryption()
+    text = key.private_bytes(pem.Encoding.PEM, pem.PrivateFormat.PKCS8, protection)
+    return lambda lab: (lab.directory / "two.pem").write_bytes(text)
+
+
+@pytest.mark.parametrize(
+    ("spoil", "reason"),
+    [
+        (lambda lab: (lab.directory / "two.pem").chmod(0o644), "chmod 600"),
+        (with_key(generate_private_key(SECP256R1())), "Ed25519"),
+        (with_key(Ed25519PrivateKey.generate()), r"for the key in .*two\.pem"),
+        (with_key(Ed25519PrivateKey.generate(), b"passphrase"), "unencrypted PKCS#8"),
+        (lambda lab: made_badly(lab, "other CA"), r"issued by .*ca\.crt"),
+        (lambda lab: made_badly(lab, "expired"), "valid from"),
+        (lambda lab: made_badly(lab, "not yet valid"), "valid from"),
+    ],
+)
+async def test_files_that_would_open_no_connection_are_refused(
+    lab: Lab, spoil: Callable[[Lab], object], reason: str
+) -> None:
+    """At the start, without asking on the terminal, and without quoting the key."""
+    files = lab.issue("two")
+    spoil(lab)
+    with pytest.raises(IdentityError, match=reason) as refusal:
+        lab.start(files, [])
+    assert files.key_path.read_text().splitlines()[1] not in str(refusal.value)

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from contextlib import suppress
 from hashlib import sha256
+from itertools import product
+from pathlib import Path
 from typing import get_args
 
+import msgpack
 import msgspec
 import pytest
 from msgspec import Struct, inspect
+from msgspec.structs import replace
 
 from consensus.messages import (
     Certificate,
@@ -22,7 +28,8 @@ from ledger.block import TRANSACTION_BYTES_MAX, Block
 from ledger.transaction import Transaction
 from ledger.validators import NULL_VALUE, Value, Vote, VoteKind
 from ledger.values import Digest, Epoch, Height, PublicKey, Signature, View
-from p2p.errors import MessageError
+from p2p import messages, protocol
+from p2p.errors import POINTS, MessageError
 from p2p.messages import (
     AGENT_CHARACTERS_MAX,
     ANSWER_OF,
@@ -47,7 +54,8 @@ from p2p.messages import (
     encode_message,
     goodbye,
 )
-from p2p.protocol import FRAME_BYTES_MAX, HELLO_BYTES_MAX
+from p2p.protocol import FRAME_BYTES_MAX, HELLO_BYTES_MAX, QUEUE_BOUNDS, Limits
+from tests.unit.consensus.kit import Net
 
 DIGEST = Digest(bytes(range(32)))
 KEY = PublicKey(bytes(range(32, 64)))
@@ -76,6 +84,8 @@ EXAMPLES: list[Message] = [
 ]
 ENCODINGS_HASH = "292a2d6b"
 """First bytes of the hash over all examples: a change here is a change of the protocol."""
+PROPOSAL = Net().proposal(Net().chain(2)[1], [CERTIFICATE])
+ODD_VALUES = [None, True, -(2**63), 2**64 - 1, 1.0, float("nan"), "é", b"", [], [[None]], {"a": 1}]
 
 
 def refusal(payload: bytes) -> str:
@@ -85,9 +95,45 @@ def refusal(payload: bytes) -> str:
     return refused.value.code
 
 
-@pytest.mark.parametrize("message", EXAMPLES, ids=lambda m: type(m).__name__)
-def test_every_message_survives_the_wire(message: Message) -> None:
-    assert decode_message(encode_message(message)) == message
+@pytest.mark.parametrize("message", [*EXAMPLES, PROPOSAL], ids=lambda m: type(m).__name__)
+def test_every_message_survives_the_wire_and_damage_raises_nothing_else(message: Message) -> None:
+    """Another library writes the same bytes; whatever is accepted is its message's one encoding."""
+    payload = encode_message(message)
+    fields = msgpack.unpackb(payload)
+    assert (decode_message(payload), msgpack.packb(fields)) == (message, payload)
+    damaged = [payload[:length] for length in range(len(payload))]
+    for at, bit in product(range(len(payload)), range(8)):
+        damaged.append(payload[:at] + bytes([payload[at] ^ 1 << bit]) + payload[at + 1 :])
+    for at, value in product(range(len(fields) + 1), ODD_VALUES):
+        damaged.append(msgpack.packb([*fields[:at], value, *fields[at + 1 :]]))
+    for data in damaged:
+        with suppress(MessageError):
+            assert encode_message(decode_message(data)) == data
+
+
+HOSTILE = [
+    b"",
+    b"\x93\x22\xcc\x01\x00",  # number 1 in two bytes
+    b"\x92\x23\xce\x00\x00\x00\x01",  # in five
+    b"\x92\x24\xdc\x00\x01\xc4\x01x",  # array16 of one
+    b"\x92\x24\x91\xc5\x00\x01x",  # bin16 of one
+    b"\x93\x21\xd9\x01a\xa1b",  # str8 of one
+    b"\xdc\x00\x02\x23\x01",  # array16 on top
+    b"\x92\xcc\x23\x01",  # tag in two bytes
+    b"\x92\x23\x01\x00",  # trailing byte
+    b"\x93\x21\xa1\xff\xa1b",  # invalid UTF-8
+    b"\x92\x24\xdd\xff\xff\xff\xff",  # 2^32-1 wires announced
+    b"\x92\x24\x91\xc6\xff\xff\xff\xff",  # 2^32-1 bytes announced
+    b"\x92\x24" + b"\x91" * 5000,  # deep
+    b"\xd4\x01\x01",
+    b"\xc1",
+]
+
+
+def test_one_value_has_one_encoding_and_no_error_of_a_library_escapes() -> None:
+    for payload in HOSTILE:
+        with pytest.raises(MessageError):
+            decode_message(payload)
 
 
 def test_the_examples_show_every_message_but_the_proposal() -> None:
@@ -159,11 +205,11 @@ def test_a_message_outside_the_limits_is_refused(message: object) -> None:
 @pytest.mark.parametrize(
     "vote",
     [
-        msgspec.structs.replace(VOTE, kind=VoteKind.FINALIZE, value=Value(View(-2), DIGEST)),
-        msgspec.structs.replace(VOTE, epoch=Epoch(-1)),
-        msgspec.structs.replace(VOTE, view=View(-(2**63))),
-        msgspec.structs.replace(VOTE, voter=-1),
-        msgspec.structs.replace(VOTE, voter=128),
+        replace(VOTE, kind=VoteKind.FINALIZE, value=Value(View(-2), DIGEST)),
+        replace(VOTE, epoch=Epoch(-1)),
+        replace(VOTE, view=View(-(2**63))),
+        replace(VOTE, voter=-1),
+        replace(VOTE, voter=128),
     ],
 )
 def test_a_number_that_no_vote_can_sign_is_refused_where_it_is_decoded(vote: Vote) -> None:
@@ -223,3 +269,41 @@ def test_any_text_makes_a_valid_goodbye(detail: str) -> None:
     """What a peer wrote into an error cannot break the log of another."""
     message = goodbye("slow_peer", detail)
     assert decode_message(encode_message(message)) == message
+
+
+# --- docs/protocol.md states the messages, limits and prices that the code has --------------------
+
+
+TEXT = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text()
+OWN: list[type] = [kind for kind in get_args(Message) if kind.__module__ == "p2p.messages"]
+
+
+@pytest.mark.parametrize("kind", OWN, ids=lambda k: k.__name__)
+def test_every_message_is_described_with_its_tag_and_fields_in_order(kind: type) -> None:
+    struct = msgspec.inspect.type_info(kind)
+    assert isinstance(struct, msgspec.inspect.StructType)
+    row = re.search(rf"^\| {struct.tag} \| {kind.__name__} \| (.*) \|$", TEXT, re.MULTILINE)
+    assert row is not None
+    described = [part.split()[0] for part in re.split(r", (?=[a-z_]+(?: |$|,))", row.group(1))]
+    assert described == [field.name for field in struct.fields]
+
+
+@pytest.mark.parametrize("code", POINTS)
+def test_every_fault_with_a_price_is_in_the_table(code: str) -> None:
+    row = re.search(rf"^\|.*`{code}`.*\| (\d+) \|", TEXT, re.MULTILINE)
+    assert row is not None
+    assert int(row.group(1)) == POINTS[code]
+
+
+@pytest.mark.parametrize(
+    "number",
+    [
+        protocol.FRAME_BYTES_MAX,
+        protocol.HELLO_BYTES_MAX,
+        messages.BLOCK_WIRE_BYTES_MAX,
+        int(Limits().messages_per_s),
+        *(frames_max for frames_max, _ in QUEUE_BOUNDS.values()),
+    ],
+)
+def test_limits_are_stated(number: int) -> None:
+    assert f"{number:,}" in TEXT or str(number) in TEXT

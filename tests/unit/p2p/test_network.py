@@ -7,25 +7,29 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import cast
 
+import msgspec
 import pytest
 
 from consensus.messages import Certificate, StatusRequest
 from consensus.ports import PeerId
 from ledger.validators import NULL_VALUE, VoteKind
-from ledger.values import Epoch, View
+from ledger.values import Digest, Epoch, View
 from p2p.errors import RequestError
 from p2p.messages import (
     BLOCK_WIRE_BYTES_MAX,
     BlockAnswer,
     ChainAnswer,
+    GetBlock,
     GetChain,
     Message,
     Ping,
+    Pong,
     Priority,
     TransactionBatch,
     Transactions,
 )
-from tests.unit.p2p.conftest import Lab, at, hello_of, listed
+from p2p.protocol import encode_frame, frame_of
+from tests.unit.p2p.conftest import Lab, Node, RawPeer, at, hello_of, listed
 from tests.unit.waiting import DEADLINE_S, until
 
 STATUS_REQUEST = StatusRequest(bytes(16))
@@ -47,11 +51,9 @@ async def test_what_the_network_does_is_measured(lab: Lab) -> None:
         yield
         depth -= 1
 
-    one, two = lab.issue("one"), lab.issue("two")
-    first = lab.start(one, [listed(two)], measure=measure)
-    second = lab.start(two, [at(first)])
+    lab.measure = measure
+    first, second = await lab.pair()
     first.seen.answer = lambda _peer, _message: seen.append(depth)
-    await until(lambda: bool(second.seen.connected))
     second.network.gossip([b"wire"])
     await until(lambda: seen == [1])
     assert depth == 0
@@ -87,14 +89,6 @@ async def test_a_request_is_answered_by_the_message_with_its_id(lab: Lab) -> Non
     blocks = [cast("ChainAnswer", answer).blocks[0] for answer in answers]
     assert [block[0] for block in blocks] == [1, 2, 3]
     assert first.seen.messages == []
-
-
-async def test_a_restarted_peer_is_found_again(lab: Lab) -> None:
-    first, second = await lab.pair()
-    await first.stop()
-    await until(lambda: second.seen.disconnected == [first.id])
-    lab.start(first.files, [listed(second.files)], port=first.port)
-    await until(lambda: len(second.seen.connected) == 2)
 
 
 async def test_a_request_ends_with_the_connection(lab: Lab) -> None:
@@ -191,11 +185,14 @@ async def test_a_defect_of_the_handler_ends_the_network(lab: Lab) -> None:
 
 
 async def test_stopping_says_goodbye_and_leaves_no_task(lab: Lab) -> None:
-    """The other side learns why, and nothing of the network is left."""
+    """The other side learns why, and finds it again; at last nothing of the network is left."""
     first, second = await lab.pair()
     await first.stop()
     assert first.seen.disconnected == [second.id]
     await until(lambda: second.info(first.id).last_error == "shutting_down")
+    restarted = lab.start(first.files, [listed(second.files)], port=first.network.port)
+    await until(lambda: len(second.seen.connected) == 2)
+    await restarted.stop()
     await second.stop()
     await until(lambda: len(asyncio.all_tasks()) == 1)
 
@@ -206,12 +203,6 @@ async def test_cancelling_stops_as_well(lab: Lab) -> None:
     with pytest.raises(asyncio.CancelledError):
         await first.task
     await until(lambda: second.seen.disconnected == [first.id])
-
-
-async def test_an_address_in_use_is_known_before_anything_starts(lab: Lab) -> None:
-    node = lab.start(lab.issue("one"), [])
-    with pytest.raises(OSError, match="in use"):
-        lab.start(lab.issue("two"), [], port=node.port)
 
 
 DROPPED_S = 5.0
@@ -237,17 +228,6 @@ async def test_a_peer_that_is_added_is_admitted_and_dialled(lab: Lab) -> None:
     await until(lambda: bool(first.seen.connected and second.seen.connected))
 
 
-async def test_a_peer_that_moves_is_dialled_at_its_new_address(lab: Lab) -> None:
-    one, two, wrong = lab.issue("one"), lab.issue("two"), lab.issue("wrong")
-    nobody = lab.start(wrong, [])
-    first = lab.start(one, [listed(two)])
-    moved = at(nobody)
-    second = lab.start(two, [type(moved)("peer", first.id, moved.host, moved.port)])
-    await until(lambda: nobody.network.refusals.total() > 0)
-    second.network.update_peers([at(first)])
-    await until(lambda: bool(first.seen.connected))
-
-
 async def test_the_same_list_again_changes_nothing(lab: Lab) -> None:
     first, second = await lab.pair()
     info = second.network.peers()[0]
@@ -265,7 +245,143 @@ async def test_a_connection_in_its_handshake_ends_with_the_listing(lab: Lab) -> 
     await peer.receive_next()  # the hello: the connection was given to its peer
     first.network.update_peers([])
     peer.send(hello_of(two), Ping(1, 0))
-    last = (await peer.receive_all())[-1]
-    assert getattr(last, "reason", None) == "unknown_peer"
+    assert await peer.farewell() == "unknown_peer"
     assert not first.seen.connected
     assert not first.task.done()
+
+
+# --- Peers that send too much, read too little, or send what is no message ------------------------
+
+
+GOSSIP = TransactionBatch((bytes(60_000),))
+SMALL_QUEUES = {
+    Priority.CONSENSUS: (1000, 256 * 1024),
+    Priority.FETCH: (16, 1024 * 1024),
+    Priority.TRANSACTIONS: (16, 1024 * 1024),
+}
+
+
+async def stuffed(lab: Lab, node: Node | None = None) -> tuple[Node, RawPeer]:
+    """Give a node a peer that reads nothing, and gossip until its queue has dropped some."""
+    node, slow = await lab.by_hand(node)
+    slow.transport.pause_reading()
+    while not node.info(slow.id).traffic.dropped["transactions_queue_full"]:
+        for _ in range(8):
+            node.network.send(slow.id, GOSSIP, priority=Priority.TRANSACTIONS)
+        await asyncio.sleep(0)
+    return node, slow
+
+
+async def test_a_slow_reader_is_bounded_and_gets_consensus_first(lab: Lab) -> None:
+    """Old gossip is dropped, a vote overtakes the gossip that waits, others get everything."""
+    lab.limit(silent_heartbeats=10_000, queue_bounds=SMALL_QUEUES)
+    node, other = await lab.pair()
+    _, slow = await stuffed(lab, node)
+    node.network.broadcast(STATUS_REQUEST, priority=Priority.CONSENSUS)
+    # The other peer has it although the slow one has not read a byte of it.
+    await until(lambda: (node.id, STATUS_REQUEST) in other.seen.messages)
+    slow.transport.resume_reading()
+    async with asyncio.timeout(DEADLINE_S):
+        # Everything that still waited in the queue comes after the vote.
+        for expected in (STATUS_REQUEST, *[GOSSIP] * SMALL_QUEUES[Priority.TRANSACTIONS][0]):
+            while await slow.receive_next() != expected:
+                pass
+
+
+@pytest.mark.parametrize("votes", [0, 1001])
+async def test_a_peer_that_reads_nothing_is_disconnected(lab: Lab, votes: int) -> None:
+    """After a while, or as soon as consensus messages pile up beyond their limit."""
+    stall_s = 30.0 if votes else 0.3
+    lab.limit(silent_heartbeats=10_000, write_stall_s=stall_s, queue_bounds=SMALL_QUEUES)
+    node, slow = await stuffed(lab)
+    for _ in range(votes):
+        node.network.send(slow.id, STATUS_REQUEST, priority=Priority.CONSENSUS)
+    await until(lambda: node.seen.disconnected == [slow.id])
+    assert node.info(slow.id).last_error == "slow_peer"
+
+
+async def test_a_peer_that_reads_nothing_does_not_hold_up_the_end(lab: Lab) -> None:
+    """What it never took is dropped with its socket."""
+    lab.limit(queue_bounds=SMALL_QUEUES, tls_close_s=0.1)
+    node, _ = await stuffed(lab)
+    async with asyncio.timeout(DEADLINE_S):
+        await node.stop()
+
+
+async def test_heartbeats_keep_an_idle_link_up_and_measure_it(lab: Lab) -> None:
+    lab.limit(heartbeat_s=0.02, silent_heartbeats=4)
+    first, second = await lab.pair()
+    first.network.height = 7
+    traffic = first.info(second.id).traffic
+    before, heartbeat_bytes = traffic.bytes_in, len(frame_of(Ping(1, 0)) + frame_of(Pong(1)))
+    await until(lambda: traffic.bytes_in > before + 10 * heartbeat_bytes)
+    assert (first.seen.disconnected, second.seen.disconnected) == ([], [])
+    round_trip_s = first.info(second.id).round_trip_s
+    assert round_trip_s is not None
+    assert 0 < round_trip_s < 1
+    assert second.info(first.id).height == 7
+
+
+async def test_a_flood_is_read_at_the_rate_limit_and_costs_no_tasks(lab: Lab) -> None:
+    """Reading pauses, nothing is dropped, no task is made per message, others are served."""
+    rate, burst = 400.0, 50.0
+    flood = GetBlock(1, Digest(bytes(32)))
+    lab.limit(
+        messages_per_s=rate,
+        messages_burst=burst,
+        request_cost=1.0,
+        connection_cost=1.0,
+        silent_heartbeats=10_000,
+    )
+    node, other = await lab.pair()
+    _, attacker = await lab.by_hand(node)
+    tasks = len(asyncio.all_tasks())
+    loop = asyncio.get_running_loop()
+    started_s = loop.time()
+    attacker.send(*[flood] * 250)
+    other.network.send(node.id, STATUS_REQUEST, priority=Priority.CONSENSUS)
+    await until(lambda: (other.id, STATUS_REQUEST) in node.seen.messages)
+    assert node.seen.messages.count((attacker.id, flood)) < 250
+    await until(lambda: node.seen.messages.count((attacker.id, flood)) == 250)
+    assert loop.time() - started_s >= (250 - burst) / rate * 0.9
+    assert len(asyncio.all_tasks()) <= tasks
+    assert node.seen.disconnected == []
+
+
+async def test_an_answer_is_refused_when_too_many_wait_already(lab: Lab) -> None:
+    """The answers to a flood of requests are bounded in bytes, the node is told."""
+    lab.limit(silent_heartbeats=10_000, queue_bounds=SMALL_QUEUES)
+    node, slow = await lab.by_hand()
+    slow.transport.pause_reading()
+    answer = BlockAnswer(1, bytes(1_000_000))
+    accepted = 0
+    while node.network.send(slow.id, answer, priority=Priority.FETCH):
+        accepted += 1
+        await asyncio.sleep(0)
+    assert 0 < accepted < 100
+    assert node.info(slow.id).traffic.dropped["fetch_queue_full"] == 1
+
+
+async def test_bad_messages_are_counted_and_end_in_a_ban(lab: Lab) -> None:
+    """Refused one by one, good ones between them pass, 100 points are too many."""
+    lab.limit(silent_heartbeats=10_000)
+    node, peer = await lab.by_hand()
+    malformed = encode_frame(msgspec.msgpack.encode([34, "one", 0]))
+    peer.writer.write(malformed * 4)
+    peer.send(STATUS_REQUEST)
+    await until(lambda: node.seen.messages == [(peer.id, STATUS_REQUEST)])
+    # Points fade with time, so the fifth makes a little less than 100, the sixth more.
+    peer.writer.write(malformed * 2)
+    assert await peer.farewell() == "misbehaved"
+    assert node.info(peer.id).traffic.dropped["malformed_message"] == 6
+    assert node.info(peer.id).banned_for_s > 0
+
+
+async def test_unknown_message_types_are_tolerated_longer(lab: Lab) -> None:
+    """A newer peer that sends a few messages we do not know keeps its connection."""
+    lab.limit(silent_heartbeats=10_000)
+    node, peer = await lab.by_hand()
+    peer.writer.write(encode_frame(msgspec.msgpack.encode([99, 1])) * 10)
+    peer.send(STATUS_REQUEST)
+    await until(lambda: node.seen.messages == [(peer.id, STATUS_REQUEST)])
+    assert node.info(peer.id).traffic.dropped["unknown_message"] == 10

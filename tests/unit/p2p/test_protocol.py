@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from consensus.messages import StatusRequest
 from consensus.ports import PeerId
 from ledger.values import Digest, PublicKey
 from p2p.errors import ChannelError, MessageError
-from p2p.messages import (
-    Goodbye,
-    Hello,
-    Message,
-    Ping,
-    Pong,
-    TransactionBatch,
-    decode_message,
-)
-from p2p.protocol import Connection, Event, FrameParser, Limits, Traffic, encode_frame, frame_of
+from p2p.messages import Goodbye, Hello, Message, Ping, Pong, TransactionBatch, decode_message
+from p2p.protocol import Connection, Event, Limits, Traffic, encode_frame, frame_of
 
 GENESIS = Digest(b"\x11" * 32)
 OWN, PEER = PublicKey(b"o" * 32), PublicKey(b"p" * 32)
@@ -49,12 +45,7 @@ def frames(*messages: Message) -> bytes:
 
 
 def sent(events: list[Event]) -> list[Message]:
-    parser = FrameParser(2**20)
-    parser.feed(b"".join(event for event in events if isinstance(event, bytes)))
-    messages = []
-    while (payload := parser.next_payload()) is not None:
-        messages.append(decode_message(payload))
-    return messages
+    return [decode_message(event[4:]) for event in events if isinstance(event, bytes)]
 
 
 def end(events: list[Event]) -> str:
@@ -112,13 +103,6 @@ def test_an_impossible_frame_length_ends_the_connection(length: int) -> None:
 def test_a_goodbye_is_not_answered() -> None:
     [error] = make_open().receive(frames(Goodbye("shutting_down", "later")), 1.0)
     assert str(error) == 'it says "shutting_down: later"'
-
-
-def test_what_is_no_message_is_refused_alone() -> None:
-    """Framing is intact, so the stream goes on."""
-    bad = encode_frame(b"\x92\x63\x01")
-    events = make_open().receive(bad + frames(REQUEST) + bad, 1.0)
-    assert [type(event) for event in events] == [MessageError, StatusRequest, MessageError]
 
 
 def test_silence_ends_the_connection_and_any_byte_prevents_it() -> None:
@@ -184,3 +168,63 @@ def test_a_paused_peer_is_not_called_silent() -> None:
     connection.receive(frames(*[Ping(1, 1)] * 9), 0.0)
     for beat in range(20):
         assert len(connection.heartbeat(beat * 2.0, 0)) == 1
+
+
+# --- Any stream, in any chunks --------------------------------------------------------------------
+
+
+# Without rate limits the outcome must not depend on time at all.
+UNLIMITED = Limits(messages_per_s=1e12, messages_burst=1e12, bytes_per_s=1e12, bytes_burst=1e12)
+
+
+GOOD_MESSAGES: list[Message] = [
+    hello(),
+    hello(Digest(bytes(32))),
+    Goodbye("slow_peer", ""),
+    Ping(1, 1),
+    Pong(1),
+    StatusRequest(bytes(16)),
+    TransactionBatch((b"x" * 300,)),
+]
+
+pieces = st.one_of(
+    st.sampled_from(GOOD_MESSAGES).map(frame_of),
+    st.binary(min_size=1, max_size=40).map(encode_frame),
+    st.binary(max_size=8),
+)
+streams = st.one_of(
+    st.lists(pieces, max_size=10),
+    st.lists(pieces, max_size=10).map(lambda rest: [frame_of(hello()), *rest]),
+).map(b"".join)
+cuts = st.lists(st.integers(0, 10_000), max_size=40)
+
+
+def cut(stream: bytes, places: list[int]) -> list[bytes]:
+    edges = [0, *sorted(place % (len(stream) + 1) for place in places), len(stream)]
+    return [stream[a:b] for a, b in pairwise(edges)]
+
+
+def converse(chunks: list[bytes]) -> list[Event]:
+    connection = make_connection(UNLIMITED)
+    events: list[Event] = []
+    for number, chunk in enumerate(chunks):
+        events += connection.receive(chunk, number * 1.0)
+        if events and is_end(events[-1]):
+            break
+    return events
+
+
+def is_end(event: Event) -> bool:
+    return isinstance(event, ChannelError) and not isinstance(event, MessageError)
+
+
+@given(streams, cuts)
+def test_events_do_not_depend_on_chunks(stream: bytes, places: list[int]) -> None:
+    """In random pieces and byte by byte; nothing comes before the hello, nothing after the end."""
+    events = converse([stream])
+    # Repr, because errors compare by identity.
+    assert repr(converse(cut(stream, places))) == repr(events)
+    assert repr(converse([bytes([byte]) for byte in stream])) == repr(events)
+    assert not any(map(is_end, events[:-1]))
+    messages = [event for event in events if not isinstance(event, bytes | ChannelError)]
+    assert [each for each in messages if isinstance(each, Hello)] == messages[:1] in ([], [hello()])
