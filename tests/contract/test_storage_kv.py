@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import mkdtemp
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from storage.errors import StorageError
-from storage.kv import MemoryStore, prefix_end
+from storage.kv import KeyValueStore, MemoryStore, prefix_end
 from storage.leveldb import LevelDBStore
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from storage.kv import KeyValueStore
+from tests.unit.ledger.builders import written
 
 
 @pytest.fixture(params=["memory", "leveldb"])
@@ -31,21 +28,19 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[KeyValueSt
 
 def write(store: KeyValueStore, changes: list[tuple[bytes, bytes | None]]) -> None:
     """Write a batch; None deletes."""
-    batch = store.batch()
-    for key, value in changes:
-        if value is None:
-            batch.delete(key)
-        else:
-            batch.put(key, value)
-    store.write(batch)
+    with written(store) as batch:
+        for key, value in changes:
+            if value is None:
+                batch.delete(key)
+            else:
+                batch.put(key, value)
 
 
 def test_a_batch_has_no_effect_before_it_is_written(store: KeyValueStore) -> None:
-    batch = store.batch()
-    batch.put(b"a", b"1")
-    assert store.get(b"a") is None
-    assert list(store.iterate(b"\x01", b"\xfe")) == []
-    store.write(batch)
+    with written(store) as batch:
+        batch.put(b"a", b"1")
+        assert store.get(b"a") is None
+        assert list(store.iterate(b"\x01", b"\xfe")) == []
     assert store.get(b"a") == b"1"
 
 
@@ -72,10 +67,13 @@ KEYS = st.text("\0a\x7f\x80\xff", max_size=3).map(lambda tail: b"k" + tail.encod
 CHANGES = st.lists(st.tuples(KEYS, st.none() | st.binary(max_size=4)), max_size=6)
 
 
-@settings(max_examples=50)
+@settings(
+    max_examples=50,
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
+)
 @given(st.lists(CHANGES, max_size=6), KEYS, KEYS, st.none() | st.integers(0, 4))
 def test_both_stores_answer_like_an_ordered_dict(
-    tmp_path_factory: pytest.TempPathFactory,
+    tmp_path: Path,
     batches: list[list[tuple[bytes, bytes | None]]],
     start: bytes,
     stop: bytes,
@@ -87,7 +85,7 @@ def test_both_stores_answer_like_an_ordered_dict(
         model |= dict(changes)
     items = sorted((key, value) for key, value in model.items() if value is not None)
     chosen = [(key, value) for key, value in items if start <= key < stop]
-    level = LevelDBStore.create(tmp_path_factory.mktemp("kv") / "data")
+    level = LevelDBStore.create(Path(mkdtemp(dir=tmp_path)) / "data")
     for store in (MemoryStore(), level):
         for changes in batches:
             write(store, changes)

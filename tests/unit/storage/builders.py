@@ -1,60 +1,33 @@
-"""Made-up chains for storage tests: real types, simple content, a plain model beside it."""
+"""For tests of the storage: a chain with random traffic, and a disk that fails."""
 
 from __future__ import annotations
 
 import random
+from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pytest
 
 from consensus.messages import Certificate
-from ledger.assets import AssetCreated, Transferred
-from ledger.block import Block, Header, block_hash
-from ledger.crypto import sha256
-from ledger.execution import BlockOutcome
-from ledger.instrument import AssetClass, Event
-from ledger.state import StateRecord
-from ledger.transaction import Receipt, ReceiptStatus
-from ledger.validators import Value, VoteKind
-from ledger.values import ZERO_DIGEST, Address, Amount, Digest, Epoch, Height, TimeMs, View, encode
+from consensus.ports import Persist
+from ledger.block import Block, block_hash
+from ledger.instruments import EVENT_NAMES, event_accounts, event_objects
+from ledger.validators import NULL_VALUE, Value, Vote, VoteKind
+from ledger.values import ZERO_DIGEST, Digest, Epoch, Signature, View
 from storage.errors import StorageError, WriteError
-from storage.kv import MemoryStore
-from storage.schema import Location
+from storage.kv import Batch, KeyValueStore, MemoryStore
+from storage.schema import Location, Topic
+from tests.unit.ledger.builders import MYR, Chain, Step, pay, written
+from tests.unit.ledger.instrument_world import THB, country
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from storage.kv import Batch
-
-CHAIN: Final = sha256(b"test chain")
-ACCOUNTS: Final = [Address(bytes([number]) * 20) for number in (0, 1, 2, 3, 254, 255)]
-ASSETS: Final = ["bank/EUR", "bank/E", "mint/GOLD"]
+PEOPLE: Final = ("alice", "bob", "carol", "dave")
 
 
-def make_header(height: int, parent: Digest = ZERO_DIGEST, *, content: bytes = b"") -> Header:
-    """Return a header in view ``2 * height``; everything but its place and content is made up."""
-    some = sha256(b"%d" % height)
-    return Header(
-        version=1,
-        epoch=Epoch(0),
-        height=Height(height),
-        view=View(2 * height),
-        parent_hash=parent,
-        proposer=0,
-        time_ms=TimeMs(1_700_000_000_000 + height),
-        transactions_root=sha256(content),
-        transaction_count=0,
-        body_bytes=0,
-        parent_certificate_hash=some,
-        validator_set_hash=some,
-        executed_height=Height(0),
-        state_root=some,
-        history_root=some,
-        next_validator_set_hash=ZERO_DIGEST,
-        previous_boundary_hash=some,
-    )
+def make_vote(view: int, kind: VoteKind, digest: Digest | None = None, *, epoch: int = 0) -> Vote:
+    value = NULL_VALUE if digest is None else Value(View(view - 1), digest)
+    signature = Signature(bytes([view % 256]) * 64)
+    return Vote(kind, Epoch(epoch), View(view), value, 2, signature)
 
 
 def make_certificate(
@@ -97,83 +70,43 @@ class FailingStore(MemoryStore):
         return found
 
 
-@dataclass
-class Step:
-    """One executed block."""
+class Busy(Chain):
+    """A chain on which a few people pay each other, and some fail to."""
 
-    digest: Digest
-    block: Block
-    outcome: BlockOutcome
-    certificate: Certificate | None
+    def __init__(self, length: int = 0, seed: int = 0, store: KeyValueStore | None = None) -> None:
+        super().__init__(country(), store)
+        self._random = random.Random(seed)
+        for _ in range(length):
+            self.save(self.extend())
 
+    def finalization(self, block: Block) -> Certificate | None:
+        certificate = make_certificate(block.header.view, block_hash(self.chain_id, block.header))
+        return self._random.choice([certificate, None])
 
-@dataclass
-class Chain:
-    """A growing chain, and lists of what its indexes must find."""
+    def extend(self, count: int | None = None) -> Step:
+        """Execute a block of so many transactions, or of up to four, without storing it."""
+        choice, wires = self._random.choice, []
+        for _ in range(count or choice(range(5))):
+            payments = [pay(choice(PEOPLE), 1, choice([MYR, THB])) for _ in range(choice([1, 2]))]
+            wires.append(self.wire(choice(PEOPLE), *payments))
+        return self.apply(self.next_block(wires))
 
-    seed: int = 0
-    steps: list[Step] = field(default_factory=list)
-    events: list[tuple[Location, Event]] = field(default_factory=list)
-    senders: list[tuple[Location, Address]] = field(default_factory=list)
+    def persist(self, effect: Persist) -> None:
+        """Write what consensus wants on disk before it sends anything."""
+        blocks = {step.digest: step.block for step in self.steps if step.digest in effect.blocks}
+        with written(self.store) as batch:
+            self.records.votes.persist(batch, effect, blocks.__getitem__)
 
-    def __post_init__(self) -> None:
-        self._random = random.Random(self.seed)
-        header = make_header(0)
-        outcome = BlockOutcome(
-            Height(0),
-            [],
-            ZERO_DIGEST,
-            ZERO_DIGEST,
-            ZERO_DIGEST,
-            [(b"", StateRecord(0, b"", b""))],
-            [],
-        )
-        block = Block(header, b"", [], ())
-        self.steps.append(Step(block_hash(CHAIN, header), block, outcome, None))
-
-    def extend(self, transaction_count: int | None = None) -> Step:
-        """Add a block with some transactions between a few accounts, one in five failing."""
-        height = Height(len(self.steps))
-        count = self._random.randrange(5) if transaction_count is None else transaction_count
-        wires: list[bytes] = []
-        receipts: list[Receipt] = []
-        for index in range(count):
-            sender = self._random.choice(ACCOUNTS)
-            wires.append(encode([1, sender, height * 1000 + index, 0, [], "", []]))
-            receipt = self._receipt(sha256(wires[-1]), sender)
-            receipts.append(receipt)
-            self.senders.append((Location(height, index), sender))
-            self.events += [(Location(height, index), event) for event in receipt.events]
-        header = make_header(height, self.steps[-1].digest, content=b"".join(wires))
-        digest = block_hash(CHAIN, header)
-        key = b"account %d" % (height % 7)
-        outcome = BlockOutcome(
-            height,
-            receipts,
-            sha256(b"receipts" + digest),
-            sha256(b"state" + digest),
-            sha256(b"history" + digest),
-            [(key, StateRecord(height % 7 + 1, b"", b"at %d" % height))],
-            [(b"page %d" % (height // 16), bytes(32) * (height % 16 + 1))],
-        )
-        certificate = make_certificate(header.view, digest) if self._random.random() < 0.5 else None
-        step = Step(digest, Block(header, b"parent certificate", wires, ()), outcome, certificate)
-        self.steps.append(step)
-        return step
-
-    def _receipt(self, transaction_id: Digest, sender: Address) -> Receipt:
-        if self._random.random() < 0.2:
-            return Receipt(transaction_id, ReceiptStatus.FAILED, "balance_too_low", 0, ())
-        events: list[Event] = [
-            Transferred(
-                self._random.choice(ASSETS),
-                self._random.choice([sender, self._random.choice(ACCOUNTS)]),
-                self._random.choice(ACCOUNTS),
-                Amount(1),
-            )
-            for _ in range(self._random.randrange(1, 3))
-        ]
-        if self._random.random() < 0.2:
-            asset = self._random.choice(ASSETS)
-            events.append(AssetCreated(asset, AssetClass.DEPOSIT, sender, sender))
-        return Receipt(transaction_id, ReceiptStatus.OK, "ok", -1, tuple(events))
+    def locations(self, topic: Topic) -> list[Location]:
+        """Say by brute force which transactions touch a topic, oldest first."""
+        found = []
+        for _, block, outcome, _ in self.steps:
+            for index, decoded in enumerate(self.decoded(block.transactions)):
+                topics = [Topic.account(decoded.transaction.sender)]
+                for event in outcome.receipts[index].events:
+                    topics.append(Topic.type(EVENT_NAMES[type(event)]))
+                    topics += map(Topic.object, event_objects(event))
+                    topics += map(Topic.account, event_accounts(event))
+                if topic in topics:
+                    found.append(Location(outcome.height, index))
+        return found

@@ -6,25 +6,28 @@ import itertools
 import json
 import os
 import shutil
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
 
-from consensus.messages import Proposal
 from consensus.ports import Persist, Restored, Store
-from ledger.validators import NULL_VALUE, Round, Value, Vote, VoteKind
-from ledger.values import Digest, Epoch, Signature, View
+from ledger.block import Block
+from ledger.validators import Round, VoteKind
+from ledger.values import Digest, Epoch, View
+from node.home import Records
 from storage import signer
-from storage.chain import ChainStore
-from storage.kv import MemoryStore
+from storage.kv import KeyValueStore, MemoryStore
 from storage.leveldb import LevelDBStore
 from storage.schema import IDENTITY_KEY, SCHEMA_VERSION, VOTES, encode_round
 from storage.signer import (
     CERTIFICATE_VIEWS_KEPT,
     PRUNED_MAX,
     Identity,
-    VoteStore,
+    Session,
     begin_session,
     create_database,
     initialise,
@@ -32,25 +35,13 @@ from storage.signer import (
     open_database,
     read_marker,
 )
-from tests.unit.storage.builders import CHAIN, Chain, FailingStore, make_certificate, refused
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-    from typing import Any
-
-    from ledger.block import Block
-    from storage.kv import KeyValueStore
-    from storage.signer import Session
-
+from tests.unit.consensus.kit import Net
+from tests.unit.ledger.builders import Chain, written
+from tests.unit.storage.builders import Busy, FailingStore, make_certificate, make_vote, refused
 
 NONCE = bytes(range(16))
-
-
-def make_vote(view: int, kind: VoteKind, digest: Digest | None = None, *, epoch: int = 0) -> Vote:
-    value = NULL_VALUE if digest is None else Value(View(view - 1), digest)
-    signature = Signature(bytes([view % 256]) * 64)
-    return Vote(kind, Epoch(epoch), View(view), value, 2, signature)
+WORLD = Chain()
+CHAIN, FIRST = WORLD.chain_id, (WORLD.base, WORLD.steps[0].outcome)
 
 
 def at(view: int, *, epoch: int = 0) -> Round:
@@ -61,78 +52,48 @@ def no_block(digest: Digest) -> Block:
     raise AssertionError(f"asked for block {digest.hex()}, which the effect does not name")
 
 
-class Node:
-    """A store with genesis, and its vote store; ``restart`` reads it again."""
-
-    def __init__(self, *, rejoin: bool = False) -> None:
-        self.chain, self.store = Chain(), MemoryStore()
-        genesis = self.chain.steps[0]
-        initialise(self.store, CHAIN, genesis.block.header, genesis.outcome, rejoin=rejoin)
-        self.restart()
-
-    def restart(self) -> None:
-        self.blocks = ChainStore(self.store, CHAIN)
-        self.votes = VoteStore(self.store, self.blocks)
-
-    def persist(self, effect: Persist, *blocks: Block) -> None:
-        batch = self.store.batch()
-        by_hash = dict(zip(effect.blocks, blocks, strict=True))
-        self.votes.persist(batch, effect, by_hash.__getitem__ if blocks else no_block)
-        self.store.write(batch)
+class Node(Busy):
+    """A chain as consensus sees it."""
 
     def prune(self, head: Round) -> None:
-        batch = self.store.batch()
-        self.votes.prune(batch, head)
-        self.store.write(batch)
+        with written(self.store) as batch:
+            self.records.votes.prune(batch, head)
 
-
-def test_a_new_node_remembers_genesis_and_nothing_else() -> None:
-    node = Node()
-    genesis = node.chain.steps[0].block.header
-    assert node.votes.restore(nonce=NONCE) == Restored(genesis, nonce=NONCE)
+    def restored(self) -> Restored:
+        """Return what a process that starts now remembers."""
+        return Records(self.store, self.chain_id).votes.restore(nonce=NONCE)
 
 
 def test_everything_persisted_is_restored_after_a_restart() -> None:
     """Own votes, the block they rest on, certificates and the proposal."""
     node = Node()
-    step = node.chain.extend(2)
+    assert node.restored() == Restored(node.base, nonce=NONCE)
+    step = node.extend(2)
     notarize = make_vote(3, VoteKind.NOTARIZE, step.digest)
     nullify = make_vote(2, VoteKind.NULLIFY)
     finalize = make_vote(3, VoteKind.FINALIZE, step.digest)
     notarization = make_certificate(3, step.digest, VoteKind.NOTARIZE)
-    proposal = Proposal(
-        Epoch(0),
-        View(3),
-        Value(View(2), step.digest),
-        step.block.header,
-        b"payload",
-        None,
-        (make_certificate(2, kind=VoteKind.NULLIFY),),
-        None,
-        notarize,
-    )
+    net = Net()
+    proposal = net.proposal(net.block(3), [net.nullification(2)])
     node.persist(Persist(votes=(nullify,)))
-    node.persist(Persist((notarize,), (step.digest,), proposal=proposal), step.block)
-    node.persist(Persist((finalize,), (step.digest,), (notarization,)), step.block)
-    node.restart()
-    restored = node.votes.restore(nonce=NONCE)
+    node.persist(Persist((notarize,), (step.digest,), proposal=proposal))
+    node.persist(Persist((finalize,), (step.digest,), (notarization,)))
+    restored = node.restored()
     assert restored.votes == (nullify, notarize, finalize)
     assert restored.certificates == (notarization,)
     assert restored.proposals == (proposal,)
     assert restored.blocks == (step.block.header,)
-    assert node.blocks.block(step.digest) == step.block
+    assert node.chain.block(step.digest) == step.block
 
 
 def test_the_finalization_of_the_head_or_of_a_later_block_is_restored() -> None:
     node = Node()
-    step = node.chain.extend(1)
+    step = node.extend(1)
     certificate = make_certificate(2, step.digest)
-    batch = node.store.batch()
-    node.blocks.add_finalized(batch, step.digest, step.block, step.outcome, certificate)
-    node.votes.store(batch, Store((certificate,)))
-    node.store.write(batch)
-    node.restart()
-    restored = node.votes.restore(nonce=NONCE)
+    with written(node.store) as batch:
+        node.chain.add_finalized(batch, step.digest, step.block, step.outcome, certificate)
+        node.records.votes.store(batch, Store((certificate,)))
+    restored = node.restored()
     assert (restored.finalized, restored.finalization) == (step.block.header, certificate)
     assert restored.certificates == (certificate,)
 
@@ -142,36 +103,35 @@ def test_the_sign_floor_only_rises() -> None:
     node = Node()
     for floor, expected in ((at(7), at(7)), (at(5), at(7)), (at(1, epoch=1), at(1, epoch=1))):
         node.persist(Persist(sign_floor=floor))
-        assert node.votes.sign_floor == expected
+        assert node.records.votes.sign_floor == expected
         node.restart()
-        assert node.votes.restore(nonce=NONCE).sign_floor == expected
+        assert node.restored().sign_floor == expected
     node.prune(at(900))
-    node.restart()
-    assert node.votes.sign_floor == at(1, epoch=1)
+    assert node.restored().sign_floor == at(1, epoch=1)
 
 
 def test_a_floor_on_its_way_to_the_disk_is_not_lowered_by_the_next_batch() -> None:
     """Batches are filled before earlier ones are written."""
     node = Node()
     raising, pruning = node.store.batch(), node.store.batch()
-    node.votes.persist(raising, Persist(sign_floor=at(50)), no_block)
-    node.votes.prune(pruning, at(10))
+    node.records.votes.persist(raising, Persist(sign_floor=at(50)), no_block)
+    node.records.votes.prune(pruning, at(10))
     node.store.write(raising)
     node.store.write(pruning)
-    node.restart()
-    assert node.votes.sign_floor == at(50)
+    assert node.restored().sign_floor == at(50)
 
 
 def test_only_a_new_sign_floor_ends_the_quarantine() -> None:
     """A node that may have forgotten votes stays silent over restarts."""
-    node = Node(rejoin=True)
+    node = Node()
+    node.store = MemoryStore()
+    initialise(node.store, node.chain_id, node.base, node.steps[0].outcome, rejoin=True)
+    node.restart()
     node.prune(at(3))
     node.persist(Persist(certificates=(make_certificate(4),)))
-    node.restart()
-    assert node.votes.restore(nonce=NONCE).quarantined
+    assert node.restored().quarantined
     node.persist(Persist(sign_floor=at(9)))
-    node.restart()
-    restored = node.votes.restore(nonce=NONCE)
+    restored = node.restored()
     assert (restored.quarantined, restored.sign_floor) == (False, at(9))
 
 
@@ -184,7 +144,7 @@ def test_one_call_prunes_a_bounded_number_and_the_next_goes_on() -> None:
     left = []
     for _ in range(4):
         node.prune(at(settled))
-        restored = node.votes.restore(nonce=NONCE)
+        restored = node.restored()
         assert restored.sign_floor == at(settled)
         left.append(len(restored.votes) - 3)
     assert left == [PRUNED_MAX + 1, 1, 0, 0]
@@ -194,9 +154,8 @@ def test_a_vote_that_cannot_be_read_is_not_skipped() -> None:
     """A node that cannot read its own votes must not start."""
     node = Node()
     node.persist(Persist(votes=(make_vote(1, VoteKind.NULLIFY),)))
-    batch = node.store.batch()
-    batch.put(VOTES.prefix + encode_round(at(1), VoteKind.NULLIFY), b"\x93")
-    node.store.write(batch)
+    with written(node.store) as batch:
+        batch.put(VOTES.prefix + encode_round(at(1), VoteKind.NULLIFY), b"\x93")
     with refused("store_corrupt", "vote"):
         node.restart()
 
@@ -210,12 +169,12 @@ def test_certificates_are_kept_for_a_while_and_late_ones_go_with_the_next_block(
     certificates = tuple(make_certificate(view) for view in (9, 10, 11, kept, kept + 1))
     node.persist(Persist(certificates=certificates))
     node.prune(at(kept))
-    assert node.votes.restore(nonce=NONCE).certificates == certificates[1:]
+    assert node.restored().certificates == certificates[1:]
     node.persist(Persist(certificates=(make_certificate(3),)))
     if is_restarted:
         node.restart()
     node.prune(at(kept))
-    assert node.votes.restore(nonce=NONCE).certificates == certificates[1:]
+    assert node.restored().certificates == certificates[1:]
 
 
 LIFE_STEPS = 9
@@ -231,10 +190,7 @@ class Home:
         self.marker = path / "signer.json"
 
     def create(self, *, rejoin: bool = False) -> None:
-        genesis = Chain().steps[0]
-        create_database(
-            self.data, self.marker, CHAIN, genesis.block.header, genesis.outcome, rejoin=rejoin
-        )
+        create_database(self.data, self.marker, CHAIN, *FIRST, rejoin=rejoin)
 
     def start(self, votes: int = 0) -> str | None:
         """Start, write some votes and stop; return why it must not vote."""
@@ -251,20 +207,14 @@ class Home:
         return marker.signing_writes
 
     def end_quarantine(self) -> None:
-        store = LevelDBStore.open(self.data)
-        batch = store.batch()
-        floor = Round(Epoch(0), View(5))
-        votes = VoteStore(store, ChainStore(store, CHAIN))
-        votes.persist(batch, Persist(sign_floor=floor), lambda digest: pytest.fail(str(digest)))
-        store.write(batch)
-        store.close()
+        with closing(LevelDBStore.open(self.data)) as store, written(store) as batch:
+            Records(store, CHAIN).votes.persist(batch, Persist(sign_floor=at(5)), no_block)
 
 
 def vote(store: KeyValueStore, session: Session) -> None:
     """Do what a node does before a vote leaves."""
-    batch = store.batch()
-    note = session.count_votes(batch)
-    store.write(batch)
+    with written(store) as batch:
+        note = session.count_votes(batch)
     note()
 
 
@@ -315,11 +265,8 @@ def test_a_database_that_is_not_ours_is_refused_and_released(
 ) -> None:
     """It is not counted as a start."""
     home.create()
-    store = LevelDBStore.open(home.data)
-    batch = store.batch()
-    batch.put(IDENTITY_KEY, msgspec.msgpack.encode(identity))
-    store.write(batch)
-    store.close()
+    with closing(LevelDBStore.open(home.data)) as store, written(store) as batch:
+        batch.put(IDENTITY_KEY, msgspec.msgpack.encode(identity))
     for _ in range(2):
         with refused(code, match):
             home.start()
@@ -449,7 +396,7 @@ def test_no_crash_is_taken_for_a_loss(tmp_path: Path, monkeypatch: pytest.Monkey
 
     The first life begins with the database alone: its creation was cut, too.
     """
-    genesis, marker = Chain().steps[0], tmp_path / "signer.json"
+    marker = tmp_path / "signer.json"
 
     def live(store: FailingStore, steps: int) -> tuple[FailingStore, bool]:
         """Live for so many steps; return what is on disk, and whether the life was cut."""
@@ -470,7 +417,7 @@ def test_no_crash_is_taken_for_a_loss(tmp_path: Path, monkeypatch: pytest.Monkey
     for first, second in itertools.product(range(LIFE_STEPS), repeat=2):
         marker.unlink(missing_ok=True)
         store = FailingStore()
-        initialise(store, CHAIN, genesis.block.header, genesis.outcome, rejoin=False)
+        initialise(store, CHAIN, *FIRST, rejoin=False)
         for steps in (first, second):
             store, is_cut = live(store, steps)
             cuts += is_cut
