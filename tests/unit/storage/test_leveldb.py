@@ -9,41 +9,30 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import plyvel
 import pytest
 
-from storage.errors import StorageError, StoreCorrupt
+from storage.errors import StoreCorrupt
 from storage.leveldb import LevelDBStore
+from tests.unit.ledger.builders import written
 from tests.unit.storage.builders import refused
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 BATCHES = 12
 
 
-def fill(path: Path, *, value_bytes: int = 300) -> list[dict[bytes, bytes]]:
+def fill(path: Path) -> list[dict[bytes, bytes]]:
     """Write some batches; return the content after each, the empty store first."""
-    store = LevelDBStore.create(path)
-    content: dict[bytes, bytes] = {}
-    after = [dict(content)]
-    for number in range(BATCHES):
-        changes = {b"k%04d" % number: bytes([number]) * value_bytes, b"last": b"%d" % number}
-        batch = store.batch()
-        for key, value in changes.items():
-            batch.put(key, value)
-        store.write(batch)
-        content |= changes
-        after.append(dict(content))
-    store.close()
+    after: list[dict[bytes, bytes]] = [{}]
+    with closing(LevelDBStore.create(path)) as store:
+        for number in range(BATCHES):
+            changes = {b"k%04d" % number: bytes([number]) * 300, b"last": b"%d" % number}
+            with written(store) as batch:
+                for key, value in changes.items():
+                    batch.put(key, value)
+            after.append(after[-1] | changes)
     return after
-
-
-def content_of(store: LevelDBStore) -> dict[bytes, bytes]:
-    """Read everything, in ascending order."""
-    return dict(store.iterate(b"\x01", b"\xfe"))
 
 
 def only(path: Path, pattern: str) -> Path:
@@ -108,20 +97,13 @@ def test_a_database_that_is_not_whole_is_refused_and_never_replaced(
 
 
 def test_creating_over_anything_is_refused(tmp_path: Path) -> None:
-    """Creation never touches what is there."""
+    """A database, another directory, a file: creation never touches what is there."""
     path = tmp_path / "data"
     after = fill(path)
-    with refused("store_exists"):
-        LevelDBStore.create(path)
-    store = LevelDBStore.open(path)
-    assert content_of(store) == after[-1]
-    store.close()
-    (tmp_path / "other").mkdir()
-    (tmp_path / "other" / "notes").write_text("mine")
-    with refused("store_exists"):
-        LevelDBStore.create(tmp_path / "other")
-    with refused("store_exists"):
-        LevelDBStore.create(tmp_path / "other" / "notes")
+    for taken in (path, tmp_path, path / "CURRENT"):
+        with refused("store_exists"):
+            LevelDBStore.create(taken)
+    assert read(path) == after[-1]
 
 
 def test_a_second_process_on_the_directory_is_told_so(tmp_path: Path) -> None:
@@ -162,18 +144,11 @@ def test_a_directory_of_another_user_is_refused_with_the_reason(tmp_path: Path) 
 FLIPS = 150
 
 
-def read_or_refuse(path: Path, *, reverse: bool) -> dict[bytes, bytes] | StoreCorrupt:
-    """Open and read everything, by range and by key; return it, or the error that names damage."""
-    store = None
-    try:
-        store = LevelDBStore.open(path)
+def read(path: Path, *, reverse: bool = False) -> dict[bytes, bytes]:
+    """Open a database and read everything, by range and by key."""
+    with closing(LevelDBStore.open(path)) as store:
         found = dict(store.iterate(b"\x01", b"\xfe", reverse=reverse))
         assert {key: store.get(key) for key in found} == found
-    except StoreCorrupt as error:
-        return error
-    finally:
-        if store is not None:
-            store.close()
     return found
 
 
@@ -191,20 +166,18 @@ def test_a_flipped_bit_anywhere_is_never_served(tmp_path: Path, pattern: str) ->
         into_tables(original)
         after = after[-1:]
     name, size = only(original, pattern).name, only(original, pattern).stat().st_size
-    refused = 0
+    refusals = []
     for number in range(FLIPS):
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(original, copy)
         flip(only(copy, pattern), number * size // FLIPS, number % 8)
-        answer = read_or_refuse(copy, reverse=bool(number % 2))
-        if isinstance(answer, StoreCorrupt):
-            assert name in str(answer), number
-            assert "--rejoin" in str(answer)
-            refused += 1
-        else:
-            assert answer in after, number
+        try:
+            assert read(copy, reverse=bool(number % 2)) in after, number
+        except StoreCorrupt as error:
+            refusals.append(str(error))
+    assert all(name in refusal and "--rejoin" in refusal for refusal in refusals)
     # Bits that mean nothing (the filter, padding of the footer) may be flipped freely.
-    assert refused > FLIPS * 0.9
+    assert len(refusals) > FLIPS * 0.9
 
 
 def test_a_table_that_cannot_be_read_at_all_does_not_look_empty(tmp_path: Path) -> None:
@@ -241,32 +214,16 @@ def file_size_limit(limit_bytes: int) -> Iterator[None]:
 @pytest.mark.parametrize("room_bytes", [1, 100, 5_000, 40_000, 70_000])
 def test_a_full_disk_fails_the_write_and_every_later_one(tmp_path: Path, room_bytes: int) -> None:
     """The store never retries; with space back, a restart has every acknowledged batch."""
-    path = tmp_path / "data"
-    store = LevelDBStore.create(path)
-    written = 0
-    size = only(path, "*.log").stat().st_size
-    error: StorageError | None = None
-    with file_size_limit(size + room_bytes):
-        while error is None:
-            batch = store.batch()
-            batch.put(b"k%04d" % written, bytes(1000))
-            try:
-                store.write(batch)
-                written += 1
-            except StorageError as full:
-                error = full
-    assert error.code == "disk_full"
-    batch = store.batch()
-    batch.put(b"later", b"1")
-    with refused("write_failed", match="earlier write failed"):
-        store.write(batch)
-    store.close()
-    store = LevelDBStore.open(path)
-    keys = [key for key, _ in store.iterate(b"\x01", b"\xfe")]
-    assert keys[:written] == [b"k%04d" % number for number in range(written)]
-    assert len(keys) <= written + 1, "only the failed batch itself may have survived"
-    assert b"later" not in keys
-    store.close()
+    path, keys = tmp_path / "data", list[bytes]()
+    with closing(LevelDBStore.create(path)) as store:
+        with file_size_limit(only(path, "*.log").stat().st_size + room_bytes), refused("disk_full"):
+            for number in range(1000):
+                keys.append(b"k%04d" % number)
+                with written(store) as batch:
+                    batch.put(keys[-1], bytes(1000))
+        with refused("write_failed", match="earlier write failed"), written(store) as batch:
+            batch.put(b"later", b"1")
+    assert list(read(path)) in (keys[:-1], keys), "only the failed batch itself may be missing"
 
 
 # --- records of the state in several tables ---------------------------------------------------
