@@ -10,12 +10,12 @@ from __future__ import annotations
 import ast
 import inspect
 import re
-import textwrap
+import sys
 import types
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from functools import cache
-from importlib import metadata
+from itertools import pairwise
 from typing import (
     Annotated,
     Any,
@@ -40,6 +40,7 @@ from node.http.web import (
     MSGPACK_TYPE,
     PAGE_PARAMETERS,
     ROUTES,
+    VERSION,
     Answer,
     Named,
     Page,
@@ -78,24 +79,22 @@ _PLAIN: Final[dict[Any, tuple[str, Schema]]] = {
 """What is one value: its kind in the wire schema, and its JSON Schema."""
 
 
+def field_text(structure: type, field: str) -> str:
+    """Return the docstring under a field of a class, also under an inherited one."""
+    owner = next(base for base in structure.__mro__ if field in inspect.get_annotations(base))
+    return _field_texts(owner.__module__).get((owner.__name__, field), "")
+
+
 @cache
-def field_texts(structure: type) -> Mapping[str, str]:
-    """Return the docstring under each field of a class, also of inherited ones."""
-    texts: dict[str, str] = {}
-    for base in reversed(structure.__mro__[:-1]):
-        try:
-            source = textwrap.dedent(inspect.getsource(base))
-        except (OSError, TypeError):  # a base of the library
-            continue
-        body = ast.parse(source).body[0]
-        assert isinstance(body, ast.ClassDef)
-        for field, text in zip(body.body, body.body[1:], strict=False):
-            match field, text:
-                case (
-                    ast.AnnAssign(target=ast.Name(id=name)),
-                    ast.Expr(value=ast.Constant(value=str(sentence))),
-                ):
-                    texts[name] = " ".join(sentence.split())
+def _field_texts(module: str) -> Mapping[tuple[str, str], str]:
+    """Read all classes of a module at once: to find a single one takes as long."""
+    texts = {}
+    for owner in ast.parse(inspect.getsource(sys.modules[module])).body:
+        if isinstance(owner, ast.ClassDef):
+            for pair in pairwise(owner.body):
+                match pair:
+                    case ast.AnnAssign(ast.Name(field)), ast.Expr(ast.Constant(str(text))):
+                        texts[owner.name, field] = " ".join(text.split())
     return texts
 
 
@@ -144,7 +143,7 @@ class Schemas:
         name = structure.__name__
         if name not in self.components:
             self.components[name] = {}  # it may contain itself
-            hints, texts = get_type_hints(structure, include_extras=True), field_texts(structure)
+            hints = get_type_hints(structure, include_extras=True)
             properties: dict[str, Schema] = {}
             if tag is not None:
                 # Named, because generated code checks the values of named enumerations only: so it
@@ -158,8 +157,8 @@ class Schemas:
                 properties[field] = self.of(kind)
             for field in structure.__struct_fields__:
                 schema = self.of(hints[field])
-                if field in texts:
-                    schema = {**schema, "description": texts[field]}
+                if text := field_text(structure, field):
+                    schema = {**schema, "description": text}
                 properties[field] = schema
             self.components[name] = {
                 "type": "object",
@@ -218,7 +217,7 @@ def openapi_document() -> Schema:
         "openapi": "3.1.0",
         "info": {
             "title": "MBI node",
-            "version": metadata.version("mbi-node"),
+            "version": VERSION,
             "description": DESCRIPTION,
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
@@ -338,9 +337,9 @@ def _kind(tag: int, structure: type[Struct]) -> Kind:
 
 
 def _wire_fields(structure: type[Struct]) -> list[Field]:
-    hints, texts = get_type_hints(structure, include_extras=True), field_texts(structure)
+    hints = get_type_hints(structure, include_extras=True)
     return [
-        Field(name=name, type=_wire_type(hints[name]), description=texts.get(name, ""))
+        Field(name=name, type=_wire_type(hints[name]), description=field_text(structure, name))
         for name in structure.__struct_fields__
     ]
 

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from importlib import metadata
 from typing import Any, Final, Literal
 
 from aiohttp import web
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 
-from ledger.genesis import genesis_document
 from ledger.network import Parameters
 from ledger.validators import Chamber, Validator, ValidatorSet, Vote
 from ledger.values import Digest, Height, PublicKey, TimeMs
@@ -16,7 +14,7 @@ from node import mempool as limits
 from node.clock import now_ms
 from node.http.problems import DATA_HEADERS, NotFound, NotReady
 from node.http.transactions import name_of_organisation
-from node.http.web import Answer, get, writer_of
+from node.http.web import VERSION, Answer, get, writer_of
 from node.node import Node
 from node.progress import STEP_MS, reason_of
 
@@ -59,7 +57,7 @@ async def status(node: Node) -> Status:
         node.home.config,
         head.header,
         role="observer" if node.engine.config.me is None else "validator",
-        version=metadata.version("mbi-node"),
+        version=VERSION,
         network=node.genesis.network,
         dev=node.genesis.dev,
         chain_id=node.chain_id,
@@ -75,7 +73,8 @@ async def status(node: Node) -> Status:
 @get("/v1/genesis")
 async def genesis(node: Node) -> dict[str, Any]:
     """Return the genesis file, whose canonical form hashes to the chain id."""
-    return genesis_document(node.genesis)
+    # From the disk, piece by piece: it may have a million records.
+    return web.FileResponse(node.home.path / "genesis.json", headers=DATA_HEADERS)  # type: ignore[return-value]
 
 
 class Check(Answer):

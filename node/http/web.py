@@ -21,6 +21,7 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cache
 from hashlib import sha256
+from importlib import metadata
 from typing import (
     Annotated,
     Any,
@@ -45,6 +46,7 @@ from ledger.forms import form_of, parse_decimal, parse_hex, record_to_json
 from ledger.values import AMOUNT_MAX, DIGEST_BYTES, Address, Digest, parse_address
 from node.http.problems import DATA_HEADERS, InvalidCursor, InvalidParameter
 
+VERSION: Final = metadata.version("mbi-node")
 JSON_TYPE: Final = "application/json"
 MSGPACK_TYPE: Final = "application/msgpack"
 PAGE_ITEMS: Final = 20

@@ -2,28 +2,31 @@
 
 from __future__ import annotations
 
+import ast
 import asyncio
 import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
+from unittest.mock import patch
 
 import pytest
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
 from ledger.execution import BlockExecution
+from ledger.genesis import parse_genesis
 from ledger.values import format_address
 from mbi.wallet import operation
 from node.clock import now_ms
+from node.http import openapi
 from node.http.blocks import epochs
-from node.http.openapi import openapi_document
 from node.http.problems import problem_kinds
 from node.http.web import PageRequest
 from tests.unit.http.conftest import Served
 from tests.unit.node.stored_chain import StoredChain
 
-DOCUMENT: Final = openapi_document()
+DOCUMENT: Final = openapi.openapi_document()
 READS: Final = {
     path: methods["get"] for path, methods in DOCUMENT["paths"].items() if "get" in methods
 }
@@ -74,6 +77,24 @@ def test_document_is_for_generators() -> None:
             assert named == places, path
     used = {text.split('"')[0] for text in json.dumps(DOCUMENT).split("#/components/schemas/")[1:]}
     assert used <= DOCUMENT["components"]["schemas"].keys()
+
+
+@pytest.mark.parametrize("path", ["/openapi.json", "/v1/schema"])
+def test_first_description_reads_each_source_once(served: Served, path: str) -> None:
+    """A whole file was parsed for each class and each of its bases: no vote left for 2 s."""
+    for function in vars(openapi).values():
+        if hasattr(function, "cache_clear"):
+            function.cache_clear()
+    with patch("ast.parse", wraps=ast.parse) as parse:
+        served.api.get(path)
+    assert 0 < parse.call_count == len({call.args[0] for call in parse.call_args_list})
+
+
+def test_genesis_is_not_written_anew_for_whoever_asks(served: Served) -> None:
+    """It may have a million records."""
+    with patch("ledger.genesis.record_to_json", side_effect=AssertionError):
+        answer = served.api.request("GET", "/v1/genesis")
+    assert parse_genesis(answer.body) == served.node.genesis
 
 
 def test_members_of_a_union_are_told_apart_by_named_types() -> None:

@@ -39,7 +39,8 @@ class Served(StoredChain):
         super().__init__(lag=0)
         port = free_port(1)
         self.url = f"http://127.0.0.1:{port}"
-        self.home = cast("Any", SimpleNamespace(config=NodeConfig(http=HttpConfig(port=port))))
+        config = NodeConfig(http=HttpConfig(port=port))
+        self.home = cast("Any", SimpleNamespace(config=config, path=GENESIS.parent))
         self.prover = Prover(self.chain, self.chain_id)
         self.metrics = Metrics(cast("Any", self))
         self.progress = self
