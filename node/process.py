@@ -119,7 +119,9 @@ async def _serve(node: Node, environment: Mapping[str, str], *, watch_parent: bo
             await stop.wait()
             log.info("stopping", extra={"height": node.progress.height})
             deadline = loop.call_later(STOP_SECONDS_MAX, os._exit, 1)
-            for task in (api, running, watcher):
+            api.cancel()
+            await asyncio.wait([api])  # requests that are under way need the node for their answers
+            for task in (running, watcher):
                 task.cancel()
         deadline.cancel()
     finally:

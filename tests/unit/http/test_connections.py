@@ -6,13 +6,16 @@ import asyncio
 import logging
 import re
 import socket
-from contextlib import suppress
+from contextlib import closing, suppress
 from http.client import HTTPResponse
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from node.http import server
+from node.intake import SubmitResult
+from tests.cluster.cluster import free_port
 from tests.unit.http.conftest import Served
 from tests.unit.waiting import wait_until
 
@@ -240,3 +243,31 @@ def test_a_request_ends_with_its_connection(
     with served.connect(post(b"x", header)):
         wait_until(lambda: bool(waiting))
     wait_until(lambda: not waiting)
+
+
+@pytest.mark.parametrize("header", [b"", b"Via: a proxy\r\n"])
+async def test_a_post_that_is_under_way_is_answered_before_the_server_ends(
+    served: Served, monkeypatch: pytest.MonkeyPatch, header: bytes
+) -> None:
+    async def submit(wires: object) -> list[SubmitResult]:
+        serving.cancel()
+        assert await idle.read() == b"", "who has its answer is not waited for"
+        return [SubmitResult(None, "rejected", "mempool_full")]
+
+    async def connect() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        while True:
+            with suppress(ConnectionRefusedError):
+                return await asyncio.open_connection(http.host, http.port)
+
+    home = served.node.home
+    http = replace(home.config.http, port=free_port(1))
+    monkeypatch.setattr(home, "config", replace(home.config, http=http))
+    monkeypatch.setattr(served.node.intake, "submit", submit)
+    serving = asyncio.create_task(server.serve(served.node))
+    (idle, silent), (answer, asking) = await connect(), await connect()
+    with closing(silent), closing(asking):
+        silent.write(GET + b"\r\n")
+        await idle.readuntil(b"}")
+        asking.write(post(b"x", header))
+        await asyncio.wait([serving])
+        assert (await answer.read()).startswith(b"HTTP/1.1 503 ")
