@@ -199,8 +199,8 @@ ADDRESS_PREFIX: Final = "mbi"
 ADDRESS_TEXT_LENGTH: Final = len(ADDRESS_PREFIX) + 1 + 32 + 6
 """Prefix, separator, 160 bits in groups of five, checksum."""
 
-_ALPHABET: Final = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
-_VALUES: Final = {character: value for value, character in enumerate(_ALPHABET)}
+BECH32: Final = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
+_VALUES: Final = {character: value for value, character in enumerate(BECH32)}
 _GENERATORS: Final = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
 _BECH32M: Final = 0x2BC830A3
 _PREFIX_VALUES: Final = (
@@ -231,7 +231,7 @@ def format_address(address: Address) -> str:
     data = [number >> shift & 31 for shift in range(155, -1, -5)]
     checksum = _polymod(_PREFIX_VALUES + data + [0] * 6) ^ _BECH32M
     data += [checksum >> shift & 31 for shift in range(25, -1, -5)]
-    return f"{ADDRESS_PREFIX}1" + "".join([_ALPHABET[value] for value in data])
+    return f"{ADDRESS_PREFIX}1" + "".join([BECH32[value] for value in data])
 
 
 def parse_address(text: str) -> Address:
@@ -243,7 +243,7 @@ def parse_address(text: str) -> Address:
         raise InvalidAddress(f"expected an address that begins with {ADDRESS_PREFIX}1, got {shown}")
     data = [_VALUES.get(character, -1) for character in text[len(ADDRESS_PREFIX) + 1 :]]
     if -1 in data:
-        raise InvalidAddress(f"expected only the characters {_ALPHABET} after mbi1, got {shown}")
+        raise InvalidAddress(f"expected only the characters {BECH32} after mbi1, got {shown}")
     if _polymod(_PREFIX_VALUES + data) != _BECH32M:
         raise InvalidAddress(f"wrong checksum, mistyped address? got {shown}")
     number = 0

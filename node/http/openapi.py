@@ -34,7 +34,7 @@ from msgspec.structs import fields
 
 from ledger.instruments import EVENT_NAMES, OPERATIONS, RECORDS
 from ledger.values import Address, Amount, Nonce, Wire, name_of
-from node.http.problems import ProblemDocument
+from node.http.problems import NotFound, ProblemDocument, ProblemKind, problem_kinds
 from node.http.web import (
     JSON_TYPE,
     MSGPACK_TYPE,
@@ -365,3 +365,21 @@ def _wire_type(annotation: Any) -> dict[str, Any]:
         return {"kind": "choice", "names": {one.name.lower(): one.value for one in annotation}}
     fields = [{"name": one.name, "type": one.type} for one in _wire_fields(annotation)]
     return {"kind": "record", "fields": fields}
+
+
+# --- Texts that explain an answer -----------------------------------------------------------------
+
+
+@get("/v1/problems")
+async def problems(node: Node) -> dict[str, list[ProblemKind]]:
+    """List every error code."""
+    return {"items": list(problem_kinds().values())}
+
+
+@get("/v1/problems/{code}")
+async def problem(node: Node, code: str) -> ProblemKind:
+    """Say what an error code means and what to do."""
+    kind = problem_kinds().get(code)
+    if kind is None:
+        raise NotFound("no such code; /v1/problems lists them all")
+    return kind

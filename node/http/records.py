@@ -1,15 +1,18 @@
 """What the state holds: accounts with their statements, assets with their holders, and the rest.
 
 A list of each kind of record follows from its class. What is of an earlier time is worked out from
-the present state and the events since, so it is bounded by how much has happened.
+the present state and the events since, so it is bounded by how much has happened. Last comes
+the search for all of it.
 """
 
 from __future__ import annotations
 
 import asyncio
+import re
 from bisect import bisect_left
 from collections import Counter
-from itertools import islice
+from collections.abc import Iterator
+from itertools import chain, islice
 from typing import Any, Final, Literal
 
 from ledger.accounts import Account
@@ -20,7 +23,7 @@ from ledger.instrument import Record
 from ledger.instruments import COLLECTIONS
 from ledger.organisations import Organisation
 from ledger.settlements import HoldOrdered, Settlement
-from ledger.values import Address, Amount, Digest, Height, TimeMs, format_address
+from ledger.values import BECH32, Address, Amount, Digest, Height, TimeMs, format_address
 from node.http.openapi import description_of
 from node.http.problems import InvalidCursor, NotFound, TooLongAgo
 from node.http.transactions import (
@@ -44,10 +47,12 @@ from node.http.web import (
 )
 from node.node import Node
 from storage.index import parts
-from storage.schema import Location, Topic
+from storage.schema import TRANSACTION, Location, Topic
 
 LOOKED_AT_MAX: Final = 1000
 """Transactions or accounts that one request goes through: some 0.1 s, in slices."""
+FOUND_MAX: Final = 8
+"""Results of a search."""
 
 
 # --- Accounts -------------------------------------------------------------------------------------
@@ -407,3 +412,60 @@ async def orders(node: Node, page: PageRequest) -> Page[Ordering]:
         now = {id.hex(): node.state.record(Settlement.key(id)) for id in ids}
         items.append(Ordering.of(item, orders=now))
     return Page(items, found.last)
+
+
+# --- Search ---------------------------------------------------------------------------------------
+
+
+class Found(Answer):
+    """Something whose name, id or number begins with what was searched for."""
+
+    kind: str
+    name: str
+    page: str
+    """Where the explorer of this node shows it."""
+
+
+@get("/v1/search")
+async def search(node: Node, q: str) -> dict[str, list[Found]]:
+    """Find blocks, transactions, accounts, organisations, assets and titles by beginnings."""
+    found = islice(dict.fromkeys(_matches(node, q.strip())), FOUND_MAX)
+    return {"items": [Found(kind=kind, name=name, page=page) for kind, name, page in found]}
+
+
+def _matches(node: Node, text: str) -> Iterator[tuple[str, str, str]]:
+    """Yield kind, name and page; only what is few is looked through by names."""
+    digits = text.replace(",", "")
+    height = int(digits) if re.fullmatch("[0-9]{1,15}", digits) else None
+    if re.fullmatch("[0-9a-f]{64}", text):
+        digest = Digest(bytes.fromhex(text))
+        height = node.chain.height_of(digest)
+        if node.mempool.get_by_id(digest):
+            yield "Transaction", text, f"/tx/{text}"
+    if height is not None and height <= node.progress.height:
+        yield "Block", f"Block {height:,}", f"/block/{height}"
+    for key in node.state.keys(Organisation.prefix):
+        one = node.state.record(key)
+        if isinstance(one, Organisation) and _fits(text, f"{one.id} {one.name}"):
+            yield "Organisation", one.name, f"/organisations#{one.id}"
+    for address, name in node.home.config.http.names.items():
+        if _fits(text, name):
+            yield "Account", name, f"/account/{address}"
+    first = islice(node.state.keys(Asset.prefix), LOOKED_AT_MAX)
+    exact = [Asset.key(text)] if node.state.asset(text) else []
+    for key in chain(exact, islice(node.state.keys(Asset.key(text)), FOUND_MAX), first):
+        if _fits(text, asset := key[1:].decode()):
+            yield "Title" if ":" in asset else "Asset", asset, f"/asset/{asset}"
+    if re.fullmatch(f"mbi1[{BECH32}]{{4,38}}", text):
+        lowest = sum(BECH32.index(letter) << 155 - 5 * at for at, letter in enumerate(text[4:36]))
+        for key in islice(node.state.keys(Account.prefix, lowest.to_bytes(20)[:-1]), FOUND_MAX):
+            if (address := format_address(Address(key[1:]))).startswith(text):
+                yield "Account", address, f"/account/{address}"
+    if re.fullmatch("[0-9a-f]{6,64}", text):
+        low, high = (TRANSACTION + bytes.fromhex(text.ljust(64, digit)) for digit in "0f")
+        for key, _ in node.home.store.iterate(low, high + b"\0", limit=FOUND_MAX):
+            yield "Transaction", key[1:].hex(), f"/tx/{key[1:].hex()}"
+
+
+def _fits(wanted: str, name: str) -> bool:
+    return re.search(rf"\b{re.escape(wanted)}", name, re.IGNORECASE) is not None

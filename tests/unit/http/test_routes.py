@@ -144,7 +144,7 @@ def test_pages_of_a_list_are_the_list(served: Served, path: str) -> None:
         ("/v1/transactions/" + "A" * 64, "invalid_parameter", "lower-case hex"),
         ("/v1/blocks/999999", "not_found", "latest has height"),
         ("/v1/nothing", "not_found", "/openapi.json"),
-        ("/explorer/%2e%2e/pages.py", "not_found", "no file"),
+        ("/explorer/%2e%2e/server.py", "not_found", "no file"),
         ("/explorer/%00.js", "not_found", "no file"),
     ],
 )
