@@ -111,8 +111,6 @@ def address_of(public_key: PublicKey) -> Address:
 class AccountExists(ExecutionError):
     """The address of the new account is taken."""
 
-    code = "account_exists"
-
 
 class AccountRegistered(Event, frozen=True, tag=1):
     """An organisation admitted a new account."""

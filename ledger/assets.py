@@ -134,67 +134,45 @@ _ACCOUNT, _ASSET, _HOLDING = Account.prefix, Asset.prefix, Holding.prefix
 class ForeignIssuer(ExecutionError):
     """The issuer of an asset must be an account of the organisation that creates it."""
 
-    code = "foreign_issuer"
-
 
 class AssetExists(ExecutionError):
     """The id of the new asset is taken."""
-
-    code = "asset_exists"
 
 
 class SupplyOverflow(ExecutionError):
     """The supply would exceed the largest amount."""
 
-    code = "supply_overflow"
-
 
 class SelfTransfer(ExecutionError):
     """Source and receiver are the same account."""
-
-    code = "self_transfer"
 
 
 class HolderNotAuthorised(ExecutionError):
     """The asset's issuer has not authorised this account to hold it."""
 
-    code = "holder_not_authorised"
-
 
 class TransferLimitExceeded(ExecutionError):
     """The amount is above the asset's limit for one transfer."""
-
-    code = "transfer_limit_exceeded"
 
 
 class DayLimitExceeded(ExecutionError):
     """The account's transfers of this UTC day would be above the asset's limit."""
 
-    code = "day_limit_exceeded"
-
 
 class MemoRequired(ExecutionError):
     """The asset may be transferred only with a memo."""
-
-    code = "memo_required"
 
 
 class ConsentMissing(ExecutionError):
     """Somebody who holds a charge or caveat on the title has not signed."""
 
-    code = "consent_missing"
-
 
 class WrongClass(ExecutionError):
     """Titles are registered, not minted, and end as a whole; other assets are no titles."""
 
-    code = "wrong_class"
-
 
 class SandboxExceeded(ExecutionError):
     """The asset, its supply or its holders are more than the sandbox licence allows."""
-
-    code = "sandbox_exceeded"
 
 
 class AssetCreated(Event, frozen=True, tag=4):

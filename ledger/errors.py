@@ -8,6 +8,7 @@
     ├── BlockError             a block that is invalid whatever the state is
     └── GenesisError           a genesis file that describes no network
 
+The code of ``AssetUnknown`` is ``asset_unknown``, and receipts hold it: such a name is protocol.
 ``permanent`` tells whether the same bytes can never become acceptable. ``InvariantViolation`` is
 not in the tree: it means the node itself is wrong, is never caught, and stops the process. The
 table of codes is normative: ``docs/protocol.md``, Error codes.
@@ -15,7 +16,13 @@ table of codes is normative: ``docs/protocol.md``, Error codes.
 
 from __future__ import annotations
 
+import re
 from typing import ClassVar
+
+
+def name_of(kind: type) -> str:
+    """Return the name of a class in JSON, on the command line and in the documents."""
+    return re.sub(r"(?<!^)(?=[A-Z])", "_", kind.__name__).lower()
 
 
 class LedgerError(Exception):
@@ -24,14 +31,17 @@ class LedgerError(Exception):
     code: ClassVar[str] = "ledger_error"
     permanent: ClassVar[bool] = True
 
+    def __init_subclass__(cls) -> None:
+        """Make the name the code, unless the class states one or is a branch of the tree."""
+        if "code" not in vars(cls) and not cls.__name__.endswith("Error"):
+            cls.code = name_of(cls)
+
 
 class InvariantViolation(Exception):
     """A rule that the code itself guarantees is broken: stop the node at once, never continue."""
 
     def __init__(self, invariant: str, detail: str = "") -> None:
         super().__init__(f"invariant {invariant} is broken: {detail}" if detail else invariant)
-        self.invariant = invariant
-        """Stable name of the broken rule."""
 
 
 class StateUnreadable(Exception):
@@ -51,19 +61,13 @@ class EncodingError(LedgerError):
 class MalformedEncoding(EncodingError):
     """Not msgpack, or not of the expected type, length or range."""
 
-    code = "malformed_encoding"
-
 
 class NonCanonicalEncoding(EncodingError):
     """Decodes, but differs from the one canonical encoding of its value."""
 
-    code = "non_canonical_encoding"
-
 
 class TooLarge(EncodingError):
     """Longer than the limit; refused before decoding."""
-
-    code = "too_large"
 
 
 # --- Forms of single values -----------------------------------------------------------------------
@@ -76,43 +80,29 @@ class ValueFormError(LedgerError):
 class WeakPublicKey(ValueFormError):
     """Not the canonical encoding of an Ed25519 point of prime order."""
 
-    code = "weak_public_key"
-
 
 class InvalidAddress(ValueFormError):
     """Not the text form of an address."""
-
-    code = "invalid_address"
 
 
 class InvalidText(ValueFormError):
     """Free text that is too long, not NFC, or holds characters that cannot be shown safely."""
 
-    code = "invalid_text"
-
 
 class InvalidName(ValueFormError):
     """An identifier of an organisation or asset outside its alphabet."""
-
-    code = "invalid_name"
 
 
 class InvalidField(ValueFormError):
     """A JSON field of the wrong type, range or name; the message names its path."""
 
-    code = "invalid_field"
-
 
 class InvalidValidatorSet(ValueFormError):
     """The members cannot form a validator set."""
 
-    code = "invalid_validator_set"
-
 
 class InvalidEvidence(ValueFormError):
     """The two votes do not prove a fault."""
-
-    code = "invalid_evidence"
 
 
 # --- Transactions ---------------------------------------------------------------------------------
@@ -125,37 +115,26 @@ class TransactionError(LedgerError):
 class UnsupportedVersion(TransactionError):
     """The version of the transaction is not one that this protocol knows."""
 
-    code = "unsupported_version"
-
 
 class InvalidSigners(TransactionError):
     """The signers are not in strictly ascending order, or not each has one signature."""
-
-    code = "invalid_signers"
 
 
 class InvalidSignature(TransactionError):
     """A signature does not verify."""
 
-    code = "invalid_signature"
-
 
 class InvalidOperation(TransactionError):
     """An operation's fields contradict each other."""
-
-    code = "invalid_operation"
 
 
 class Expired(TransactionError):
     """A final block is later than ``until_ms``."""
 
-    code = "expired"
-
 
 class ValidUntilTooFar(TransactionError):
     """``until_ms`` is further ahead than the validity window."""
 
-    code = "valid_until_too_far"
     permanent = False
 
 
@@ -171,61 +150,41 @@ class ExecutionError(LedgerError):
 class AccountUnknown(ExecutionError):
     """An account that acts or is named is not registered."""
 
-    code = "account_unknown"
-
 
 class AccountSuspended(ExecutionError):
     """A suspended account neither acts nor receives."""
-
-    code = "account_suspended"
 
 
 class InsufficientSignatures(ExecutionError):
     """The signing keys weigh less than the threshold of an acting account."""
 
-    code = "insufficient_signatures"
-
 
 class OrganisationUnknown(ExecutionError):
     """No organisation has this id."""
-
-    code = "organisation_unknown"
 
 
 class NotOrganisationAdmin(ExecutionError):
     """Only the organisation's admin account may do this."""
 
-    code = "not_organisation_admin"
-
 
 class NotIssuer(ExecutionError):
     """Only the asset's issuer may do this."""
-
-    code = "not_issuer"
 
 
 class LicenceMissing(ExecutionError):
     """The organisation holds no licence of this class, or it has ended."""
 
-    code = "licence_missing"
-
 
 class AdminLockout(ExecutionError):
     """The change would leave an organisation without a working admin account."""
-
-    code = "admin_lockout"
 
 
 class AssetUnknown(ExecutionError):
     """No asset has this id."""
 
-    code = "asset_unknown"
-
 
 class InsufficientBalance(ExecutionError):
     """The account holds less of the asset than the operation takes."""
-
-    code = "insufficient_balance"
 
 
 # --- Blocks ---------------------------------------------------------------------------------------
@@ -237,8 +196,6 @@ class BlockError(LedgerError):
 
 class BodyMismatch(BlockError):
     """Count, size or root in the header do not match the transactions."""
-
-    code = "body_mismatch"
 
 
 # --- Genesis --------------------------------------------------------------------------------------

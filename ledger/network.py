@@ -180,31 +180,21 @@ ApprovalsField = Annotated[tuple[Approval, ...], Meta(min_length=1, max_length=2
 class NotAlone(ExecutionError):
     """The operation carries signatures of its own, so it must be the only one of a transaction."""
 
-    code = "not_alone"
-
 
 class ChangeNumber(ExecutionError):
     """Another change has taken effect since this one was signed, or one before it has not yet."""
-
-    code = "change_number"
 
 
 class QuorumMissing(ExecutionError):
     """Too few validators have signed the change; the message names those who have not."""
 
-    code = "quorum_missing"
-
 
 class ValidatorExists(ExecutionError):
     """Two validators of the next set would have one name or one key."""
 
-    code = "validator_exists"
-
 
 class SetTooSmall(ExecutionError):
     """The next set, or one of its chambers, would have fewer members than allowed."""
-
-    code = "set_too_small"
 
 
 class NetworkChanged(Event, frozen=True, tag=9):

@@ -99,31 +99,21 @@ class Licence(Record, frozen=True):
 class OrganisationExists(ExecutionError):
     """The id of the new organisation is taken."""
 
-    code = "organisation_exists"
-
 
 class PowerMissing(ExecutionError):
     """The organisation has not been given this power."""
-
-    code = "power_missing"
 
 
 class ForeignLicence(ExecutionError):
     """Another regulator granted the licence, and it is in force."""
 
-    code = "foreign_licence"
-
 
 class UntilOutOfRange(ExecutionError):
     """The end lies in the past, or further ahead than this may last."""
 
-    code = "until_out_of_range"
-
 
 class SecondAgencyMissing(ExecutionError):
     """One agency alone may not do this, or not for so long, or not again so soon."""
-
-    code = "second_agency_missing"
 
 
 class OrganisationRegistered(Event, frozen=True, tag=13):

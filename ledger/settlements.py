@@ -111,25 +111,17 @@ class Settlement(Record, frozen=True):
 class SettlementExists(ExecutionError):
     """The same terms were proposed before; another salt makes them new."""
 
-    code = "settlement_exists"
-
 
 class SettlementClosed(ExecutionError):
     """There is no such settlement, or it is delivered, cancelled or expired."""
-
-    code = "settlement_closed"
 
 
 class NotParty(ExecutionError):
     """The account has no say in this settlement, or not now."""
 
-    code = "not_party"
-
 
 class WrongSecret(ExecutionError):
     """The secret does not open the lock, or somebody has yet to affirm."""
-
-    code = "wrong_secret"
 
 
 class LegProposed(Event, frozen=True, tag=11):

@@ -70,25 +70,17 @@ class Share(Wire, frozen=True):
 class TitleExists(ExecutionError):
     """The reference is in the register, and stays there for ever."""
 
-    code = "title_exists"
-
 
 class EncumbranceExists(ExecutionError):
     """The title has an encumbrance by this document, or as many as possible."""
-
-    code = "encumbrance_exists"
 
 
 class EncumbranceUnknown(ExecutionError):
     """The title has no encumbrance by this document."""
 
-    code = "encumbrance_unknown"
-
 
 class OwnerMissing(ExecutionError):
     """A charge needs the signatures of owners that have all shares."""
-
-    code = "owner_missing"
 
 
 class TitleRegistered(Event, frozen=True, tag=15):

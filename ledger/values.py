@@ -34,6 +34,7 @@ from ledger.errors import (
     NonCanonicalEncoding,
     TooLarge,
 )
+from ledger.errors import name_of as name_of
 
 DIGEST_BYTES: Final = 32
 ADDRESS_BYTES: Final = 20
@@ -296,11 +297,6 @@ class StrictDecoder(Generic[T]):
         if encode(value) != data:
             raise NonCanonicalEncoding(f"{self._name}: bytes differ from the canonical encoding")
         return value
-
-
-def name_of(kind: type) -> str:
-    """Return the name of a class in JSON, on the command line and in the documents."""
-    return re.sub(r"(?<!^)(?=[A-Z])", "_", kind.__name__).lower()
 
 
 def in_order_of_tags(base: type[S]) -> list[type[S]]:
