@@ -43,8 +43,7 @@ from ledger.values import (
     Amount,
     Digest,
     Nonce,
-    PublicKey,
-    Signature,
+    TimeMs,
     format_address,
     name_of,
     parse_address,
@@ -60,15 +59,14 @@ _SHOWN_CHARACTERS: Final = 64
 _DECIMAL_LENGTH_MAX: Final = 20
 """Digits of 2^64 - 1; a longer number is refused before it is converted."""
 
-# The two mappings below hold values of every field type: that is why they are typed Any.
-ToJson = Callable[[Any], Any]
+# Values of every field type pass through forms: that is why they are typed Any.
 FromJson = Callable[[Any, str], Any]
 
 
 class _Form(NamedTuple):
     """How values of one type are written and read."""
 
-    write: ToJson
+    write: Callable[[Any], Any]
     read: FromJson
 
 
@@ -76,9 +74,7 @@ def _refuse(path: str, expected: str, value: object) -> NoReturn:
     # Containers and large numbers are named, not shown: their text could be of any size and depth.
     if isinstance(value, str):
         shown = repr(value[:_SHOWN_CHARACTERS])
-    elif (
-        value is None or isinstance(value, bool) or (isinstance(value, int) and abs(value) < 2**64)
-    ):
+    elif value is None or (isinstance(value, int) and abs(value) < 2**64):
         shown = repr(value)
     else:
         shown = type(value).__name__
@@ -210,29 +206,40 @@ def _optional_form(form: _Form) -> _Form:
     )
 
 
+def alternatives(annotation: Any) -> list[Any]:
+    """Return the members of a union except None; of any other type, nothing."""
+    is_union = get_origin(annotation) in (types.UnionType, Union)
+    return [one for one in get_args(annotation) if is_union and one is not type(None)]
+
+
+@cache
+def field_types(structure: type[Struct]) -> Mapping[str, Any]:
+    """Return the type of each field, in their order."""
+    hints = get_type_hints(structure, include_extras=True)
+    return {name: hints[name] for name in structure.__struct_fields__}
+
+
 def form_of(annotation: Any) -> _Form:  # annotations are run-time objects of many types
     """Return the form of a field's type."""
     meta = Meta()
     if get_origin(annotation) is Annotated:
-        annotation, *metas = get_args(annotation)
-        meta = next((item for item in metas if isinstance(item, Meta)), meta)
-    if isinstance(annotation, NewType):
-        if annotation in _FORM_OF_NAME:
-            return _FORM_OF_NAME[annotation]
-        if annotation is Amount or annotation is Nonce:
-            return _decimal_form(meta)
+        annotation, meta = get_args(annotation)
+    if annotation is Address:
+        return _Form(format_address, _read_address)
+    if annotation in (Amount, Nonce):
+        return _decimal_form(meta)
+    if annotation in (int, TimeMs):
         return _integer_form(meta)
+    if isinstance(annotation, NewType):
+        return form_of(annotation.__supertype__)
     if get_origin(annotation) is tuple:
         return _list_form(form_of(get_args(annotation)[0]), meta)
-    if get_origin(annotation) in (types.UnionType, Union):
-        members = [member for member in get_args(annotation) if member is not type(None)]
+    if members := alternatives(annotation):
         return _optional_form(form_of(members[0])) if len(members) == 1 else _union_form(members)
     if annotation is bytes and meta.max_length is not None:
         return _hex_form(meta.max_length)
     if annotation is bool:
         return _plain_form(bool, "true or false")
-    if annotation is int:
-        return _integer_form(meta)
     if annotation is str:
         return _sized_form(str, "text of {} to {} characters", meta)
     if issubclass(annotation, IntEnum):
@@ -240,18 +247,9 @@ def form_of(annotation: Any) -> _Form:  # annotations are run-time objects of ma
     return _struct_form(annotation)
 
 
-_FORM_OF_NAME: Final[dict[Any, _Form]] = {
-    Address: _Form(format_address, _read_address),
-    Digest: _hex_form(32),
-    PublicKey: _hex_form(32),
-    Signature: _hex_form(64),
-}
-
-
 @cache
 def _struct_form(structure: type[Struct]) -> _Form:
-    hints = get_type_hints(structure, include_extras=True)
-    forms = {name: form_of(hints[name]) for name in structure.__struct_fields__}
+    forms = {name: form_of(kind) for name, kind in field_types(structure).items()}
 
     def write(value: Struct) -> dict[str, Any]:
         return {name: form.write(getattr(value, name)) for name, form in forms.items()}

@@ -16,7 +16,7 @@ from ledger.forms import parse_decimal, parse_hex
 from ledger.network import EpochRecord
 from ledger.validators import Chamber, Validator, members_of
 from ledger.values import DIGEST_BYTES, STATE_KEY_BYTES_MAX, Digest, Height, TimeMs, encode
-from node.http.problems import NotFound, NotProvableYet
+from node.http.problems import DATA_HEADERS, NotFound, NotProvableYet
 from node.http.records import records_of
 from node.http.transactions import (
     WAIT_S,
@@ -33,7 +33,6 @@ from node.http.web import (
     Seconds,
     Text,
     get,
-    msgpack_response,
     position,
     read_position,
 )
@@ -108,6 +107,11 @@ class BlockDetail(Block):
     receipts_root: Digest
     certificate: Certificate | None
     """None for genesis, and until the next one is stored."""
+
+
+def msgpack_response(body: bytes) -> web.Response:
+    """Return encoded values as an answer."""
+    return web.Response(body=body, content_type=MSGPACK_TYPE, headers=DATA_HEADERS)
 
 
 def _executed(node: Node, reference: int | Digest | None) -> ExecutedBlock:

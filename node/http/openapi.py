@@ -11,27 +11,17 @@ import ast
 import inspect
 import re
 import sys
-import types
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from enum import IntEnum
 from functools import cache
 from itertools import pairwise
-from typing import (
-    Annotated,
-    Any,
-    Final,
-    Literal,
-    NewType,
-    Union,
-    get_args,
-    get_origin,
-    get_type_hints,
-)
+from typing import Annotated, Any, Final, Literal, NewType, get_args, get_origin
 
 from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import fields
 
+from ledger.forms import alternatives, field_types
 from ledger.instruments import EVENT_NAMES, OPERATIONS, RECORDS
 from ledger.values import Address, Amount, Nonce, Wire, name_of
 from node.http.problems import NotFound, ProblemDocument, ProblemKind, problem_kinds
@@ -48,7 +38,7 @@ from node.http.web import (
     Route,
     Text,
     get,
-    json_response,
+    reader_of,
 )
 from node.node import Node
 
@@ -113,9 +103,8 @@ class Schemas:
         """Return the schema of a type's JSON form."""
         origin, parts = get_origin(annotation), get_args(annotation)
         if origin is Annotated:
-            if isinstance(parts[1], Text) and parts[0] is not float:
-                return {"type": "string"}
-            return self.of(parts[0])
+            is_text = isinstance(parts[1], Text) and parts[0] is not float
+            return self.of(str if is_text else parts[0])
         if annotation in _PLAIN:
             return _PLAIN[annotation][1]
         if isinstance(annotation, NewType):
@@ -126,14 +115,12 @@ class Schemas:
             return self.of(parts[0])
         if origin is Page:
             return self._page(parts[0])
-        if origin in (tuple, list, Sequence):
+        if origin in (tuple, list):
             return {"type": "array", "items": self.of(parts[0])}
-        if origin in (dict, Mapping):
+        if origin is dict:
             return {"type": "object", "additionalProperties": self.of(parts[1])}
-        if origin in (Union, types.UnionType):
-            if all(part in (int, float, str) for part in parts):
-                return {"anyOf": [self.of(part) for part in parts]}
-            return self._union([part for part in parts if part is not type(None)], len(parts))
+        if members := alternatives(annotation):
+            return self._union(members)
         if issubclass(annotation, IntEnum):
             return {"type": "string", "enum": [member.name.lower() for member in annotation]}
         return self.record(annotation)
@@ -141,64 +128,55 @@ class Schemas:
     def record(self, structure: type[Struct], tag: str | None = None) -> Schema:
         """Return a reference to a record's schema; with a tag, of a member of a union."""
         name = structure.__name__
-        if name not in self.components:
-            self.components[name] = {}  # it may contain itself
-            hints = get_type_hints(structure, include_extras=True)
-            properties: dict[str, Schema] = {}
-            if tag is not None:
-                # Named, because generated code checks the values of named enumerations only: so it
-                # tells the members of a union apart without any option.
-                self.components[f"{name}Type"] = {"type": "string", "enum": [tag]}
-                properties["type"] = {"$ref": f"#/components/schemas/{name}Type"}
-            # An answer always has all of its fields; who asks may leave some out.
-            is_answer = issubclass(structure, Answer | Wire)
-            optional = [one.name for one in fields(structure) if not (is_answer or one.required)]
-            for field, kind in getattr(structure, "named_by", ()):  # as in Named
-                properties[field] = self.of(kind)
-            for field in structure.__struct_fields__:
-                schema = self.of(hints[field])
-                if text := field_text(structure, field):
-                    schema = {**schema, "description": text}
-                properties[field] = schema
-            self.components[name] = {
-                "type": "object",
-                "description": description_of(structure),
-                "properties": properties,
-                "required": [name for name in properties if name not in optional],
-            }
+        if name in self.components:
+            return self._named(name, self.components[name])
+        properties: dict[str, Schema] = {}
+        if tag is not None:
+            # Named, because generated code checks the values of named enumerations only: so it
+            # tells the members of a union apart without any option.
+            properties["type"] = self._named(f"{name}Type", {"type": "string", "enum": [tag]})
+        for field, kind in getattr(structure, "named_by", ()):  # as in Named
+            properties[field] = self.of(kind)
+        for field, kind in field_types(structure).items():
+            properties[field] = self.of(kind) | _described(field_text(structure, field))
+        # An answer always has all of its fields; who asks may leave some out.
+        required = list(properties)
+        if not issubclass(structure, Answer | Wire):
+            required = [one.name for one in fields(structure) if one.required]
+        schema = {"type": "object", "description": description_of(structure)}
+        return self._named(name, {**schema, "properties": properties, "required": required})
+
+    def _named(self, name: str, schema: Schema) -> Schema:
+        self.components[name] = schema
         return {"$ref": f"#/components/schemas/{name}"}
 
-    def _union(self, members: list[Any], count: int) -> Schema:
+    def _union(self, members: list[Any]) -> Schema:
         if len(members) == 1:
             schema = self.of(members[0])
             if "type" in schema and "enum" not in schema:
                 rest = {word: value for word, value in schema.items() if word != "pattern"}
                 return {**rest, "type": [schema["type"], "null"]}  # no pattern fits null
             return {"anyOf": [schema, {"type": "null"}]}
+        if str in members:
+            return {"anyOf": [self.of(member) for member in members]}
         references = {name_of(member): self.record(member, name_of(member)) for member in members}
         mapping = {name: reference["$ref"] for name, reference in references.items()}
         base = members[0].__base__
         name = "Or".join(one.__name__ for one in members) if base is Wire else base.__name__
-        self.components[name] = {
-            "oneOf": list(references.values()),
-            "discriminator": {"propertyName": "type", "mapping": mapping},
-        }
-        return {"$ref": f"#/components/schemas/{name}"}
+        told_by = {"propertyName": "type", "mapping": mapping}
+        return self._named(name, {"oneOf": list(references.values()), "discriminator": told_by})
 
     def _page(self, item: Any) -> Schema:
         if get_origin(item) is Named:
             (item,) = get_args(item)
-        name = f"{item.__name__}Page"
-        self.components[name] = {
-            "type": "object",
-            "properties": {
-                "items": {"type": "array", "items": self.of(item)},
-                "next_cursor": {"type": ["string", "null"]},
-                "latest_height": self.of(int),
-            },
-            "required": ["items", "next_cursor", "latest_height"],
-        }
-        return {"$ref": f"#/components/schemas/{name}"}
+        kinds = {"items": list[item], "next_cursor": str | None, "latest_height": int}
+        properties = {name: self.of(kind) for name, kind in kinds.items()}
+        schema = {"type": "object", "properties": properties, "required": list(properties)}
+        return self._named(f"{item.__name__}Page", schema)
+
+
+def _described(text: str) -> Schema:
+    return {"description": text} if text else {}
 
 
 @cache
@@ -228,11 +206,9 @@ def openapi_document() -> Schema:
 
 
 def _operation(route: Route, schemas: Schemas, refusal: Schema) -> Schema:
-    success: Schema = {"description": "ok"}
-    if isinstance(route.answer, type) and issubclass(route.answer, web.StreamResponse):
-        success["content"] = {route.media_type: {}}
-    else:
-        success["content"] = {JSON_TYPE: {"schema": schemas.of(route.answer)}}
+    is_own = route.answer in (web.Response, web.StreamResponse)
+    form = {} if is_own else {"schema": schemas.of(route.answer)}
+    success = {"description": "ok", "content": {route.media_type: form}}
     operation: Schema = {
         "operationId": route.function.__name__,
         "summary": inspect.getdoc(route.function),
@@ -250,32 +226,25 @@ def _operation(route: Route, schemas: Schemas, refusal: Schema) -> Schema:
     return operation
 
 
-def _parameters(route: Route, schemas: Schemas) -> list[Schema]:
-    found = []
-    for name, (annotation, item) in route.parameters.items():
-        is_in_path = f"{{{name}}}" in route.path or f"{{{name}:" in route.path
-        if get_origin(annotation) in (Union, types.UnionType):
-            annotation = next(part for part in get_args(annotation) if part is not type(None))
-        parameter = {
+def _parameters(route: Route, schemas: Schemas) -> Iterator[Schema]:
+    for name, (kind, item) in route.parameters.items():
+        yield {
             "name": name,
-            "in": "path" if is_in_path else "query",
+            "in": "path" if name in re.findall(r"{(\w+)", route.path) else "query",
             "required": item.default is item.empty,
-            "schema": schemas.of(annotation),
+            "schema": schemas.of(kind),
+            **_described(reader_of(kind).description),
         }
-        if get_origin(annotation) is Annotated and isinstance(get_args(annotation)[1], Text):
-            parameter["description"] = get_args(annotation)[1].description
-        found.append(parameter)
     if route.is_list:
         for name, text in PAGE_PARAMETERS.items():
             schema = {"type": "integer"} if name == "limit" else {"type": "string"}
-            found.append({"name": name, "in": "query", "description": text, "schema": schema})
-    return found
+            yield {"name": name, "in": "query", "description": text, "schema": schema}
 
 
 @get("/openapi.json")
 async def openapi(node: Node) -> web.Response:
     """Return this document."""
-    return json_response(openapi_document())
+    return Reply(openapi_document())
 
 
 # --- The wire form --------------------------------------------------------------------------------
@@ -313,12 +282,6 @@ class WireSchema(Answer):
 @get("/v1/schema")
 async def schema(node: Node) -> WireSchema:
     """Describe the wire form of operations, events and records, for codecs."""
-    return wire_schema()
-
-
-@cache
-def wire_schema() -> WireSchema:
-    """Return the answer, which is the same as long as the program runs."""
     return WireSchema(
         operations={name_of(kind): _kind(_tag(kind), kind) for kind in OPERATIONS.values()},
         events={name_of(kind): _kind(_tag(kind), kind) for kind in EVENT_NAMES},
@@ -330,18 +293,13 @@ def _tag(structure: type[Struct]) -> int:
     return int(structure.__struct_config__.tag or 0)
 
 
+@cache
 def _kind(tag: int, structure: type[Struct]) -> Kind:
-    return Kind(
-        tag=tag, description=description_of(structure), fields=tuple(_wire_fields(structure))
+    described = tuple(
+        Field(name=name, type=_wire_type(kind), description=field_text(structure, name))
+        for name, kind in field_types(structure).items()
     )
-
-
-def _wire_fields(structure: type[Struct]) -> list[Field]:
-    hints = get_type_hints(structure, include_extras=True)
-    return [
-        Field(name=name, type=_wire_type(hints[name]), description=field_text(structure, name))
-        for name in structure.__struct_fields__
-    ]
+    return Kind(tag=tag, description=description_of(structure), fields=described)
 
 
 def _wire_type(annotation: Any) -> dict[str, Any]:
@@ -353,8 +311,7 @@ def _wire_type(annotation: Any) -> dict[str, Any]:
         return _wire_type(parts[0])
     if isinstance(annotation, NewType):
         return _wire_type(annotation.__supertype__)
-    if origin in (Union, types.UnionType):
-        present = [part for part in parts if part is not type(None)]
+    if present := alternatives(annotation):
         if len(present) == 1:
             return {**_wire_type(present[0]), "optional": True}
         members = {name_of(one): {"tag": _tag(one), **_wire_type(one)} for one in present}
@@ -363,7 +320,7 @@ def _wire_type(annotation: Any) -> dict[str, Any]:
         return {"kind": "list", "item": _wire_type(parts[0])}
     if issubclass(annotation, IntEnum):
         return {"kind": "choice", "names": {one.name.lower(): one.value for one in annotation}}
-    fields = [{"name": one.name, "type": one.type} for one in _wire_fields(annotation)]
+    fields = [{"name": one.name, "type": one.type} for one in _kind(0, annotation).fields]
     return {"kind": "record", "fields": fields}
 
 

@@ -64,7 +64,6 @@ from node.http.web import (
     Reply,
     Seconds,
     get,
-    json_response,
     position,
     post,
     read_position,
@@ -379,7 +378,8 @@ async def submit_transaction(
         await node.progress.wait_transaction(result.id, min(timeout, WAIT_S_MAX))
         outcome = outcome_of(node, result.id)
     status = 202 if outcome.status == "pending" else 200
-    return Reply(outcome, status, {"Location": f"/v1/transactions/{result.id.hex()}"})
+    place = f"/v1/transactions/{result.id.hex()}"
+    return Reply(writer_of(Outcome)(outcome), status, Location=place)
 
 
 def _outcome(node: Node, result: SubmitResult) -> Outcome:
@@ -416,7 +416,7 @@ async def submit_batch(node: Node, body: list[bytes]) -> Reply[dict[str, list[Ou
     # For those who look at nothing else: the longest wait that is asked for.
     waits = [result.retry_after_s for result in results if result.retry_after_s is not None]
     headers = {"Retry-After": str(max(waits))} if waits else {}
-    return json_response({"items": items}, 200, **headers)  # type: ignore[return-value]
+    return Reply({"items": items}, 200, **headers)
 
 
 class Simulation(Answer):

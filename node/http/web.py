@@ -13,13 +13,11 @@ Refusals are problem documents (``node.http.problems``).
 
 from __future__ import annotations
 
-import binascii
 import inspect
 import re
-import types
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from functools import cache
+from collections.abc import Awaitable, Callable, Sequence
+from functools import cache, partial
 from hashlib import sha256
 from importlib import metadata
 from typing import (
@@ -31,7 +29,6 @@ from typing import (
     NamedTuple,
     Self,
     TypeVar,
-    Union,
     get_args,
     get_origin,
     get_type_hints,
@@ -42,7 +39,14 @@ from aiohttp import web
 from msgspec import Struct
 
 from ledger.errors import LedgerError
-from ledger.forms import form_of, parse_decimal, parse_hex, record_to_json
+from ledger.forms import (
+    alternatives,
+    field_types,
+    form_of,
+    parse_decimal,
+    parse_hex,
+    record_to_json,
+)
 from ledger.values import AMOUNT_MAX, DIGEST_BYTES, Address, Digest, parse_address
 from node.http.problems import DATA_HEADERS, InvalidCursor, InvalidParameter
 
@@ -114,20 +118,20 @@ class Named(NamedTuple, Generic[T]):
     record: T
 
 
-class Reply(NamedTuple, Generic[T]):
-    """An answer with another status than 200, or with headers."""
+class Reply(web.Response, Generic[T]):
+    """Plain JSON values as an answer; for a route that sets status or headers, those of a ``T``."""
 
-    value: T
-    status: int = 200
-    headers: Mapping[str, str] = types.MappingProxyType({})
+    def __init__(self, value: Any, status: int = 200, **headers: str) -> None:
+        body, headers = msgspec.json.encode(value), DATA_HEADERS | headers
+        super().__init__(body=body, status=status, content_type=JSON_TYPE, headers=headers)
 
 
 class Text(NamedTuple):
-    """Reads a parameter that is no plain value; beside the type in ``Annotated``."""
+    """Reads a parameter; beside the type in ``Annotated`` if that is no plain value."""
 
     parse: Callable[[str], Any]
     """Returns the value, or raises a LedgerError or ValueError that says what was expected."""
-    description: str
+    description: str = ""
 
 
 class Body(NamedTuple):
@@ -148,13 +152,10 @@ TEXT_CHARACTERS_MAX: Final = 256
 """Longest text of a path or query; the longest state key has fewer hex digits."""
 
 
-def _literal(choices: tuple[str, ...]) -> Callable[[str], str]:
-    def read(text: str) -> str:
-        if text not in choices:
-            raise ValueError(f"expected {' or '.join(choices)}")
-        return text
-
-    return read
+def _one_of(choices: tuple[str, ...], text: str) -> str:
+    if text not in choices:
+        raise ValueError(f"expected {' or '.join(choices)}")
+    return text
 
 
 def _plain(text: str) -> str:
@@ -163,24 +164,20 @@ def _plain(text: str) -> str:
     return text
 
 
-def reader_of(annotation: Any) -> Callable[[str], Any]:
+def reader_of(annotation: Any) -> Text:
     """Return what reads the text of a parameter of this type."""
-    if get_origin(annotation) in (Union, types.UnionType):
-        annotation = next(item for item in get_args(annotation) if item is not type(None))
     if get_origin(annotation) is Annotated:
-        extra = get_args(annotation)[1]
-        if isinstance(extra, Text):
-            return extra.parse
-        annotation = get_args(annotation)[0]
+        kind, extra = get_args(annotation)
+        return extra if isinstance(extra, Text) else reader_of(kind)
     if get_origin(annotation) is Literal:
-        return _literal(get_args(annotation))
+        return Text(partial(_one_of, get_args(annotation)))
     if annotation is Address:
-        return parse_address
+        return Text(parse_address)
     if annotation is Digest:
-        return lambda text: Digest(parse_hex(text, "a hash", DIGEST_BYTES))
+        return Text(lambda text: parse_hex(text, "a hash", DIGEST_BYTES))
     if annotation is str:
-        return _plain
-    return lambda text: parse_decimal(text, "a number", 0, AMOUNT_MAX)  # heights, epochs, amounts
+        return Text(_plain)
+    return Text(lambda text: parse_decimal(text, "a number", 0, AMOUNT_MAX))  # heights, times
 
 
 def _seconds(text: str) -> float:
@@ -209,11 +206,8 @@ def read_position(page: PageRequest, count: int) -> tuple[int, ...] | None:
 def _page(request: web.Request, texts: dict[str, str]) -> PageRequest:
     """Take the three parameters of a list out of the texts."""
     limit = parse_decimal(texts.pop("limit", str(PAGE_ITEMS)), "limit", 1, AMOUNT_MAX)
-    order = texts.pop("order", None)
-    if order is not None:
-        _literal(("desc", "asc"))(order)
-    cursor = texts.pop("cursor", None)
-    after = None if cursor is None else _read_cursor(request, cursor)
+    order = _one_of(("desc", "asc"), texts.pop("order")) if "order" in texts else None
+    after = _read_cursor(request, texts.pop("cursor")) if "cursor" in texts else None
     return PageRequest(min(limit, PAGE_ITEMS_MAX), after, order)
 
 
@@ -226,7 +220,7 @@ def _fingerprint(request: web.Request) -> bytes:
 def _read_cursor(request: web.Request, text: str) -> bytes:
     try:
         data = urlsafe_b64decode(text + "=" * (-len(text) % 4))
-    except (binascii.Error, ValueError):
+    except ValueError:
         data = b""
     if data[:FINGERPRINT_BYTES] != _fingerprint(request):
         raise InvalidCursor("expected next_cursor of this list with these parameters")
@@ -235,59 +229,33 @@ def _read_cursor(request: web.Request, text: str) -> bytes:
 
 # --- Writing --------------------------------------------------------------------------------------
 
-Writer = Callable[[Any], Any]
-
-
-def _same(value: Any) -> Any:
-    return value
-
 
 @cache
-def writer_of(annotation: Any) -> Writer:
+def writer_of(annotation: Any) -> Callable[[Any], Any]:
     """Return what turns an answer of this type into plain JSON values."""
-    origin, parts = get_origin(annotation), get_args(annotation)
-    if annotation in (int, float, str, bool, Any) or origin is Literal:
-        return _same
+    origin, parts, members = get_origin(annotation), get_args(annotation), alternatives(annotation)
+    if len(members) == 1:
+        given = writer_of(members[0])
+        return lambda value: None if value is None else given(value)
+    if origin is Literal or {*(members or [annotation])} <= {int, float, str, bool, Any}:
+        return lambda value: value
     if annotation is bytes:
         return bytes.hex
     if origin is Named:
         return lambda named: record_to_json(*named)
-    if origin in (Reply, Annotated):
-        return writer_of(parts[0])
-    if origin in (Page, list, Sequence) or (origin is tuple and parts[1:] == (...,)):
+    if origin in (Page, list, tuple):
         item = writer_of(parts[0])
         return lambda values: [item(value) for value in values]
-    if origin in (dict, Mapping):
+    if origin is dict:
         item = writer_of(parts[1])
         return lambda values: {key: item(value) for key, value in values.items()}
-    if origin in (Union, types.UnionType):
-        some = [writer_of(part) for part in parts if part is not type(None)]
-        if len(some) == 1:
-            return lambda value: None if value is None else some[0](value)
-        if all(write is _same for write in some):
-            return _same
     if isinstance(annotation, type) and issubclass(annotation, Answer):
-        hints = get_type_hints(annotation, include_extras=True)
-        fields = [(name, writer_of(hints[name])) for name in annotation.__struct_fields__]
+        fields = [(name, writer_of(kind)) for name, kind in field_types(annotation).items()]
         return lambda value: {
             name: None if (field := getattr(value, name)) is None else write(field)
             for name, write in fields
         }
-    if isinstance(annotation, type) and issubclass(annotation, web.StreamResponse):
-        return _same
     return form_of(annotation).write
-
-
-def json_response(value: Any, status: int = 200, **headers: str) -> web.Response:
-    """Return plain JSON values as an answer."""
-    body = msgspec.json.encode(value)
-    all_headers = {**DATA_HEADERS, **headers} if headers else DATA_HEADERS
-    return web.Response(body=body, status=status, content_type=JSON_TYPE, headers=all_headers)
-
-
-def msgpack_response(body: bytes) -> web.Response:
-    """Return encoded values as an answer."""
-    return web.Response(body=body, content_type=MSGPACK_TYPE, headers=DATA_HEADERS)
 
 
 # --- Routes ---------------------------------------------------------------------------------------
@@ -296,24 +264,21 @@ def msgpack_response(body: bytes) -> web.Response:
 class Route:
     """One function that answers requests, with what its signature says."""
 
-    def __init__(
-        self, method: str, path: str, function: Handler, body: Body | None, media_type: str
-    ) -> None:
-        self.method, self.path, self.function, self.body = method, path, function, body
+    def __init__(self, path: str, function: Handler, body: Body | None, media_type: str) -> None:
+        self.method = "GET" if body is None else "POST"
+        self.path, self.function, self.body = path, function, body
         self.media_type = media_type
         """Of an answer that the function makes itself."""
         hints = get_type_hints(function, include_extras=True)
         self.answer = hints["return"]
-        parameters = list(inspect.signature(function).parameters.values())[1:]
-        self.is_list = any(hints[item.name] is PageRequest for item in parameters)
-        self.takes_request = any(item.name == "request" for item in parameters)
-        self.parameters = {
-            item.name.rstrip("_"): (hints[item.name], item)  # from is a word of Python
-            for item in parameters
-            if item.name not in ("page", "body", "request")
-        }
-        self._readers = {name: reader_of(kind) for name, (kind, _) in self.parameters.items()}
-        self._write = writer_of(self.answer)
+        self.is_list, self.takes_request = "page" in hints, "request" in hints
+        self.parameters: dict[str, tuple[Any, inspect.Parameter]] = {}
+        """Of path and query, each with the type that it has if it is given."""
+        for name, item in inspect.signature(function).parameters.items():
+            if name not in ("node", "page", "body", "request"):
+                (kind,) = alternatives(hints[name]) or [hints[name]]
+                self.parameters[name.rstrip("_")] = kind, item  # from is a word of Python
+        self._readers = {name: reader_of(kind).parse for name, (kind, _) in self.parameters.items()}
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
         """Read the request, call the function, write what it returns."""
@@ -326,17 +291,13 @@ class Route:
         found = await self.function(node, **arguments)
         if isinstance(found, web.StreamResponse):
             return found
-        reply = found if isinstance(found, Reply) else Reply(found)
-        if not isinstance(reply.value, Page):
-            return json_response(self._write(reply.value), reply.status, **reply.headers)
-        items, last = reply.value
-        cursor = None
-        if last is not None:
-            cursor = urlsafe_b64encode(_fingerprint(request) + last).decode().rstrip("=")
-        height = node.progress.height
-        return json_response(
-            {"items": self._write(items), "next_cursor": cursor, "latest_height": height}
-        )
+        write = writer_of(self.answer)
+        if not isinstance(found, Page):
+            return Reply(write(found))
+        cursor, height = None, node.progress.height
+        if found.last is not None:
+            cursor = urlsafe_b64encode(_fingerprint(request) + found.last).decode().rstrip("=")
+        return Reply({"items": write(found.items), "next_cursor": cursor, "latest_height": height})
 
     def _arguments(self, request: web.Request) -> dict[str, Any]:
         """Return what path and query say; raises Problem."""
@@ -366,19 +327,14 @@ ROUTES: Final[list[Route]] = []
 
 def get(path: str, media_type: str = JSON_TYPE) -> Callable[[H], H]:
     """Serve a function at a path."""
-
-    def register(function: H) -> H:
-        ROUTES.append(Route("GET", path, function, None, media_type))
-        return function
-
-    return register
+    return lambda function: _register(path, function, None, media_type)
 
 
 def post(path: str, body: Body) -> Callable[[H], H]:
     """Serve a function that takes a body."""
+    return lambda function: _register(path, function, body, JSON_TYPE)
 
-    def register(function: H) -> H:
-        ROUTES.append(Route("POST", path, function, body, JSON_TYPE))
-        return function
 
-    return register
+def _register(path: str, function: H, body: Body | None, media_type: str) -> H:
+    ROUTES.append(Route(path, function, body, media_type))
+    return function
