@@ -17,6 +17,8 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
+from msgspec import Struct
+
 from ledger.values import Digest, Height, TimeMs
 from node.blocks import TIME_AHEAD_MS_MAX, PoolBlock
 from node.clock import now_ms
@@ -153,18 +155,24 @@ class Progress:
                 await event.wait()
 
 
-@dataclass(frozen=True, slots=True)
-class Check:
-    """One condition of readiness, with the value found and the limit it is held against."""
+class Check(Struct):
+    """One condition under which a transaction sent now becomes final."""
 
     name: str
     ok: bool
     value: str | int | float
     limit: str | int | float
-    detail: str = ""
-    """If not ok: what is the matter, in words that need no other field."""
-    is_local: bool = False
-    """It concerns this node alone: the chain goes on without it."""
+    detail: str
+    """What is the matter, if it is not kept."""
+
+    def __post_init__(self) -> None:
+        if self.ok:
+            self.detail = ""
+
+    @property
+    def is_local(self) -> bool:
+        """Tell whether it concerns this node alone: the chain goes on without it."""
+        return self.name in ("synced", "voting")
 
 
 def reason_of(checks: Iterable[Check]) -> str | None:
@@ -221,18 +229,16 @@ class Readiness:
 
     def _synced(self) -> Check:
         behind = self.network_height() - self._node.progress.height
-        is_synced = behind <= BLOCKS_BEHIND_MAX
-        detail = "" if is_synced else f"{behind:,} blocks behind the highest peer, catching up"
-        return Check("synced", is_synced, behind, BLOCKS_BEHIND_MAX, detail, is_local=True)
+        detail = f"{behind:,} blocks behind the highest peer, catching up"
+        return Check("synced", behind <= BLOCKS_BEHIND_MAX, behind, BLOCKS_BEHIND_MAX, detail)
 
     def _voting(self, is_quarantined: bool) -> Check:
-        if is_quarantined:
-            reason = (
-                "this validator may have forgotten own votes: it casts none until a quorum of "
-                "others has told it from which view on it may, and that view has come"
-            )
-            return Check("voting", False, "quarantined", "allowed", reason, is_local=True)
-        return Check("voting", True, "allowed", "allowed")
+        detail = (
+            "this validator may have forgotten own votes: it casts none until a quorum of "
+            "others has told it from which view on it may, and that view has come"
+        )
+        value = "quarantined" if is_quarantined else "allowed"
+        return Check("voting", not is_quarantined, value, "allowed", detail)
 
     def _clock(self) -> Check:
         """Compare with the latest block: the next is younger, and has no votes before its time."""
@@ -242,15 +248,13 @@ class Readiness:
             f"the latest block is {-(-ahead_ms // 1000):,} s ahead of this machine's clock: set "
             "the clock, or wait until it has caught up"
         )
-        limit_s = TIME_AHEAD_MS_MAX / 1000
-        return Check("clock", is_right, ahead_ms / 1000, limit_s, "" if is_right else detail)
+        return Check("clock", is_right, ahead_ms / 1000, TIME_AHEAD_MS_MAX / 1000, detail)
 
     def _progress(self) -> Check:
         """Notice what none of the other conditions knows."""
         waits_s = round(monotonic() - max(self._rest_s, self._node.progress.advanced_s), 1)
-        is_moving = waits_s <= STANDSTILL_S_MAX
-        detail = "" if is_moving else f"nothing has become final for {waits_s:,.0f} s"
-        return Check("progress", is_moving, waits_s, STANDSTILL_S_MAX, detail)
+        detail = f"nothing has become final for {waits_s:,.0f} s"
+        return Check("progress", waits_s <= STANDSTILL_S_MAX, waits_s, STANDSTILL_S_MAX, detail)
 
 
 def _quorum(status: EngineStatus, validators: ValidatorSet) -> Check:
@@ -270,9 +274,9 @@ def _quorum(status: EngineStatus, validators: ValidatorSet) -> Check:
     )
     is_there, needed = not any(shortfall), validators.missing_for_quorum(0).members
     voting = len(set(status.connected) - set(status.silent))
-    return Check("quorum", is_there, voting, needed, "" if is_there else detail)
+    return Check("quorum", is_there, voting, needed, detail)
 
 
 def _consensus(halted: str | None) -> Check:
-    detail = f"this node has stopped voting for good: {halted}" if halted else ""
+    detail = f"this node has stopped voting for good: {halted}"
     return Check("consensus", halted is None, halted or "running", "running", detail)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Annotated, Any
+from typing import Annotated
 
 from aiohttp import web
 
@@ -134,21 +134,14 @@ def _validators_of(node: Node, signed: Header | messages.Certificate) -> Sequenc
     return record.members
 
 
-def _named(node: Node, found: ExecutedBlock) -> dict[str, Any]:
-    """Return the fields of a block that are not in its records."""
+def block_of(node: Node, found: ExecutedBlock) -> Block:
+    """Return a block as lists and streams show it."""
     members = _validators_of(node, found.header)
     certificate = node.chain.certificate(found.height)
     signed = [] if certificate is None else members_of(messages.signers(certificate))
-    return {
-        "hash": found.block_hash,
-        "proposer": members[found.header.proposer].name,
-        "signers": tuple(members[index].name for index in signed),
-    }
-
-
-def block_of(node: Node, found: ExecutedBlock) -> Block:
-    """Return a block as lists and streams show it."""
-    return Block.of(found, found.header, **_named(node, found))
+    signers = tuple(members[index].name for index in signed)
+    proposer = members[found.header.proposer].name
+    return Block.of(found, found.header, hash=found.block_hash, proposer=proposer, signers=signers)
 
 
 @get("/v1/blocks")
@@ -176,13 +169,8 @@ async def block(node: Node, block: BlockReference, request: web.Request) -> Bloc
         whole = node.chain.block(found.height), node.chain.certificate(found.height)
         body = encode([*whole, found.state_root, found.receipts_root])
         return msgpack_response(body)  # type: ignore[return-value]
-    return BlockDetail.of(
-        found,
-        found.header,
-        **_named(node, found),
-        header_bytes=encode(found.header).hex(),
-        certificate=_certificate(node, found.height),
-    )
+    header, proof = encode(found.header).hex(), _certificate(node, found.height)
+    return BlockDetail.of(block_of(node, found), found, header_bytes=header, certificate=proof)
 
 
 def _certificate(node: Node, height: Height) -> Certificate | None:
@@ -193,13 +181,9 @@ def _certificate(node: Node, height: Height) -> Certificate | None:
     validators = []
     for index, member in enumerate(_validators_of(node, certificate)):
         vote = messages.vote_in(certificate, index)
-        validators.append(
-            Signer.of(
-                member,
-                organisation_name=name_of_organisation(node, member.organisation),
-                signature=None if vote is None else vote.signature.hex(),
-            )
-        )
+        signature = None if vote is None else vote.signature.hex()
+        name = name_of_organisation(node, member.organisation)
+        validators.append(Signer.of(member, organisation_name=name, signature=signature))
     return Certificate.of(
         certificate, certificate.value, height=certified, validators=tuple(validators)
     )
@@ -215,7 +199,7 @@ async def block_transactions(
     (seen,) = read_position(page, 1) or (0,)
     order = range(count)[:: -1 if page.newest_first else 1][seen : seen + page.limit]
     seen += len(order)
-    items = final_transactions(node, found.height, order) if order else []
+    items = list(final_transactions(node, found.height, order))
     return Page(items, position(seen) if seen < count else None)
 
 
@@ -267,9 +251,7 @@ async def epochs(node: Node, page: PageRequest) -> Page[Epoch]:
             continue  # its first block is executed, and on its way to the disk
         opening = node.chain.require_executed(record.opened_height)
         items.append(
-            Epoch.of(
-                record, opening, opening.header, hash=opening.block_hash, validators=record.members
-            )
+            Epoch.of(record, opening.header, hash=opening.block_hash, validators=record.members)
         )
     return Page(items, records.last)
 

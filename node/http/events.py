@@ -19,7 +19,7 @@ from ledger.instruments import event_accounts, event_objects
 from ledger.values import Height, format_address, name_of
 from node.http.blocks import Block, block_of
 from node.http.problems import DATA_HEADERS, InvalidCursor, TooManyStreams
-from node.http.status import Consensus, consensus_of
+from node.http.status import Consensus, consensus
 from node.http.transactions import Transaction, final_transactions
 from node.http.web import Text, get, writer_of
 from node.node import Node
@@ -133,10 +133,8 @@ async def _follow(
     """Yield what happens after a position, for ever, or until the client is too far behind."""
     height, is_live, network, silent_s = after.height, False, b"", 0.0
     while True:
-        if (
-            "consensus" in topics
-            and (seen := encode(writer_of(Consensus)(consensus_of(node)))) != network
-        ):
+        seen = encode(writer_of(Consensus)(await consensus(node))) if "consensus" in topics else b""
+        if seen != network:
             network, silent_s = seen, 0.0
             yield b"event: consensus\ndata: %s\n\n" % seen
         if height > node.progress.height:
@@ -187,14 +185,11 @@ class Feed:
     async def _make(self, height: Height) -> list[Item]:
         node = self._node
         made = [block_item(node, height)]
-        ids = node.chain.transaction_ids(height)
-        for start in range(0, len(ids), SLICE):
-            indices = range(start, min(start + SLICE, len(ids)))
-            for index, found in zip(
-                indices, final_transactions(node, height, indices), strict=True
-            ):
-                made += _transaction_items(Position(height, index), ids[index].hex(), found)
-            await asyncio.sleep(0)
+        count = node.chain.require_executed(height).header.transaction_count
+        for index, found in enumerate(final_transactions(node, height, range(count))):
+            made += _transaction_items(Position(height, index), found)
+            if index % SLICE == 0:
+                await asyncio.sleep(0)
         return made
 
 
@@ -204,9 +199,10 @@ def block_item(node: Node, height: Height) -> Item:
     return _item(Position(height), "block", {"blocks"}, shown)
 
 
-def _transaction_items(place: Position, id: str, found: Transaction) -> Iterator[Item]:
+def _transaction_items(place: Position, found: Transaction) -> Iterator[Item]:
     """Yield a transaction, then its events."""
     shown = writer_of(Transaction)(found)
+    id = shown["id"]
     yield _item(place, "transaction", {"transactions", f"transaction:{id}"}, shown)
     for number, (event, fields) in enumerate(zip(found.events, shown["events"], strict=True)):
         name = name_of(type(event))

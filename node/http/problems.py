@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import inspect
 import secrets
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from functools import cache
-from typing import ClassVar, Final
+from typing import Any, ClassVar, Final
 
 import msgspec
 from aiohttp import web
@@ -61,19 +61,14 @@ class Problem(Exception):
     status: ClassVar[int] = 400
 
     def __init__(
-        self,
-        detail: str,
-        *,
-        code: str | None = None,
-        retry_after_s: int | None = None,
-        extra: Mapping[str, object] | None = None,
+        self, detail: str, code: str | None = None, retry_after_s: int | None = None, **extra: Any
     ) -> None:
         """Say what happened; ``code`` is another part's word for it, ``extra`` more members."""
         super().__init__(detail)
-        self.code, self.extra = code or name_of(type(self)), extra or {}
+        self.code, self.extra = code or name_of(type(self)), extra
         self.headers = {} if retry_after_s is None else {"Retry-After": str(retry_after_s)}
 
-    def response(self) -> web.Response:
+    def response(self, **headers: str) -> web.Response:
         """Return the document, with an id that also stands in the log of a server error."""
         kind = problem_kinds().get(self.code) or problem_kinds()["bad_request"]
         document = ProblemDocument(
@@ -88,7 +83,12 @@ class Problem(Exception):
             body=msgspec.json.encode({**asdict(document), **self.extra}),
             status=kind.status,
             content_type="application/problem+json",
-            headers={**DATA_HEADERS, **self.headers, "X-Request-Id": document.request_id},
+            headers={
+                **DATA_HEADERS,
+                **self.headers,
+                **headers,
+                "X-Request-Id": document.request_id,
+            },
         )
 
 
@@ -98,7 +98,7 @@ def problem_kinds() -> dict[str, ProblemKind]:
     kinds = {}
     for error in _leaves(LedgerError):
         if "code" in vars(error):
-            title, _, _ = _page(error)
+            title, _ = _page(error)
             is_malformed = issubclass(error, EncodingError | ValueFormError)
             advice = (
                 "The same transaction can never be accepted; make a new one."
@@ -107,7 +107,7 @@ def problem_kinds() -> dict[str, ProblemKind]:
             )
             kinds[error.code] = ProblemKind(error.code, 400 if is_malformed else 422, title, advice)
     for problem in Problem.__subclasses__():
-        title, _, advice = _page(problem)
+        title, advice = _page(problem)
         kinds[name_of(problem)] = ProblemKind(name_of(problem), problem.status, title, advice)
     return dict(sorted(kinds.items()))
 
@@ -118,11 +118,11 @@ def _leaves(base: type[LedgerError]) -> Iterator[type[LedgerError]]:
         yield from _leaves(child)
 
 
-def _page(error: type[Exception]) -> tuple[str, str, str]:
+def _page(error: type[Exception]) -> tuple[str, str]:
     """Return the first sentence of a docstring, and what follows after an empty line."""
     text = (inspect.getdoc(error) or error.__name__).replace("``", "")
-    title, gap, advice = text.partition("\n\n")
-    return title.split("\n")[0].rstrip("."), gap, " ".join(advice.split())
+    title, _, advice = text.partition("\n\n")
+    return title.split("\n")[0].rstrip("."), " ".join(advice.split())
 
 
 # --- Codes of the interface itself ----------------------------------------------------------------

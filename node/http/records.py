@@ -276,7 +276,7 @@ async def history(
     seen = read_position(page, 2)
     after = None if seen is None else _location(seen)
     found = node.chain.history(topic, after, page.limit, newest_first=page.newest_first)
-    items = []
+    items: list[Transaction] = []
     for at in found.locations:
         items += final_transactions(node, at.height, [at.index])
         await asyncio.sleep(0)  # each may be in a large block of its own

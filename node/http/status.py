@@ -14,9 +14,9 @@ from node import mempool as limits
 from node.clock import now_ms
 from node.http.problems import DATA_HEADERS, NotFound, NotReady
 from node.http.transactions import name_of_organisation
-from node.http.web import VERSION, Answer, get, writer_of
+from node.http.web import VERSION, Answer, get
 from node.node import Node
-from node.progress import STEP_MS, reason_of
+from node.progress import STEP_MS, Check, reason_of
 
 # --- This node ------------------------------------------------------------------------------------
 
@@ -55,14 +55,13 @@ async def status(node: Node) -> Status:
     head, reason = node.chain.head(), reason_of(node.readiness.checks())
     return Status.of(
         node.home.config,
+        head,
         head.header,
+        node.genesis,
         role="observer" if node.engine.config.me is None else "validator",
         version=VERSION,
-        network=node.genesis.network,
-        dev=node.genesis.dev,
         chain_id=node.chain_id,
         hash=head.block_hash,
-        state_root=head.state_root,
         network_height=node.readiness.network_height(),
         ready=reason is None,
         reason=reason,
@@ -75,17 +74,6 @@ async def genesis(node: Node) -> dict[str, Any]:
     """Return the genesis file, whose canonical form hashes to the chain id."""
     # From the disk, piece by piece: it may have a million records.
     return web.FileResponse(node.home.path / "genesis.json", headers=DATA_HEADERS)  # type: ignore[return-value]
-
-
-class Check(Answer):
-    """One condition under which a transaction sent now becomes final."""
-
-    name: str
-    ok: bool
-    value: str | int | float
-    limit: str | int | float
-    detail: str
-    """What is the matter, if it is not kept."""
 
 
 class Ready(Answer):
@@ -104,11 +92,10 @@ async def health(node: Node) -> dict[str, str]:
 @get("/readyz")
 async def readiness(node: Node) -> Ready:
     """Answer 200 if a transaction sent now becomes final, otherwise 503 with what is the matter."""
-    found = node.readiness.checks()
-    checks, reason = tuple(map(Check.of, found)), reason_of(found)
+    checks = tuple(node.readiness.checks())
+    reason = reason_of(checks)
     if reason is not None:
-        extra = {"ready": False, "checks": writer_of(tuple[Check, ...])(checks)}
-        raise NotReady(reason, extra=extra, retry_after_s=1)
+        raise NotReady(reason, retry_after_s=1, ready=False, checks=checks)
     return Ready(ready=True, checks=checks)
 
 
@@ -262,11 +249,6 @@ _STATES: Final = {"clock": "clock_wrong", "synced": "catching_up"}
 @get("/v1/consensus")
 async def consensus(node: Node) -> Consensus:
     """Say how the network is, who runs it, and who is missing."""
-    return consensus_of(node)
-
-
-def consensus_of(node: Node) -> Consensus:
-    """Return the state of consensus; event streams look at it once a second."""
     engine, members = node.engine.status(), node.engine.config.validators
     failed = next((check for check in node.readiness.checks() if not check.ok), None)
     state: Any = "finalising" if engine.active else "ready"
@@ -349,12 +331,7 @@ class Equivocation(Answer):
 async def evidence(node: Node) -> dict[str, list[Equivocation]]:
     """List the proofs that validators signed against themselves."""
     cases = node.evidence.cases()
-    return {
-        "items": [
-            Equivocation.of(evidence, evidence.first, validator=accused)
-            for evidence, accused in cases
-        ]
-    }
+    return {"items": [Equivocation.of(votes, votes.first, validator=who) for votes, who in cases]}
 
 
 # --- Figures over time ----------------------------------------------------------------------------

@@ -175,12 +175,8 @@ def describe(node: Node, decoded: DecodedTransaction, events: Sequence[AnyEvent]
     body = decoded.transaction
     named: list[Address] = [body.sender]
     for operation in body.operations:
-        values = (getattr(operation, name) for name in operation.__struct_fields__)
-        named += [
-            Address(value)
-            for value in values
-            if type(value) is bytes and len(value) == ADDRESS_BYTES
-        ]
+        values = (one for one in msgspec.structs.astuple(operation) if type(one) is bytes)
+        named += [Address(value) for value in values if len(value) == ADDRESS_BYTES]
     for event in events:
         named += event_accounts(event)
     assets = [getattr(item, "asset", "") for item in (*body.operations, *events)]
@@ -199,13 +195,10 @@ def describe(node: Node, decoded: DecodedTransaction, events: Sequence[AnyEvent]
 def changes_of(events: Iterable[Any]) -> Iterator[BalanceChange]:
     """Yield what events did to balances."""
     for event in events:
-        for account, sign in ((event.loses, "-"), (event.gains, "")):
-            if account:
-                yield BalanceChange(
-                    account=getattr(event, account),
-                    asset=event.asset,
-                    amount=f"{sign}{event.amount}",
-                )
+        for role, sign in ((event.loses, "-"), (event.gains, "")):
+            if role:
+                amount = f"{sign}{event.amount}"
+                yield BalanceChange(account=getattr(event, role), asset=event.asset, amount=amount)
 
 
 def parties_of(node: Node, addresses: Iterable[Address]) -> dict[str, Party]:
@@ -233,12 +226,7 @@ def name_of_organisation(node: Node, organisation: str) -> str:
 
 def decimals_of(node: Node, assets: Iterable[str]) -> dict[str, int]:
     """Return how many places after the point people write amounts of each asset with."""
-    found = {}
-    for id in dict.fromkeys(assets):
-        asset = node.state.asset(id)
-        if asset is not None:
-            found[id] = asset.decimals
-    return found
+    return {id: asset.decimals for id in assets if (asset := node.state.asset(id))}
 
 
 def _body(node: Node, height: Height) -> Block:
@@ -248,17 +236,14 @@ def _body(node: Node, height: Height) -> Block:
     return block
 
 
-def final_transactions(node: Node, height: Height, indices: Iterable[int]) -> list[Transaction]:
-    """Return some transactions of a final block."""
-    block, receipts, found = _body(node, height), node.chain.receipts(height), []
+def final_transactions(node: Node, height: Height, indices: Iterable[int]) -> Iterator[Transaction]:
+    """Yield some transactions of a final block, which is read once for all of them."""
+    block, receipts = _body(node, height), node.chain.receipts(height)
     for index in indices:
         decoded = decode_transaction(node.chain_id, block.transactions[index])
-        fields = {
-            **_final(receipts[index], Location(height, index)),
-            **describe(node, decoded, receipts[index].events),
-        }
-        found.append(Transaction(time_ms=block.header.time_ms, **fields))
-    return found
+        outcome = _final(receipts[index], Location(height, index))
+        about = describe(node, decoded, receipts[index].events)
+        yield Transaction(time_ms=block.header.time_ms, **outcome, **about)
 
 
 def _final(receipt: Receipt, at: Location) -> dict[str, Any]:
@@ -438,13 +423,8 @@ async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     if not all(await node.verifier.in_thread(transaction.signature_items())):
         raise InvalidSignature(f"transaction {transaction.id.hex()}: a signature is not valid")
     receipt, detail = simulate(node.state, transaction, time_ms)
-    return Simulation(
-        height=node.progress.height,
-        would_succeed=receipt.code == OK_CODE,
-        code=receipt.code,
-        detail=detail or None,
-        events=receipt.events,
-    )
+    height, is_ok = node.progress.height, receipt.code == OK_CODE
+    return Simulation.of(receipt, height=height, would_succeed=is_ok, detail=detail or None)
 
 
 # --- Asking ---------------------------------------------------------------------------------------
@@ -470,14 +450,9 @@ async def transactions(node: Node, page: PageRequest) -> Page[Transaction]:
 
 def _waiting(node: Node, entry: Entry) -> TransactionDetail:
     decoded = entry.transaction
-    return TransactionDetail(
-        id=decoded.id,
-        status="pending",
-        detail=node.readiness.reason,
-        times=Times.of(entry),
-        wire=decoded.wire,
-        **describe(node, decoded, ()),
-    )
+    outcome = Outcome(id=decoded.id, status="pending", detail=node.readiness.reason)
+    about = describe(node, decoded, ())
+    return TransactionDetail.of(outcome, times=Times.of(entry), wire=decoded.wire, **about)
 
 
 @get("/v1/mempool/transactions")

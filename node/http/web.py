@@ -47,7 +47,7 @@ from ledger.forms import (
     parse_hex,
     record_to_json,
 )
-from ledger.values import AMOUNT_MAX, DIGEST_BYTES, Address, Digest, parse_address
+from ledger.values import AMOUNT_MAX, DIGEST_BYTES, Address, Digest, Wire, parse_address
 from node.http.problems import DATA_HEADERS, InvalidCursor, InvalidParameter
 
 VERSION: Final = metadata.version("mbi-node")
@@ -249,7 +249,8 @@ def writer_of(annotation: Any) -> Callable[[Any], Any]:
     if origin is dict:
         item = writer_of(parts[1])
         return lambda values: {key: item(value) for key, value in values.items()}
-    if isinstance(annotation, type) and issubclass(annotation, Answer):
+    bases = getattr(annotation, "__mro__", ())
+    if Struct in bases and Wire not in bases:
         fields = [(name, writer_of(kind)) for name, kind in field_types(annotation).items()]
         return lambda value: {
             name: None if (field := getattr(value, name)) is None else write(field)
