@@ -359,11 +359,9 @@ class Mint(Operation, frozen=True, tag=5):
                 raise SandboxExceeded(f"licensed is only {sandbox.asset}")
             if sandbox and supply > sandbox.supply_max:
                 raise SandboxExceeded(f"licensed are {asset.text(sandbox.supply_max)}")
-        key = Holding.key(self.to, asset.id)
-        holding = ledger.holding(key)
-        check_receiver(ledger, asset, self.to, holding)
+        check_receiver(ledger, asset, self.to, ledger.holding(Holding.key(self.to, asset.id)))
         ledger.put(Asset.key(asset.id), replace(asset, supply=supply))
-        ledger.put(key, replace(holding, amount=holding.amount + self.amount))
+        credit(ledger, self.to, asset.id, self.amount)
         return Minted(asset.id, asset.issuer, self.to, self.amount)
 
 

@@ -46,15 +46,13 @@ class Record(Wire, frozen=True):
     @classmethod
     def key(cls, *parts: bytes | int | str) -> bytes:
         """Return the state key of an object: prefix, then what names it; integers in 8 bytes."""
-        encoded = [
-            part
-            if isinstance(part, bytes)
-            else part.encode()
-            if isinstance(part, str)
-            else part.to_bytes(8, "big")
-            for part in parts
-        ]
-        return cls.prefix + b"".join(encoded)
+        key = cls.prefix
+        for part in parts:
+            if isinstance(part, int):
+                key += part.to_bytes(8, "big")
+            else:
+                key += part.encode() if isinstance(part, str) else part
+        return key
 
 
 class AssetClass(IntEnum):

@@ -13,22 +13,12 @@ from typing import TYPE_CHECKING, Any, Final, get_type_hints
 
 from msgspec import Struct
 
-from ledger import (  # noqa: F401 - defines the instruments
-    accounts,
-    assets,
-    network,
-    organisations,
-    records,
-    settlements,
-    titles,
-)
+from ledger import accounts, assets, network, organisations, records, settlements, titles  # noqa: F401 - defines the instruments
 from ledger.assets import HOLDING_ASSET_OFFSET, Asset, Holding
 from ledger.instrument import Event, Operation, Record
 from ledger.values import AMOUNT_MAX, Address, in_order_of_tags, name_of
 
-OPERATIONS: Final[dict[str, type[Operation]]] = {
-    name_of(kind): kind for kind in in_order_of_tags(Operation)
-}
+OPERATIONS: Final = {name_of(kind): kind for kind in in_order_of_tags(Operation)}
 
 RECORDS: Final = {kind.prefix[0]: kind for kind in Record.__subclasses__()}
 """Type of the record under each first byte of a key."""
@@ -38,9 +28,7 @@ COLLECTIONS: Final = {
     if kind.named_by or kind.own_names
 }
 """Type of the records that a query for all of a kind asks for, by its plural."""
-VALUE_RECORDS: Final = frozenset(
-    kind for kind in Record.__subclasses__() if kind.held is not Record.held
-)
+VALUE_RECORDS: Final = {kind for kind in RECORDS.values() if kind.held is not Record.held}
 
 
 def check_supply(writes: Iterable[tuple[bytes, Record | None, Record]]) -> None:
@@ -72,51 +60,39 @@ def check_supply(writes: Iterable[tuple[bytes, Record | None, Record]]) -> None:
             raise ArithmeticError(f"{asset.decode()}: {difference} more is held than its supply")
 
 
-if TYPE_CHECKING:
-    AnyOperation = Operation
-else:
-    AnyOperation = reduce(or_, OPERATIONS.values())  # for the decoder, which reads their tags
-
 EVENT_NAMES: Final[dict[type[Struct], str]] = {
     kind: name_of(kind) for kind in in_order_of_tags(Event)
 }
 """Name of each event in JSON and in subscriptions."""
 
 if TYPE_CHECKING:
+    AnyOperation = Operation
     AnyEvent = Event
-else:
-    AnyEvent = reduce(or_, EVENT_NAMES)  # for the decoder, which reads their tags
+else:  # for the decoder, which reads their tags
+    AnyOperation = reduce(or_, OPERATIONS.values())
+    AnyEvent = reduce(or_, EVENT_NAMES)
 
-_Read = Callable[[Any], tuple[Any, ...]]
-"""Reads fields of an event; their types differ from event to event."""
-
-_OBJECT_FIELDS: Final = frozenset({"asset", "organisation", "settlement"})
-
-
-def _fields(event: type[Struct], names: frozenset[str]) -> tuple[str, ...]:
-    return tuple(name for name in event.__struct_fields__ if name in names)
+_OBJECT_KINDS: Final = {
+    event: [n for n in event.__struct_fields__ if n in ("asset", "organisation", "settlement")]
+    for event in EVENT_NAMES
+}
 
 
-def _accounts(event: type[Struct]) -> tuple[str, ...]:
+def _accounts(event: type[Struct]) -> list[str]:
     """Return the fields that name an account, whatever they are called."""
     types = get_type_hints(event, include_extras=True)
-    return tuple(n for n in event.__struct_fields__ if types[n] in (Address, Address | None))
+    return [n for n in event.__struct_fields__ if types[n] in (Address, Address | None)]
 
 
-def _reader(fields: tuple[str, ...]) -> _Read:
+def _reader(fields: list[str]) -> Callable[[Event], tuple[Any, ...]]:
     # Two paths to the same attribute make attrgetter return a tuple for a single field, too.
-    return attrgetter(*fields, *fields[:1]) if fields else _nothing
-
-
-def _nothing(_event: object) -> tuple[str, ...]:
-    return ()
+    return attrgetter(*fields, *fields[:1]) if fields else lambda _: ()
 
 
 ACCOUNTS_OF: Final = {event: _reader(_accounts(event)) for event in EVENT_NAMES}
 """Reads the accounts of an event of a type, of which some may come twice."""
-OBJECTS_OF: Final = {event: _reader(_fields(event, _OBJECT_FIELDS)) for event in EVENT_NAMES}
+OBJECTS_OF: Final = {event: _reader(kinds) for event, kinds in _OBJECT_KINDS.items()}
 """Reads the ids of the other objects of an event of a type; the first may come twice."""
-_OBJECT_KINDS: Final = {event: _fields(event, _OBJECT_FIELDS) for event in EVENT_NAMES}
 
 
 def event_accounts(event: Event) -> tuple[Address, ...]:
