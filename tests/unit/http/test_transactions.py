@@ -44,12 +44,13 @@ def test_failure_is_final_and_named(served: Served) -> None:
     assert (outcome["status"], outcome["code"]) == ("failed", "insufficient_balance")
 
 
-def test_dead_transaction_is_called_so(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("stage", ["expired", "rejected"])
+def test_dropped_one_says_why(served: Served, monkeypatch: pytest.MonkeyPatch, stage: Any) -> None:
     """It was pending here, and no block can take it any more."""
-    dropped = Dropped("expired", "expired", "its time is over")
+    dropped = Dropped(stage, "a_code", "the same in words")
     monkeypatch.setattr(served.node.mempool, "outcome", lambda _id: dropped)
     found = served.api.get(f"/v1/transactions/{'ab' * 32}")
-    assert (found["status"], found["detail"]) == ("expired", "its time is over")
+    assert (found["status"], found["code"], found["detail"]) == dropped
     assert (found["height"], found["index"]) == (None, None)
 
 
@@ -133,13 +134,6 @@ def test_faucet_makes_the_account_of_a_new_key(served: Served) -> None:
 def test_faucet_refuses_what_it_does_not_understand(served: Served, body: Any) -> None:
     answer = served.api.request("POST", "/dev/faucet", json.dumps(body).encode(), **JSON)
     assert answer.document["code"] == "invalid_body"
-
-
-def test_a_dropped_transaction_says_why(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    dropped = Dropped("rejected", "nonce_used", "another one is final")
-    monkeypatch.setattr(type(served.node.mempool), "outcome", lambda *_: dropped)
-    found = served.api.get(f"/v1/transactions/{'ab' * 32}")
-    assert (found["status"], found["code"], found["detail"]) == dropped
 
 
 def test_who_follows_the_chain_waits_for_the_next_block(served: Served) -> None:
