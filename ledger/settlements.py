@@ -200,6 +200,8 @@ class ProposeSettlement(Operation, frozen=True, tag=10):
         waiting = (*givers, *self.witnesses)
         if actor.address not in {*waiting, *(leg.receiver for leg in self.legs)}:
             raise NotParty("only a party or a witness may propose")
+        for leg in self.legs:
+            ledger.existing_asset(leg.asset)
         terms = Settlement(
             Outcome.OPEN, self.legs, waiting, self.witnesses, self.lock, self.until_ms, False
         )

@@ -163,7 +163,7 @@ class Topic(bytes):
 
     @classmethod
     def _named(cls, kind: int, name: str) -> Topic:
-        value = name.encode()
+        value = name.encode()[:255]  # no id is that long, but what is asked for may be
         return cls(TOPIC + bytes((kind, len(value))) + value)
 
 

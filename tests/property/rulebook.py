@@ -312,6 +312,8 @@ class Rulebook:
         self.ends_within(366, op.until_ms)
         waiting = {leg.giver for leg in op.legs} | {*op.witnesses}
         need(self.who in waiting | {leg.receiver for leg in op.legs}, "not_party")
+        for leg in op.legs:
+            self.asset(leg.asset)
         name = self.propose(op, op.legs, waiting, op.witnesses, op.lock, op.until_ms, False)
         if self.who in waiting - {*op.witnesses}:
             self.affirm(name)

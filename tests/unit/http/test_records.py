@@ -91,6 +91,7 @@ def test_all_that_holders_have_is_the_supply(served: Served) -> None:
     waiting = sum(int(value) for _, value, _ in aside())
     assert sum(int(one["amount"]) for one in holders) == supply - waiting
     assert {"alice", "bob"} <= {one["name"] for one in holders}
+    assert everything(served, f"/v1/history/asset/{250 * 'x'}?") == []
     cancel = operation("cancel_settlement", {"settlement": name})
     served.submit(served.alice.sign([cancel]).wire)
     assert name not in {one for one, _, _ in aside()}
