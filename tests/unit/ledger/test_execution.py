@@ -189,8 +189,8 @@ def admission(chain: Chain, transaction: DecodedTransaction) -> str | None:
 
 @pytest.mark.parametrize("limit", ["transaction_bytes_max", "block_bytes_max"])
 def test_admission_refuses_what_no_block_of_the_network_may_hold(limit: str) -> None:
-    chain = Chain(make_genesis(parameters=replace(DEFAULT_PARAMETERS, **{limit: 1_024})))
-    few, many = ([pay("bob", 1)] * count for count in (1, 30))
+    chain = Chain(make_genesis(parameters=replace(DEFAULT_PARAMETERS, **{limit: 16_384})))
+    few, many = ([pay("bob", 1, "€" * 110)] * count for count in (1, 50))
     assert admission(chain, chain.transaction("alice", *few)) is None
     assert admission(chain, chain.transaction("alice", *many)) == "too_large"
 

@@ -119,6 +119,13 @@ def test_every_part_of_a_genesis_is_in_its_chain_id(path: str, value: object) ->
         ("records.holdings.0.amount", "1001", "bank/MYR: 1 more is held than its supply"),
         ("records.holdings.0.account", ALICE.upper(), "$.records.holdings[0].account: "),
         ("records.holdings.0.account", NOBODY, f"holding {NOBODY}: account"),
+        ("records.holdings.0.asset", "bank/NONE", "holding mbi1"),
+        (
+            "records.anchors",
+            [{"account": ALICE, "reference": "x" * 235, "document": "ab" * 32, "time_ms": 1}],
+            f"anchor {ALICE}: ",
+        ),
+        ("parameters.transaction_bytes_max", 128 * 101, "$.parameters.transaction_bytes_max: "),
     ],
 )
 def test_a_wrong_genesis_names_the_place_and_what_is_allowed(

@@ -143,11 +143,13 @@ def test_used_nonces_and_foreign_validity_windows_are_left_out(bench: Bench) -> 
 
 def test_what_became_too_large_while_it_was_checked_is_left_out() -> None:
     """With it the block would be invalid for everyone, in every view that this node leads."""
-    limits = replace(DEFAULT_PARAMETERS, transaction_bytes_max=1024)
+    limits = replace(DEFAULT_PARAMETERS, transaction_bytes_max=16_384)
     bench = Bench(Chain(make_genesis(parameters=limits)))
     [small] = bench.pend()
-    large = bench.chain.transaction("alice", *[pay("bob", 1)] * 50, until_ms=NOW + 60_000)
-    assert len(large.wire) > 1024
+    large = bench.chain.transaction(
+        "alice", *[pay("bob", 1, "€" * 110)] * 50, until_ms=NOW + 60_000
+    )
+    assert len(large.wire) > 16_384
     bench.mempool.add(large, "bank", TimeMs(NOW))
     header = bench.built().header
     assert (header.transaction_count, header.body_bytes) == (1, len(small.wire))
