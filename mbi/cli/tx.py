@@ -278,6 +278,8 @@ def _build_one(
         earlier = _load(file)
     if not isinstance(earlier, Draft):
         raise UsageError(f"{add_to} is signed already; nothing can be added")
+    if len(earlier.operations) == OPERATIONS_MAX:
+        raise UsageError(f"{add_to} is full with {OPERATIONS_MAX} operations; begin another draft")
     if account not in (None, earlier.sender):
         raise UsageError(f"{add_to} has another sender; name who acts here with --source")
     draft = Draft((*earlier.operations, operation), memo or earlier.memo, earlier.sender)
