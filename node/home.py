@@ -123,7 +123,8 @@ class Records:
         The present one may have been longer before.
         """
         head = self.chain.head()
-        since_ms = head.header.time_ms - VALIDITY_WINDOW_MS_MAX
+        period_ms = head.header.time_ms // NONCE_PERIOD_MS * NONCE_PERIOD_MS
+        since_ms = period_ms - VALIDITY_WINDOW_MS_MAX  # a pair counts to the end of its period
         first = head.height
         for executed in self.chain.executed_blocks(0, head.height, reverse=True):
             if executed.header.time_ms < since_ms:
@@ -132,7 +133,7 @@ class Records:
         used = UsedNonces()
         for block in self.chain.blocks(first, head.height):
             for until_ms, pair in map(end_and_pair, block.transactions):
-                if until_ms // NONCE_PERIOD_MS >= head.header.time_ms // NONCE_PERIOD_MS:
+                if until_ms >= period_ms:
                     used.add(until_ms, pair)
         return used
 

@@ -9,12 +9,16 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from ledger.block import NONCE_PERIOD_MS
 from ledger.crypto import SigningKey, sha256
+from ledger.network import VALIDITY_WINDOW_MS_MAX
+from ledger.records import AnchorRecord
 from ledger.validators import Validator, ValidatorSet
 from node.config import load_config
 from node.errors import HomeError
-from node.home import DATA, NEXT_VALIDATOR_KEY, VALIDATOR_KEY, OpenHome, init_home
+from node.home import DATA, NEXT_VALIDATOR_KEY, VALIDATOR_KEY, OpenHome, Records, init_home
 from node.keyfiles import write_key
+from tests.unit.ledger.builders import Chain
 from tests.unit.node.context import make_homes
 
 NEW = SigningKey.from_seed(sha256(b"new"))
@@ -76,3 +80,15 @@ def test_who_lost_its_database_need_not_keep_the_keys_of_old_epochs(tmp_path: Pa
     opened(one).store.close()
     with pytest.raises(HomeError):
         opened(other)
+
+
+@pytest.mark.parametrize("later_ms", [0, 1, NONCE_PERIOD_MS - 1, NONCE_PERIOD_MS])
+def test_a_start_remembers_a_nonce_as_long_as_the_rule_does(later_ms: int) -> None:
+    """Or this node proposes and accepts a block that others, and every audit, refuse."""
+    chain = Chain()
+    time_ms = (chain.next_time_ms // NONCE_PERIOD_MS + 1) * NONCE_PERIOD_MS
+    until_ms = time_ms + VALIDITY_WINDOW_MS_MAX
+    sent = chain.transaction("alice", AnchorRecord(None, "A", chain.chain_id), until_ms=until_ms)
+    chain.execute(sent, time_ms=time_ms)
+    chain.execute(time_ms=until_ms + later_ms)
+    assert (sent.pair in Records(chain.store, chain.chain_id).used) == (later_ms < NONCE_PERIOD_MS)
