@@ -23,6 +23,7 @@ from node.http.transactions import (
     WAIT_S_MAX,
     Transaction,
     final_transactions,
+    is_full,
     name_of_organisation,
 )
 from node.http.web import (
@@ -198,8 +199,12 @@ async def block_transactions(
     count = found.header.transaction_count
     (seen,) = read_position(page, 1) or (0,)
     order = range(count)[:: -1 if page.newest_first else 1][seen : seen + page.limit]
-    seen += len(order)
-    items = list(final_transactions(node, found.height, order))
+    items = []
+    for item in final_transactions(node, found.height, order):
+        items.append(item)
+        if is_full(items, page):
+            break
+    seen += len(items)
     return Page(items, position(seen) if seen < count else None)
 
 

@@ -32,6 +32,7 @@ from node.http.transactions import (
     changes_of,
     decimals_of,
     final_transactions,
+    is_full,
     name_of_organisation,
     parties_of,
 )
@@ -240,7 +241,7 @@ async def account_transactions(
             items.append(StatementEntry.of(item, balance=balance))
             balance = None if balance is None else balance - change
         is_last = at == found.locations[-1] and found.next_cursor is None
-        if not is_last and (len(items) == page.limit or at == found.next_cursor):
+        if not is_last and (is_full(items, page) or at == found.next_cursor):
             return Page(items, position(at.height, at.index, 0 if balance is None else balance + 1))
         await asyncio.sleep(0)  # each may be in a large block of its own
     return Page(items, None)
@@ -279,6 +280,8 @@ async def history(
     items: list[Transaction] = []
     for at in found.locations:
         items += final_transactions(node, at.height, [at.index])
+        if at != found.locations[-1] and is_full(items, page):
+            return Page(items, position(at.height, at.index))
         await asyncio.sleep(0)  # each may be in a large block of its own
     last = found.next_cursor
     return Page(items, None if last is None else position(last.height, last.index))

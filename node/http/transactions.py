@@ -41,6 +41,7 @@ from ledger.values import (
     Height,
     PublicKey,
     TimeMs,
+    encode,
     format_address,
 )
 from node.clock import now_ms
@@ -85,6 +86,8 @@ BODY_S: Final = 15.0
 BODY_BYTES_MAX: Final = 1024 * 1024
 SCAN_BLOCKS_MAX: Final = 256
 """Blocks looked at for one page; a chain may be idle for long."""
+PAGE_BYTES: Final = 64 * 1024
+"""Operations and events, as on the wire, after which a page ends early: up to 0.1 s of work."""
 
 Status = Literal["pending", "finalized", "failed", "rejected", "expired", "unknown"]
 """failed: final, but without effect. expired: a final block is past its end, so it is dead."""
@@ -244,6 +247,12 @@ def final_transactions(node: Node, height: Height, indices: Iterable[int]) -> It
         outcome = _final(receipts[index], Location(height, index))
         about = describe(node, decoded, receipts[index].events)
         yield Transaction(time_ms=block.header.time_ms, **outcome, **about)
+
+
+def is_full(items: Sequence[Transaction], page: PageRequest) -> bool:
+    """Tell whether a page ends here: one transaction can be as large as a thousand others."""
+    contents = [(item.operations, item.events) for item in items]
+    return len(items) == page.limit or len(encode(contents)) >= PAGE_BYTES
 
 
 def _final(receipt: Receipt, at: Location) -> dict[str, Any]:
@@ -437,12 +446,14 @@ async def transactions(node: Node, page: PageRequest) -> Page[Transaction]:
     height, shown = read_position(page, 2) or (head if page.newest_first else 0, 0)
     found: list[Transaction] = []
     for _ in range(SCAN_BLOCKS_MAX):
-        if len(found) == page.limit or not 0 <= height <= head:
+        if is_full(found, page) or not 0 <= height <= head:
             break
         count = node.chain.require_executed(height).header.transaction_count
-        order = range(count)[::step][shown : shown + page.limit - len(found)]
-        found += final_transactions(node, Height(height), order)
-        shown += len(order)
+        for item in final_transactions(node, Height(height), range(count)[::step][shown:]):
+            found.append(item)
+            shown += 1
+            if is_full(found, page):
+                break
         if shown == count:
             height, shown = height + step, 0
     return Page(found, position(height, shown) if 0 <= height <= head else None)

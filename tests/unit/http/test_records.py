@@ -117,3 +117,22 @@ def test_search_finds_what_pages_show_by_its_beginning(served: Served) -> None:
         for text in texts:
             found = [one["page"] for one in served.api.get(f"/v1/search?q={text}")["items"]]
             assert found == [page], text
+
+
+def test_page_of_large_transactions_ends_early(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Fifty held the loop for 4 s and took 170 MB, whenever anybody asked."""
+    monkeypatch.setattr("node.http.transactions.PAGE_BYTES", 1000, raising=False)
+    alice = format_address(served.alice.sender)
+    leg = {"giver": served.bob, "receiver": alice, "asset": MYR, "amount": "1"}
+    terms = {"legs": [leg] * 16, "witnesses": [], "until_ms": now_ms() + 60_000}
+    asks = [operation("propose_settlement", terms | {"salt": salt}) for salt in range(2)]
+    wires = [served.alice.sign([ask]).wire for ask in asks]
+    served.post("/v1/transactions/batch", [wire.hex() for wire in wires])
+    first, second = map(served.submit, wires)
+    owners = ("", f"/blocks/{first['height']}", f"/accounts/{alice}")
+    for path in (*(f"/v1{one}/transactions" for one in owners), "/v1/history/event/leg_proposed"):
+        page = served.api.get(path)
+        rest = served.api.get(f"{path}?cursor={page['next_cursor']}")
+        assert [one["id"] for one in page["items"] + rest["items"]] == [second["id"], first["id"]]
