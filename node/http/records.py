@@ -23,7 +23,16 @@ from ledger.instrument import Record
 from ledger.instruments import COLLECTIONS
 from ledger.organisations import Organisation
 from ledger.settlements import HoldOrdered, Settlement
-from ledger.values import BECH32, Address, Amount, Digest, Height, TimeMs, format_address
+from ledger.values import (
+    AMOUNT_MAX,
+    BECH32,
+    Address,
+    Amount,
+    Digest,
+    Height,
+    TimeMs,
+    format_address,
+)
 from node.http.openapi import description_of
 from node.http.problems import InvalidCursor, NotFound, TooLongAgo
 from node.http.transactions import (
@@ -240,6 +249,8 @@ async def account_transactions(
             (item,) = final_transactions(node, at.height, [at.index])
             items.append(StatementEntry.of(item, balance=balance))
             balance = None if balance is None else balance - change
+            if balance is not None and not 0 <= balance <= AMOUNT_MAX:
+                raise InvalidCursor("expected next_cursor of this list")
         is_last = at == found.locations[-1] and found.next_cursor is None
         if not is_last and (is_full(items, page) or at == found.next_cursor):
             return Page(items, position(at.height, at.index, 0 if balance is None else balance + 1))

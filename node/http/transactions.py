@@ -454,7 +454,7 @@ async def transactions(node: Node, page: PageRequest) -> Page[Transaction]:
             shown += 1
             if is_full(found, page):
                 break
-        if shown == count:
+        if shown >= count:
             height, shown = height + step, 0
     return Page(found, position(height, shown) if 0 <= height <= head else None)
 

@@ -226,3 +226,16 @@ def test_epoch_is_listed_when_the_block_that_opened_it_is_on_disk(tmp_path: Path
         node = SimpleNamespace(state=chain.state, chain=chain.chain, progress=progress)
         found = asyncio.run(listed(node))
     assert [one.epoch for one in found.items] == [0]
+
+
+def test_made_up_numbers_in_a_cursor_do_no_harm(served: Served) -> None:
+    """A balance ended in an internal error; a place beyond a block had it read 256 times."""
+
+    def second_page(path: str, last: int) -> Any:
+        cursor = urlsafe_b64decode(served.api.get(path)["next_cursor"] + "==")
+        made_up = urlsafe_b64encode(cursor[:-8] + last.to_bytes(8)).decode().rstrip("=")
+        return served.api.request("GET", f"{path}&cursor={made_up}").document
+
+    statement = f"/v1/accounts/{served.bob}/transactions?asset=issuer/MYR&order=asc&limit=1"
+    assert second_page(statement, 1)["code"] == "invalid_cursor"
+    assert second_page("/v1/transactions?limit=1", 9999)["items"]
