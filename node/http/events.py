@@ -40,10 +40,10 @@ TOPICS: Final = (
 BEFORE: Final = -1
 """Transaction or event of an item that is about neither: comes before the first."""
 
-ITEMS_KEPT_MAX: Final = 20_000
-"""Made items that all streams share, some 20 MB: two full blocks or minutes of a quiet chain."""
-SLICE: Final = 64
-"""Transactions described before the event loop gets a turn."""
+KEPT_BYTES_MAX: Final = 16 * 1024 * 1024
+"""Text of made items that all streams share: two full blocks or minutes of a quiet chain."""
+SLICE_BYTES: Final = 96 * 1024
+"""Text made before the event loop gets a turn: some sixty payments."""
 
 encode: Final = msgspec.json.Encoder().encode
 FEED: Final = web.AppKey["Feed"]("feed")
@@ -168,7 +168,7 @@ class Feed:
         self.streams: set[asyncio.Task[Any]] = set()
         self._node = node
         self._made: OrderedDict[int, list[Item]] = OrderedDict()
-        self._count = 0
+        self._bytes = 0
         self._making = asyncio.Lock()
 
     async def items(self, height: int) -> list[Item]:
@@ -177,20 +177,27 @@ class Feed:
             found = self._made.get(height)
             if found is None:
                 found = self._made[height] = await self._make(Height(height))
-                self._count += len(found)
-                while self._count > ITEMS_KEPT_MAX and len(self._made) > 1:
-                    self._count -= len(self._made.popitem(last=False)[1])
+                self._bytes += _size(found)
+                while self._bytes > KEPT_BYTES_MAX and len(self._made) > 1:
+                    self._bytes -= _size(self._made.popitem(last=False)[1])
         return found
 
     async def _make(self, height: Height) -> list[Item]:
         node = self._node
-        made = [block_item(node, height)]
+        made, size = [block_item(node, height)], 0
         count = node.chain.require_executed(height).header.transaction_count
         for index, found in enumerate(final_transactions(node, height, range(count))):
-            made += _transaction_items(Position(height, index), found)
-            if index % SLICE == 0:
+            items = list(_transaction_items(Position(height, index), found))
+            made += items
+            size += _size(items)
+            if size >= SLICE_BYTES:
+                size = 0
                 await asyncio.sleep(0)
         return made
+
+
+def _size(items: list[Item]) -> int:
+    return sum(len(item.text) for item in items)
 
 
 def block_item(node: Node, height: Height) -> Item:

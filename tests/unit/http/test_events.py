@@ -148,3 +148,19 @@ def test_stream_gives_way_after_each_block(
         progress = Progress(chain.chain)
         node = SimpleNamespace(state=chain.state, chain=chain.chain, progress=progress)
         assert asyncio.run(blocks_in_one_turn(node)) == 1
+
+
+async def test_feed_counts_bytes(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    """By number, a block of large transactions was made in one turn, and gigabytes were kept."""
+    for name in ("SLICE_BYTES", "KEPT_BYTES_MAX"):
+        monkeypatch.setattr(events, name, 100, raising=False)
+    with StoredChain() as chain:
+        chain.block(*(chain.anchor() for _ in range(5)))
+        node: Any = SimpleNamespace(state=chain.state, chain=chain.chain, chain_id=chain.chain_id)
+        node.home, feed = served.node.home, events.Feed(node)
+        making, turns = asyncio.create_task(feed.items(1)), 0
+        while not making.done():
+            turns += await asyncio.sleep(0, 1)
+        await feed.items(0)
+    assert turns > 5
+    assert list(feed._made) == [0]
