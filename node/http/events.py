@@ -15,6 +15,7 @@ from typing import Annotated, Any, Final, NamedTuple
 import msgspec
 from aiohttp import web
 
+from ledger.block import BLOCK_TRANSACTIONS_MAX
 from ledger.instruments import event_accounts, event_objects
 from ledger.values import Height, format_address, name_of
 from node.http.blocks import Block, block_of
@@ -106,7 +107,7 @@ async def events(
         except ValueError as error:
             raise InvalidCursor(f"Last-Event-ID: {error}") from error
     # What is already there is not news: a stream without a cursor begins behind the last block.
-    after = cursor or Position(node.progress.height + 1)
+    after = cursor or Position(node.progress.height, BLOCK_TRANSACTIONS_MAX)
     response = web.StreamResponse(headers=DATA_HEADERS | {"X-Accel-Buffering": "no"})
     response.content_type = "text/event-stream"
     await response.prepare(request)
@@ -132,6 +133,8 @@ async def _follow(
 ) -> AsyncIterator[bytes]:
     """Yield what happens after a position, for ever, or until the client is too far behind."""
     height, is_live, network, silent_s = after.height, False, b"", 0.0
+    if after.transaction >= BLOCK_TRANSACTIONS_MAX:
+        height += 1
     while True:
         seen = encode(writer_of(Consensus)(await consensus(node))) if "consensus" in topics else b""
         if seen != network:

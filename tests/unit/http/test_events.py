@@ -17,6 +17,7 @@ from node.http import events
 from node.progress import Progress
 from tests.unit.http.conftest import ANSWER_S, Served
 from tests.unit.node.stored_chain import StoredChain
+from tests.unit.waiting import wait_until
 
 Event = dict[str, Any]
 
@@ -164,3 +165,10 @@ async def test_feed_counts_bytes(served: Served, monkeypatch: pytest.MonkeyPatch
         await feed.items(0)
     assert turns > 5
     assert list(feed._made) == [0]
+
+
+def test_stream_without_cursor_begins_with_the_next_block(served: Served) -> None:
+    wait_until(lambda: served.api.get("/v1/consensus")["state"] == "ready")
+    with stream(served, "topics=blocks") as news:
+        height = served.pay(15)["height"]
+        assert next(news)["data"]["height"] <= height
