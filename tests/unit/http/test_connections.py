@@ -271,3 +271,8 @@ async def test_a_post_that_is_under_way_is_answered_before_the_server_ends(
         asking.write(post(b"x", header))
         await asyncio.wait([serving])
         assert (await answer.read()).startswith(b"HTTP/1.1 503 ")
+
+
+@pytest.mark.parametrize("header", ["Host", "Origin"])
+def test_name_that_is_no_text_is_refused(served: Served, header: str) -> None:
+    assert served.api.request("GET", "/healthz", None, **{header: "\xff"}).status == 403

@@ -146,6 +146,7 @@ def test_pages_of_a_list_are_the_list(served: Served, path: str) -> None:
         ("/v1/nothing", "not_found", "/openapi.json"),
         ("/explorer/%2e%2e/server.py", "not_found", "no file"),
         ("/explorer/%00.js", "not_found", "no file"),
+        ("/explorer/" + "a" * 253 + ".js", "not_found", "no file"),
     ],
 )
 def test_refusal_says_what_to_do(served: Served, path: str, code: str, said: str) -> None:
