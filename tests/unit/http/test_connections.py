@@ -9,6 +9,7 @@ import socket
 from contextlib import closing, suppress
 from http.client import HTTPResponse
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import pytest
 from msgspec.structs import replace
@@ -276,3 +277,28 @@ async def test_a_post_that_is_under_way_is_answered_before_the_server_ends(
 @pytest.mark.parametrize("header", ["Host", "Origin"])
 def test_name_that_is_no_text_is_refused(served: Served, header: str) -> None:
     assert served.api.request("GET", "/healthz", None, **{header: "\xff"}).status == 403
+
+
+async def test_long_poll_holds_up_the_end_only_once(served: Served) -> None:
+    """It took four of the five seconds, and only then does the rest of a node begin to stop."""
+    asked, port = asyncio.Event(), free_port(1)
+
+    async def for_ever(_height: int) -> None:
+        asked.set()
+        await asyncio.Event().wait()
+
+    node = MagicMock(progress=MagicMock(wait_above=for_ever))
+    node.home.config.http = replace(served.node.home.config.http, port=port)
+    serving = asyncio.create_task(server.serve(node))
+    await asyncio.to_thread(wait_until, lambda: is_listening(port))
+    with socket.create_connection((served.api.host, port)) as client:
+        client.sendall(GET.replace(b"healthz", b"v1/blocks/9/ids?timeout=30") + b"\r\n")
+        await asked.wait()
+        serving.cancel()
+        await asyncio.wait([serving], timeout=1.9 * server.STOP_S)
+        assert serving.done()
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
