@@ -27,6 +27,8 @@ TRANSACTIONS_MAX: Final = 20_000
 (:attr:`Mempool.waiting_max`), which is less; peers' transactions may fill the rest."""
 BYTES_MAX: Final = 32 * 1024 * 1024
 """Wire bytes: nine times what that many transfers take, so only large transactions reach it."""
+SMALL_BYTES: Final = 1024
+"""Up to this size only their number bounds them: one account can fill the bytes with large ones."""
 SENDER_TRANSACTIONS_MAX: Final = 2_048
 """One account may fill half a block; none of its transactions waits for another one."""
 OUTCOMES_MAX: Final = 100_000
@@ -153,10 +155,11 @@ class Mempool:
         """
         pending, size = len(self._by_hash), self.bytes + len(transaction.wire)
         percent = 100 + PEER_ROOM_PERCENT if from_peer else 100
-        if 100 * pending >= TRANSACTIONS_MAX * percent or 100 * size > BYTES_MAX * percent:
+        is_too_large = len(transaction.wire) > SMALL_BYTES and 100 * size > BYTES_MAX * percent
+        if 100 * pending >= TRANSACTIONS_MAX * percent or is_too_large:
             return "mempool_full", (
-                f"{pending} transactions are pending, the limit is {TRANSACTIONS_MAX}; send again "
-                "later"
+                f"{pending} transactions of {self.bytes} bytes are pending, the limits are "
+                f"{TRANSACTIONS_MAX} and {BYTES_MAX}; send again later"
             )
         of_sender = self._per_sender.get(transaction.transaction.sender, 0)
         if 100 * of_sender >= SENDER_TRANSACTIONS_MAX * percent:
