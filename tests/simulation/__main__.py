@@ -40,14 +40,9 @@ def collect_rarely() -> None:
     gc.set_threshold(GC_THRESHOLD)
 
 
-def run_seed(seed: int) -> Result:
-    """Run one seed with the options it expands to."""
-    return run(expand(seed))
-
-
 def run_one_of_many(seed: int) -> Result:
     """Run one seed and clear up behind it."""
-    result = run_seed(seed)
+    result = run(expand(seed))
     gc.collect()
     return result
 
@@ -56,7 +51,7 @@ def explain(result: Result) -> str:
     """Return what a person needs to know about a failed seed."""
     return (
         f"seed {result.seed} violates {result.invariant} at {result.at_ms} ms: {result.detail}\n"
-        f"  options: {expand(result.seed).describe()}\n"
+        f"  options: {expand(result.seed)}\n"
         f"  replay:  python -m tests.simulation --seed {result.seed} --trace"
     )
 

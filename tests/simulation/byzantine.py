@@ -3,16 +3,26 @@
 Those here run the real engine and lie about what it says: :class:`Twins`, :class:`Withholder`,
 :class:`Liar`, :class:`FalseServer`. Those in :mod:`tests.simulation.puppets` keep no promise at
 all, and work together: they share what they hear in one
-:class:`~tests.simulation.conspiracy.Conspiracy`. Who is silent, slow or away is no actor: links and
+:class:`~tests.simulation.puppets.Conspiracy`. Who is silent, slow or away is no actor: links and
 machines of honest nodes do that.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol
+from collections.abc import Callable
+from enum import Enum
+from functools import partial
+from random import Random
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.messages import CertificateMessage, Proposal
+from ledger.block import Block
 from ledger.validators import Vote
+from ledger.values import encode
 from p2p.messages import (
     BlockAnswer,
     ChainAnswer,
@@ -21,27 +31,11 @@ from p2p.messages import (
     Transactions,
     encode_message,
 )
-from tests.simulation.distortion import distort
-from tests.simulation.puppets import Equivocator, Flooder, Forger
+from tests.simulation.process import Node
+from tests.simulation.puppets import Equivocator, Flooder, Forger, Puppet
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from random import Random
-
-    from tests.simulation.node import Filter, Node
     from tests.simulation.world import World
-
-
-class Actor(Protocol):
-    """A Byzantine validator."""
-
-    def start(self) -> None:
-        """Begin."""
-        ...
-
-    def on_packet(self, source: int, packet: bytes) -> None:
-        """Take a message from the network."""
-        ...
 
 
 class EngineActor:
@@ -52,13 +46,10 @@ class EngineActor:
         self.random: Random = world.random
         self.node: Node = world.create_node(index)
         self.node.filter = self.filter
+        self.on_packet = self.node.on_packet
 
     def start(self) -> None:
         self.world.boot(self.node)
-
-    def on_packet(self, source: int, packet: bytes) -> None:
-        if self.node.process is not None:
-            self.node.process.on_packet(source, packet)
 
     def filter(self, target: int, message: Message) -> Message | None:
         """Return what is sent instead, or None for nothing."""
@@ -121,7 +112,7 @@ class Twins:
         self._masks: dict[tuple[int, int, int], int] = {}
         self._nodes = [world.create_node(index), world.create_node(index)]
         for bit, node in enumerate(self._nodes):
-            node.filter = self._filter_of(1 << bit)
+            node.filter = partial(self._filter, 1 << bit)
 
     def start(self) -> None:
         for node in self._nodes:
@@ -133,14 +124,11 @@ class Twins:
             return
         mask = self._mask(source, message)
         for bit, node in enumerate(self._nodes):
-            if mask >> bit & 1 and node.process is not None:
-                node.process.on_packet(source, packet)
+            if mask >> bit & 1:
+                node.on_packet(source, packet)
 
-    def _filter_of(self, bit: int) -> Filter:
-        def keep(target: int, message: Message) -> Message | None:
-            return message if self._mask(target, message) & bit else None
-
-        return keep
+    def _filter(self, bit: int, target: int, message: Message) -> Message | None:
+        return message if self._mask(target, message) & bit else None
 
     def _mask(self, peer: int, message: Message) -> int:
         view: int | None = getattr(message, "view", None)
@@ -153,6 +141,8 @@ class Twins:
         return self._masks[key]
 
 
+Actor = EngineActor | Twins | Puppet
+
 ACTORS: Final[dict[str, Callable[[World, int], Actor]]] = {
     "equivocator": Equivocator,
     "twins": Twins,
@@ -164,6 +154,33 @@ ACTORS: Final[dict[str, Callable[[World, int], Actor]]] = {
 }
 
 
-def create_actor(behaviour: str, world: World, index: int) -> Actor:
-    """Return the actor of a behaviour's name."""
-    return ACTORS[behaviour](world, index)
+# --- well-formed messages that lie ----------------------------------------------------------------
+
+_decode_block = msgspec.msgpack.Decoder(Block).decode
+
+
+def distort(thing: Any, random: Random) -> Any:
+    """Return something of the same form, with one field in it changed."""
+    match thing:
+        case Struct():
+            name = random.choice(thing.__struct_fields__)
+            return replace(thing, **{name: distort(getattr(thing, name), random)})
+        case Enum():
+            return random.choice(tuple(type(thing)))
+        case int():
+            return random.choice((0, thing + 1, thing + 127, thing + 10**6, 2**60))
+        case bytes():
+            return distort_bytes(thing, random)
+        case list() | tuple() if thing:
+            place = random.randrange(len(thing))
+            changed = random.choice(([], [distort(thing[place], random)]))
+            return type(thing)([*thing[:place], *changed, *thing[place + 1 :]])
+    return thing
+
+
+def distort_bytes(data: bytes, random: Random) -> bytes:
+    """Return other bytes: another block if they are one, or as many random ones, or fewer."""
+    try:
+        return encode(distort(_decode_block(data), random))
+    except msgspec.MsgspecError:
+        return random.choice((random.randbytes(len(data)), data[:-1], data[64:] + data[:64]))

@@ -21,21 +21,34 @@ keys sign. It shares no logic with the engine.
     H    no node halts while the safety condition S holds
     LIVE after healing, every node of the core finalises a new transaction in bounded time
 
-I12 is in :mod:`tests.simulation.light`. I10 for fetches is asked in :mod:`tests.simulation.fetch`,
-for events in :mod:`tests.simulation.timeline`, and LIVE in :mod:`tests.simulation.simulation`.
+I10 for fetches is asked by the ``Fetcher``, for events by the ``Timeline``; I11 and LIVE in
+:mod:`tests.simulation.simulation`.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
+from contextlib import suppress
 from enum import Enum
 from types import NoneType
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from unittest.mock import patch
 
 import msgspec
+from msgspec.structs import replace
 
+from consensus import ports
 from consensus.messages import Certificate, CertificateMessage, Proposal, Status
-from ledger.validators import Round, ValidatorSet, Vote, VoteKind
-from ledger.values import ZERO_DIGEST, View
+from consensus.ports import Restored, Timer
+from ledger.block import Header, block_hash
+from ledger.execution import BlockOutcome
+from ledger.merkle import history_leaf
+from ledger.validators import Chamber, Round, ValidatorSet, Value, Vote, VoteKind
+from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, View, encode
+from mbi.cli import check_proof
+from mbi.cli.check_proof import Refused, check_changes, check_final, root_of
+from node.blocks import PoolBlock
+from p2p.messages import Message
 from storage.schema import (
     BLOCK_HEIGHT,
     HEAD_KEY,
@@ -47,19 +60,10 @@ from storage.schema import (
     decode_round,
     encode_round,
 )
-from tests.simulation.knowledge import Knowledge, Roots, Violation, are_conflicting
-from tests.simulation.light import LightFollower
+from tests.simulation.universe import Universe
 
 if TYPE_CHECKING:
-    from consensus import ports
-    from consensus.ports import Restored, Timer
-    from ledger.execution import BlockOutcome
-    from ledger.values import Digest, Epoch
-    from node.blocks import PoolBlock
-    from p2p.messages import Message
-    from tests.simulation.node import Node
-    from tests.simulation.process import Process
-    from tests.simulation.universe import Universe
+    from tests.simulation.process import Node, Process
 
 ENGINE_ITEMS_MAX: Final = 5_000
 """Items in all containers of one engine with up to seven validators. Runs of 130 views reach 800;
@@ -74,13 +78,69 @@ LEAVES: Final = (bytes, int, str, NoneType, Enum)
 _encode = msgspec.msgpack.Encoder().encode
 _decode_proposal = msgspec.msgpack.Decoder(Proposal).decode
 
+Statement = tuple[VoteKind, Value]
+ViewKey = tuple[Epoch, View]
+
+
+class Violation(Exception):
+    """An invariant does not hold."""
+
+    def __init__(self, invariant: str, detail: str) -> None:
+        super().__init__(f"{invariant}: {detail}")
+        self.invariant = invariant
+        self.detail = detail
+
+
+class Roots(NamedTuple):
+    """What executing a height gave."""
+
+    state: Digest
+    history: Digest
+    receipts: Digest
+
+    @classmethod
+    def of(cls, outcome: BlockOutcome) -> Roots:
+        """Take them from an outcome."""
+        return cls(outcome.state_root, outcome.history_root, outcome.receipts_root)
+
+
+def are_conflicting(first: Statement, second: Statement) -> bool:
+    """Say whether no honest validator signs both about one view."""
+    kinds = {first[0], second[0]}
+    if VoteKind.NULLIFY in kinds:
+        return VoteKind.FINALIZE in kinds
+    return first[1] != second[1]
+
 
 class Checker:
-    """All invariants of one run; each raises Violation at the event that breaks it."""
+    """The facts and invariants of one run; each raises Violation at the event that breaks it."""
 
     def __init__(self, universe: Universe, byzantine: frozenset[bytes]) -> None:
-        self.knowledge = Knowledge(universe, byzantine)
-        self.light = LightFollower(self.knowledge)
+        self.universe = universe
+        self.byzantine = byzantine
+        """Consensus keys of Byzantine validators."""
+        self.statements: defaultdict[ViewKey, dict[Statement, int]] = defaultdict(dict)
+        """Everything that was signed, with the mask of those that did: bit i is member i."""
+        self.certified: defaultdict[ViewKey, set[Statement]] = defaultdict(set)
+        """What a quorum has signed."""
+        self._by_voter: defaultdict[tuple[ViewKey, int], set[Statement]] = defaultdict(set)
+        self._chambers: dict[Epoch, list[int]] = {}
+        self.sets: dict[Epoch, ValidatorSet] = {}
+        """Validators of each epoch that has been opened."""
+        self.bases: dict[Epoch, Digest] = {}
+        """Block that opened each epoch."""
+        self.headers: dict[Digest, Header] = {universe.header_hash: universe.header}
+        """Every block anybody made."""
+        self.corrupted: dict[Digest, str] = {}
+        """Blocks that break a rule, and which."""
+        self.forbidden: dict[Value, str] = {}
+        """What proposals named that break a rule, and which."""
+        self.chain: list[Digest] = [universe.header_hash]
+        """The final chain."""
+        self.roots: list[Roots] = [Roots.of(universe.outcome)]
+        """Of each height that some node has executed."""
+        self.acknowledged: dict[Digest, int] = {}
+        """Ids of transactions that some client was told are final, and their height."""
         self.highest_view = 0
         self.evidence = 0
         """Proofs that nodes reported."""
@@ -91,13 +151,87 @@ class Checker:
         self._accused: set[tuple[int, ...]] = set()
         self._scheduled: list[tuple[int, Digest]] = []
         """Sets by the height whose execution scheduled them."""
+        self.open_epoch(Epoch(0), universe.validators, universe.header_hash)
 
-    # --- votes and certificates -------------------------------------------------------------------
+    # --- blocks and epochs ------------------------------------------------------------------------
+
+    def open_epoch(self, epoch: Epoch, members: ValidatorSet, base: Digest) -> None:
+        """Remember the validators of an epoch."""
+        if epoch not in self.sets:
+            self.sets[epoch], self.bases[epoch] = members, base
+            chambers = [member.chamber for member in members]
+            self._chambers[epoch] = [
+                sum(1 << i for i, own in enumerate(chambers) if own is chamber)
+                for chamber in Chamber
+            ]
+
+    def add_block(self, header: Header, corruption: str | None = None) -> Digest:
+        """Remember a block that somebody made; return its hash."""
+        digest = block_hash(self.universe.chain_id, header)
+        self.headers[digest] = header
+        if corruption is not None:
+            self.corrupted[digest] = corruption
+        return digest
+
+    # --- who is who -------------------------------------------------------------------------------
+
+    def is_byzantine(self, node: Node) -> bool:
+        """Say whether a node belongs to a Byzantine validator."""
+        return node.key is not None and node.key.public_key in self.byzantine
+
+    def voter(self, vote: Vote) -> bytes | None:
+        """Return the consensus key that a vote names; None if its epoch has no such member."""
+        members = self.sets.get(vote.epoch)
+        if members is None or not 0 <= vote.voter < members.size:
+            return None
+        return bytes(members[vote.voter].consensus_key)
+
+    # --- votes ------------------------------------------------------------------------------------
+
+    def is_quorum(self, epoch: Epoch, mask: int) -> bool:
+        """Count: more than two thirds of an epoch's members, at least half of each chamber."""
+        if epoch not in self.sets or mask >> self.sets[epoch].size:
+            return False
+        halves = ((mask & c).bit_count() * 2 >= c.bit_count() for c in self._chambers[epoch])
+        return mask.bit_count() * 3 > self.sets[epoch].size * 2 and all(halves)
+
+    def add_vote(self, vote: Vote) -> None:
+        """Record that a vote exists outside its node, or may (I2, I3)."""
+        self.add_statement((vote.epoch, vote.view), vote.voter, (vote.kind, vote.value))
+
+    def add_statement(self, key: ViewKey, voter: int, statement: Statement) -> None:
+        """Record who signed what."""
+        known = self.statements[key]
+        mask = known.get(statement, 0)
+        if mask >> voter & 1:
+            return
+        known[statement] = mask | 1 << voter
+        own = self._by_voter[key, voter]
+        members = self.sets.get(key[0])
+        if members is None or members[voter].consensus_key not in self.byzantine:
+            for other in own:
+                if are_conflicting(statement, other):
+                    signed = f"{statement} and {other} in {key}"
+                    raise Violation("I3", f"validator {voter} signed {signed}")
+        own.add(statement)
+        if statement not in self.certified[key] and self.is_quorum(key[0], known[statement]):
+            self._certify(key, statement)
+
+    def _certify(self, key: ViewKey, statement: Statement) -> None:
+        self.certified[key].add(statement)
+        values = {value for kind, value in self.certified[key] if kind is not VoteKind.NULLIFY}
+        kinds = {kind for kind, _ in self.certified[key]}
+        if len(values) > 1:
+            raise Violation("I2", f"L1: two values can be certified in view {key}: {values}")
+        if VoteKind.NULLIFY in kinds and VoteKind.FINALIZE in kinds:
+            raise Violation("I2", f"L2: view {key} can be both nullified and finalised")
+
+    # --- what nodes say and keep ------------------------------------------------------------------
 
     def on_persisted(self, node: Node, effect: ports.Persist) -> None:
         """Own votes are synced, and may be sent and counted from now on."""
         for vote in effect.votes:
-            self.knowledge.add_vote(vote)
+            self.add_vote(vote)
         for certificate in effect.certificates:
             self.on_certificate(node, certificate)
 
@@ -105,14 +239,14 @@ class Checker:
         """A message leaves a node running the real engine."""
         if isinstance(message, Vote):
             self._check_durable(node, message)
-            self.knowledge.add_vote(message)
-            if not self.knowledge.is_byzantine(node):
+            self.add_vote(message)
+            if not self.is_byzantine(node):
                 self._check_vote(node, message)
         elif isinstance(message, Proposal):
-            leader_key = self.knowledge.voter(message.leader_vote)
+            leader_key = self.voter(message.leader_vote)
             if node.key is not None and leader_key == node.key.public_key:
                 self._check_durable(node, message.leader_vote, message)
-                self.knowledge.add_vote(message.leader_vote)
+                self.add_vote(message.leader_vote)
         elif isinstance(message, CertificateMessage):
             for certificate in message.certificates:
                 self.on_certificate(node, certificate)
@@ -120,22 +254,22 @@ class Checker:
             for item in (message.previous_view, message.notarization, message.finalization):
                 if item is not None:
                     self.on_certificate(node, item)
-        self.awake += not self.knowledge.is_byzantine(node)
+        self.awake += not self.is_byzantine(node)
 
     def on_certificate(self, node: Node, certificate: Certificate) -> None:
         """I2: a node accepts, makes, stores or relays a certificate: all signers have signed."""
         if certificate in self._certificates:
             return
-        knowledge, key = self.knowledge, (certificate.epoch, certificate.view)
+        key = (certificate.epoch, certificate.view)
         mask = int.from_bytes(certificate.bitmap, "little")
-        signed = knowledge.statements[key].get((certificate.kind, certificate.value), 0)
-        if mask & ~signed or not knowledge.is_quorum(certificate.epoch, mask):
+        signed = self.statements[key].get((certificate.kind, certificate.value), 0)
+        if mask & ~signed or not self.is_quorum(certificate.epoch, mask):
             raise Violation("I2", f"node {node.index} holds a false certificate: {certificate}")
         self._certificates.add(certificate)
 
     def _check_durable(self, node: Node, vote: Vote, proposal: Proposal | None = None) -> None:
         """I4: the vote, or the proposal with it, its block and its certificate are synced."""
-        if node.key is None or self.knowledge.voter(vote) != node.key.public_key:
+        if node.key is None or self.voter(vote) != node.key.public_key:
             raise Violation("I4", f"node {node.index} sends a vote of {vote.voter}")
         durable, at = node.disk.durable, Round(vote.epoch, vote.view)
         floor = durable.get(SIGN_FLOOR_KEY)
@@ -161,32 +295,32 @@ class Checker:
         if BLOCK_HEIGHT + digest in node.disk.durable:
             return True
         # Of a settled height only the final block is kept.
-        header, head = self.knowledge.headers.get(digest), node.disk.durable.get(HEAD_KEY)
+        header, head = self.headers.get(digest), node.disk.durable.get(HEAD_KEY)
         return header is not None and head is not None and header.height <= decode_height(head)
 
     def _check_vote(self, node: Node, vote: Vote) -> None:
         """I5, I6, V: what an honest validator votes for is justified."""
-        knowledge, at, value = self.knowledge, (vote.epoch, vote.view), vote.value
+        at, value = (vote.epoch, vote.view), vote.value
         if vote.kind is not VoteKind.NOTARIZE:
             notarization = (VoteKind.NOTARIZE, value)
-            if vote.kind is VoteKind.FINALIZE and notarization not in knowledge.certified[at]:
+            if vote.kind is VoteKind.FINALIZE and notarization not in self.certified[at]:
                 raise Violation("I5", f"node {node.index} votes FINALIZE in {at}: no notarization")
             return
-        corruption = knowledge.corrupted.get(value.block_hash) or knowledge.forbidden.get(value)
+        corruption = self.corrupted.get(value.block_hash) or self.forbidden.get(value)
         if corruption is not None:
             raise Violation("V", f"node {node.index} notarizes a block with {corruption}")
         for view in range(value.parent_view + 1, vote.view):
-            skipped = knowledge.certified[vote.epoch, View(view)]
+            skipped = self.certified[vote.epoch, View(view)]
             if not any(kind is VoteKind.NULLIFY for kind, _ in skipped):
                 raise Violation("I6", f"node {node.index} skips view {view} before {vote.view}")
-        header = knowledge.headers[value.block_hash]
+        header = self.headers[value.block_hash]
         if value.parent_view == 0:
-            if header.parent_hash != knowledge.bases.get(vote.epoch):
+            if header.parent_hash != self.bases.get(vote.epoch):
                 raise Violation("I6", f"node {node.index}: parent of {vote.view} is not the base")
             return
         # A boundary block that is proposed again stands on its own certificate.
         wanted = value.block_hash if header.view < vote.view else header.parent_hash
-        certified = knowledge.certified[vote.epoch, value.parent_view]
+        certified = self.certified[vote.epoch, value.parent_view]
         if not any(parent.block_hash == wanted for _, parent in certified):
             raise Violation("I6", f"node {node.index}: parent of {vote.view} is not certified")
 
@@ -199,21 +333,20 @@ class Checker:
             raise Violation("I8", f"node {node.index} restarts at {height}, below a synced head")
         node.finalized_height = node.durable_height = height
         for vote in restored.votes:
-            self.knowledge.add_vote(vote)
+            self.add_vote(vote)
 
     def on_epoch(self, epoch: Epoch, members: ValidatorSet, base: Digest) -> None:
         """I1: all nodes open an epoch on the same block with the same members."""
-        knowledge = self.knowledge
-        knowledge.open_epoch(epoch, members, base)
-        if knowledge.sets[epoch].hash != members.hash or knowledge.bases[epoch] != base:
+        self.open_epoch(epoch, members, base)
+        if self.sets[epoch].hash != members.hash or self.bases[epoch] != base:
             raise Violation("I1", f"two beginnings of epoch {epoch}")
-        if knowledge.headers[base].next_validator_set_hash != members.hash:
+        if self.headers[base].next_validator_set_hash != members.hash:
             raise Violation("I1", f"epoch {epoch} begins with a set that its base does not name")
 
     def on_finalized(self, node: Node, effect: ports.Finalize) -> None:
         """I1, I8: an engine declares blocks final: the next of the one chain, certified."""
         self.on_certificate(node, effect.certificate)
-        knowledge, headers = self.knowledge, self.knowledge.headers
+        headers = self.headers
         certified, last = effect.certificate.value.block_hash, effect.blocks[-1]
         while certified != last and headers[certified].height > headers[last].height:
             certified = headers[certified].parent_hash
@@ -225,20 +358,20 @@ class Checker:
                 after = f"{header.height} follows {node.finalized_height}"
                 raise Violation("I8", f"node {node.index}: {after}")
             node.finalized_height = header.height
-            if header.height == len(knowledge.chain):
-                if header.parent_hash != knowledge.chain[-1]:
+            if header.height == len(self.chain):
+                if header.parent_hash != self.chain[-1]:
                     raise Violation("I1", f"node {node.index} finalises a block off the chain")
-                if digest in knowledge.corrupted:
-                    raise Violation("V", f"a block with {knowledge.corrupted[digest]} is final")
-                knowledge.chain.append(digest)
-            elif knowledge.chain[header.height] != digest:
+                if digest in self.corrupted:
+                    raise Violation("V", f"a block with {self.corrupted[digest]} is final")
+                self.chain.append(digest)
+            elif self.chain[header.height] != digest:
                 where = f"at height {header.height}, node {node.index}"
                 raise Violation("I1", f"two final blocks {where}")
 
     def on_executed(self, node: Node, block: PoolBlock, outcome: BlockOutcome) -> None:
         """I1, I7: a block is executed, not synced yet: a crash may lose it, or leave it unsaid."""
-        height, roots = block.header.height, self.knowledge.roots
-        if self.knowledge.chain[height] != block.block_hash:
+        height, roots = block.header.height, self.roots
+        if self.chain[height] != block.block_hash:
             raise Violation("I1", f"node {node.index} executed another block at {height}")
         if height == len(roots):
             roots.append(Roots.of(outcome))
@@ -252,12 +385,12 @@ class Checker:
         Due is the latest set scheduled above the height that the epoch's base certifies, and not
         above the height that the header certifies.
         """
-        header, knowledge = block.header, self.knowledge
-        executed = knowledge.roots[header.executed_height]
+        header = block.header
+        executed = self.roots[header.executed_height]
         if (executed.state, executed.history) != (header.state_root, header.history_root):
             what = f"a false root of {header.executed_height}"
             raise Violation("I7", f"header {header.height} certifies {what}")
-        base = knowledge.headers[knowledge.bases[header.epoch]]
+        base = self.headers[self.bases[header.epoch]]
         due = ZERO_DIGEST
         for height, digest in self._scheduled:
             if base.executed_height < height <= header.executed_height:
@@ -272,20 +405,20 @@ class Checker:
         """An executed block is synced; clients hear of it."""
         node.durable_height = block.header.height
         for transaction in block.transactions:
-            self.knowledge.acknowledged.setdefault(transaction.id, block.header.height)
+            self.acknowledged.setdefault(transaction.id, block.header.height)
 
-    def check_acknowledged(self, index: int, process: Process) -> None:
+    def check_acknowledged(self, process: Process) -> None:
         """ACK: a node has every acknowledged transaction up to its head."""
-        for transaction, height in self.knowledge.acknowledged.items():
+        for transaction, height in self.acknowledged.items():
             is_due = height <= process.ledger.progress.height
             if is_due and not process.ledger.has_executed(transaction):
-                raise Violation("ACK", f"node {index} lost a transaction final at {height}")
+                raise Violation("ACK", f"node {process.node.index} lost what was final at {height}")
 
     # --- conduct ----------------------------------------------------------------------------------
 
     def on_timer(self, node: Node, timer: Timer) -> None:
         """A timer fired."""
-        self.awake += not self.knowledge.is_byzantine(node)
+        self.awake += not self.is_byzantine(node)
         self.highest_view = max(self.highest_view, timer.view)
 
     def on_evidence(self, node: Node, effect: ports.ReportEvidence) -> None:
@@ -297,30 +430,30 @@ class Checker:
             (first.kind, first.value), (second.kind, second.value)
         ):
             raise Violation("I9", f"evidence of node {node.index} proves nothing")
-        if self.knowledge.voter(first) not in self.knowledge.byzantine:
+        if self.voter(first) not in self.byzantine:
             raise Violation("I9", f"node {node.index} accuses honest validator {first.voter}")
         reported = (node.index, node.boots, *key)
-        if reported in self._accused and not self.knowledge.is_byzantine(node):
+        if reported in self._accused and not self.is_byzantine(node):
             raise Violation("I9", f"node {node.index} reports {key} twice")
         self._accused.add(reported)
         self.evidence += 1
 
-    def on_penalised(self, node: Node, target: bytes | None, effect: ports.Penalise) -> None:
+    def on_penalised(self, node: Node, target: bytes | None, reason: str) -> None:
         """I9: only Byzantine nodes are penalised; ``target`` is the consensus key of the peer."""
-        if not self.knowledge.is_byzantine(node) and target not in self.knowledge.byzantine:
-            raise Violation("I9", f"node {node.index} penalises an honest one: {effect.reason}")
+        if not self.is_byzantine(node) and target not in self.byzantine:
+            raise Violation("I9", f"node {node.index} penalises an honest one: {reason}")
 
     def on_halt(self, node: Node, effect: ports.Halt) -> None:
         """H: a halt of an honest node says that it saw a contradiction."""
-        if not self.knowledge.is_byzantine(node):
+        if not self.is_byzantine(node):
             raise Violation("H", f"node {node.index} halts: {effect.reason}")
 
     def check_memory(self, node: Node) -> None:
         """I10: an engine does not hoard."""
         process = node.process
-        if process is None or not process.is_booted or self.knowledge.is_byzantine(node):
+        if process is None or not process.is_booted or self.is_byzantine(node):
             return
-        size = max(members.size for members in self.knowledge.sets.values())
+        size = max(members.size for members in self.sets.values())
         items = container_items(process.replica)
         if items > ENGINE_ITEMS_MAX * max(USUAL_VALIDATORS, size) // USUAL_VALIDATORS:
             raise Violation("I10", f"engine of node {node.index} holds {items} items")
@@ -347,3 +480,70 @@ def container_items(root: object) -> int:
             names = [*getattr(thing, "__slots__", ()), *getattr(thing, "__dict__", ())]
             stack.extend(getattr(thing, name, None) for name in names)
     return items
+
+
+# --- a light client -------------------------------------------------------------------------------
+
+
+def plain(value: object) -> Any:
+    """Return a value as the checker reads it from a file."""
+    return msgspec.msgpack.decode(encode(value))
+
+
+def follow_lightly(checker: Checker, process: Process) -> None:
+    """I12: follow a node's chain by signatures alone, and try forgeries on the way.
+
+    The client is the checker of proof files, which shares no code with the node.
+    """
+    verify = checker.universe.verify
+    with patch.object(check_proof, "ed_verify", lambda sign, said, key: verify(key, said, sign)):
+        try:
+            _follow(checker, process)
+        except Refused as error:
+            raise Violation("I12", f"a light client refuses the chain: {error}") from error
+
+
+def _follow(checker: Checker, process: Process) -> None:
+    chain, universe, coverage = process.ledger.chain, checker.universe, process.world.coverage
+    genesis = plain(universe.genesis.validators)
+    members = sorted(genesis, key=lambda member: bytes(member[3]))
+    changes: list[Any] = []
+    final: Header | None = None
+    parts: list[Any] = []
+    for height in range(1, chain.head().height + 1):
+        certificate = chain.certificate(Height(height))
+        if certificate is None:
+            continue
+        if len(parts) == 3:  # a later header is final, so the change is behind it
+            changes.append(parts)
+        final = chain.require_executed(height).header
+        parts = [plain(final), plain(certificate)]
+        try:
+            check_final(universe.chain_id, parts[0], parts[1], members)
+        except Refused as error:
+            raise Violation("I12", f"a light client refuses height {height}: {error}") from error
+        coverage["light client accepted"] += 1
+        flipped = bytes([certificate.signatures[0] ^ 1]) + certificate.signatures[1:]
+        for what, header, proof in (
+            ("a broken signature", final, replace(certificate, signatures=flipped)),
+            ("another epoch", replace(final, epoch=final.epoch + 1), certificate),
+            ("another time", replace(final, time_ms=final.time_ms + 1), certificate),
+        ):
+            with suppress(Refused):
+                check_final(universe.chain_id, plain(header), plain(proof), members)
+                raise Violation("I12", f"a light client accepts {what} at height {height}")
+            coverage["light client refused"] += 1
+        block = chain.block(Height(height))
+        if block is not None and block.next_validators:
+            members = plain(block.next_validators)
+            parts.append(members)
+    if final is None:
+        return
+    check_changes(iter([len(changes), *changes, *parts[:2]]), universe.chain_id, genesis, {})
+    coverage["light client accepted"] += 1
+    executed, roots = final.executed_height, checker.roots[final.executed_height]
+    leaf = history_leaf(checker.chain[executed], roots.state, roots.receipts)
+    path = list(process.ledger.state.history_path(executed + 1, executed))
+    if root_of(leaf, executed, executed + 1, path, "result") != final.history_root:
+        raise Violation("I12", f"height {final.height} certifies another result of {executed}")
+    coverage["light client accepted"] += 1

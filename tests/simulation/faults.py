@@ -7,19 +7,17 @@ and disks; validators outside the core stay as broken as they are.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 from ledger.validators import Round
 from ledger.values import Epoch, View
 from storage.schema import QUARANTINE_KEY, SIGN_FLOOR_KEY, decode_round
-from tests.simulation.governance import Governance, rest_is_quorum_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from tests.simulation.disk import Image
-    from tests.simulation.node import Node
-    from tests.simulation.world import World
+from tests.simulation.hardware import Image
+from tests.simulation.options import rest_is_quorum
+from tests.simulation.process import Node
+from tests.simulation.workload import Governance
+from tests.simulation.world import World
 
 DOWN_MS: Final = (10, 200, 3_000, 12_000)
 """How long a crashed node stays down: drawn below one of these."""
@@ -77,7 +75,7 @@ class Faults:
         world.clock_ms = self._latest_clock_ms  # earlier, no block could follow the latest one
         for node in world.nodes.values():
             if node.disk.damaged:
-                self.replace_disk(node)
+                self.world.replace_disk(node)
         outside = self._choose_outside() if self._options.outside_core else []
         self.core = tuple(index for index in world.nodes if index not in outside)
         connected = [index for index in world.node_indexes if index not in outside]
@@ -94,8 +92,8 @@ class Faults:
             node.clock_offset_ms = self._random.randint(-HEALED_CLOCK_MS, HEALED_CLOCK_MS)
             if node.process is not None:
                 node.process.crash_after = None
-            world.restart(node)
-        world.trace.record(f"healed: core {self.core}, outside {outside}")
+            world.boot(node)
+        world.timeline.record(f"healed: core {self.core}, outside {outside}")
 
     def _choose_outside(self) -> list[int]:
         """Return as many honest validators as the core can spare, in every set that may come."""
@@ -108,7 +106,7 @@ class Faults:
         outside: list[int] = []
         for index in self._random.sample(honest, len(honest)):
             more = failed | {names[index]}
-            if names[index] not in failed and all(rest_is_quorum_of(each, more) for each in sets):
+            if names[index] not in failed and all(rest_is_quorum(each, more) for each in sets):
                 failed = more
                 outside.append(index)
         return outside
@@ -117,14 +115,9 @@ class Faults:
         """Say whether a node is in quarantine, or the network not yet above its signing floor."""
         node = self.world.nodes[index]
         floor = node.disk.live.get(SIGN_FLOOR_KEY)
-        return is_quarantined(node) or (
-            floor is not None and decode_round(floor) >= self._highest_round()
-        )
-
-    def _highest_round(self) -> Round:
-        processes = [node.process for node in self.world.nodes.values() if node.is_up]
-        rounds = [Round(p.replica.epoch, p.replica.view) for p in processes if p is not None]
-        return max(rounds, default=Round(Epoch(0), View(0)))
+        rounds = [Round(p.replica.epoch, p.replica.view) for p in self.world.running().values()]
+        highest = max(rounds, default=Round(Epoch(0), View(0)))
+        return is_quarantined(node) or (floor is not None and decode_round(floor) >= highest)
 
     def _freeze(self, node: Node) -> None:
         if self._random.random() < 0.5:
@@ -135,14 +128,16 @@ class Faults:
 
     # --- one kind of fault each -------------------------------------------------------------------
 
-    def _again(self, every_ms: int, strike: Callable[[], None]) -> None:
-        delay_ms = self._random.randint(every_ms // 4, 2 * every_ms)
-        self.world.timeline.after(delay_ms, self._strike, every_ms, strike)
+    def _later(self, delay_ms: int, action: Callable[..., None], *arguments: object) -> None:
+        """Do something later, unless all is healed by then."""
+        self.world.timeline.after(delay_ms, lambda: None if self.is_over else action(*arguments))
 
-    def _strike(self, every_ms: int, strike: Callable[[], None]) -> None:
-        if not self.is_over:
+    def _again(self, every_ms: int, strike: Callable[[], None]) -> None:
+        def recur() -> None:
             strike()
             self._again(every_ms, strike)
+
+        self._later(self._random.randint(every_ms // 4, 2 * every_ms), recur)
 
     def _some_node(self) -> Node:
         return self.world.nodes[self._random.choice(tuple(self.world.nodes))]
@@ -163,7 +158,7 @@ class Faults:
         }[shape]
         chosen = {pair for pair in pairs if cut(pair)}
         world.net.cut(chosen)
-        world.trace.record(f"partition: {shape} {sorted(chosen)}")
+        world.timeline.record(f"partition: {shape} {sorted(chosen)}")
         world.count(f"partition: {shape}")
         if shape in ("split", "isolate") and random.random() < 0.5:
             world.count("disconnection")
@@ -175,11 +170,7 @@ class Faults:
         for pair in self._random.sample(tuple(net.links), self._random.randint(1, 4)):
             if not net.links[pair].is_clogged:
                 net.clog(pair)
-                self.world.timeline.after(self._random.randint(100, 4_000), self._unclog, pair)
-
-    def _unclog(self, pair: tuple[int, int]) -> None:
-        if not self.is_over:
-            self.world.net.unclog(pair)
+                self._later(self._random.randint(100, 4_000), net.unclog, pair)
 
     def _crash(self) -> None:
         nodes = [self._some_node()]
@@ -190,21 +181,15 @@ class Faults:
         for node in nodes:
             if node.process is not None and node.is_up and self._random.random() < 0.7:
                 node.process.crash_after = self._random.randint(1, 8)
-                self.world.timeline.after(1_000, self._crash_now, node, node.process)
+                self._later(1_000, self._crash_now, node, node.process)
             else:
                 self.world.crash(node, "between events")
-            self.world.timeline.after(
-                1_000 + down_ms + self._random.randint(0, 50), self._restart, node
-            )
+            self._later(1_000 + down_ms + self._random.randint(0, 50), self.world.boot, node)
 
     def _crash_now(self, node: Node, process: object) -> None:
         """Crash at last: the process had too few effects to die between them."""
-        if not self.is_over and node.process is process:
+        if node.process is process:
             self.world.crash(node, "between events")
-
-    def _restart(self, node: Node) -> None:
-        if not self.is_over:
-            self.world.restart(node)
 
     def _lose_disk(self) -> None:
         node = self.world.nodes[self.world.names[self._options.disk_loss]]
@@ -214,13 +199,12 @@ class Faults:
         self.world.crash(node, "and loses its disk")
         if self._random.random() < 0.5:
             self.world.count("disk wiped")
-            node.disk.wipe()
+            self.world.put_back(node, {})
         else:
             self.world.count("old disk image restored")
-            node.disk.restore(self._old_image)
-        quarantine(node)
+            self.world.put_back(node, self._old_image)
         self._has_lost_disk = True
-        self.world.timeline.after(self._random.randint(1, 2_000), self._restart, node)
+        self._later(self._random.randint(1, 2_000), self.world.boot, node)
 
     def _damage_disk(self) -> None:
         """A bit flips in an old record; the node stops when it reads it, and starts empty."""
@@ -230,33 +214,22 @@ class Faults:
         node.disk.damage()
         self._has_lost_disk = True
         self.world.count("bit flipped in an old record")
-        self.world.timeline.after(self._random.randint(500, 3_000), self._repair, node)
+        self._later(self._random.randint(500, 3_000), self._repair, node)
 
     def _repair(self, node: Node) -> None:
         """The operator starts a node anew whose disk is damaged; a restart finds the damage."""
-        if not self.is_over and node.disk.damaged:
-            self.replace_disk(node)
-
-    def replace_disk(self, node: Node) -> None:
-        """The operator gives a node an empty disk; it may have forgotten votes."""
-        self.world.crash(node, "for a look at its disk")
-        node.disk.wipe()
-        quarantine(node)
-        self.world.restart(node)
+        if node.disk.damaged:
+            self.world.replace_disk(node)
 
     def _stop_chamber(self) -> None:
         """All nodes of a chamber stop: the chain halts, and goes on when they return."""
         world = self.world
-        chosen = [
-            world.nodes[index]
-            for name, index in world.names.items()
-            if name[0] == self._options.chamber_stops and index in world.nodes
-        ]
         world.count("chamber stopped")
         down_ms = self._random.choice((2_000, 10_000, 60_000))
-        for node in chosen:
-            world.crash(node, "with its chamber")
-            world.timeline.after(down_ms + self._random.randint(0, 50), self._restart, node)
+        for name, index in world.names.items():
+            if name[0] == self._options.chamber_stops and (node := world.nodes.get(index)):
+                world.crash(node, "with its chamber")
+                self._later(down_ms + self._random.randint(0, 50), self.world.boot, node)
 
     def _slow_disk(self) -> None:
         self._some_node().disk.sync_ms = self._random.randint(0, self._options.disk_slow_ms)
@@ -270,7 +243,8 @@ class Faults:
 
     def _restart_after(self, node: Node) -> None:
         node.disk.sync_fails = False
-        self._restart(node)
+        if not self.is_over:
+            self.world.boot(node)
 
     def _turn_clock(self) -> None:
         self._set_clock(self._some_node())
@@ -301,9 +275,3 @@ class Faults:
 def is_quarantined(node: Node) -> bool:
     """Say whether a node would start in quarantine, or is in it."""
     return QUARANTINE_KEY in node.disk.live
-
-
-def quarantine(node: Node) -> None:
-    """Mark a disk that may have forgotten votes, as the marker beside it makes a start do."""
-    node.disk.add(QUARANTINE_KEY, b"votes may be lost")
-    node.durable_height = 0

@@ -1,4 +1,4 @@
-"""Bad blocks, one broken rule each, and bad messages.
+"""Bad blocks, one broken rule each.
 
 Each forgery takes a valid draft and returns it with exactly one rule broken (or None if this draft
 does not allow it), so that a validator that skips that one check is found out. Rules are numbered
@@ -8,12 +8,10 @@ as in ``docs/protocol.md``.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
-from random import Random
 from typing import TYPE_CHECKING, Final
 
-import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.messages import Certificate
 from consensus.rules import EXECUTION_LAG_MAX
@@ -24,8 +22,6 @@ from tests.simulation.universe import BLOCK_TRANSACTIONS_MAX
 
 if TYPE_CHECKING:
     from tests.simulation.world import World
-
-replace = msgspec.structs.replace
 
 
 class Draft(Struct, frozen=True):
@@ -41,28 +37,16 @@ class Draft(Struct, frozen=True):
     """Hash that the vote names instead of the block's own."""
 
 
-@dataclass(frozen=True, slots=True)
-class Workshop:
-    """What a forger works with."""
-
-    world: World
-    random: Random
-
-    def digest(self) -> Digest:
-        """Return the hash of nothing."""
-        return Digest(self.random.randbytes(32))
-
-    def wires(self, count: int) -> list[bytes]:
-        """Return fresh transactions that are valid by themselves."""
-        world = self.world
-        return [world.universe.transfer(self.random, world.wall_ms()) for _ in range(count)]
+def _wires(world: World, count: int) -> list[bytes]:
+    """Return fresh transactions that are valid by themselves."""
+    return [world.universe.transfer(world.random, world.wall_ms()) for _ in range(count)]
 
 
 def _is_far_ahead(header: Header) -> bool:
     return header.height - header.executed_height > EXECUTION_LAG_MAX
 
 
-Forgery = Callable[[Draft, Workshop], Draft | None]
+Forgery = Callable[[Draft, "World"], Draft | None]
 
 
 def _with_header(draft: Draft, **changes: object) -> Draft:
@@ -79,29 +63,29 @@ def _with_transactions(draft: Draft, wires: list[bytes]) -> Draft:
     return replace(changed, block=replace(changed.block, transactions=wires))
 
 
-def _used_before(draft: Draft, shop: Workshop) -> Draft | None:
+def _used_before(draft: Draft, world: World) -> Draft | None:
     """Takes the transactions of the parent again."""
-    parent = shop.world.find_block(Digest(draft.block.header.parent_hash))
+    parent = world.find_block(Digest(draft.block.header.parent_hash))
     if parent is None or not parent.transactions:
         return None
     return _with_transactions(draft, parent.transactions)
 
 
-def _bad_signature(draft: Draft, shop: Workshop) -> Draft:
-    wire = shop.wires(1)[0]
+def _bad_signature(draft: Draft, world: World) -> Draft:
+    wire = _wires(world, 1)[0]
     return _with_transactions(draft, [wire[:-1] + bytes([wire[-1] ^ 1])])
 
 
-def _expired(draft: Draft, shop: Workshop) -> Draft:
+def _expired(draft: Draft, world: World) -> Draft:
     past = draft.block.header.time_ms - 10_000_000
-    return _with_transactions(draft, [shop.world.universe.transfer(shop.random, past)])
+    return _with_transactions(draft, [world.universe.transfer(world.random, past)])
 
 
 def _shifted(name: str, *steps: int) -> Forgery:
     """Change a number in the header by one of these steps."""
 
-    def forge(draft: Draft, shop: Workshop) -> Draft:
-        changed = getattr(draft.block.header, name) + shop.random.choice(steps)
+    def forge(draft: Draft, world: World) -> Draft:
+        changed = getattr(draft.block.header, name) + world.random.choice(steps)
         return _with_header(draft, **{name: max(changed, 0)})
 
     return forge
@@ -109,7 +93,7 @@ def _shifted(name: str, *steps: int) -> Forgery:
 
 def _lost(name: str) -> Forgery:
     """Put the hash of nothing into the header."""
-    return lambda draft, shop: _with_header(draft, **{name: shop.digest()})
+    return lambda draft, world: _with_header(draft, **{name: world.random.randbytes(32)})
 
 
 FORGERIES: Final[dict[str, Forgery]] = {
@@ -121,7 +105,7 @@ FORGERIES: Final[dict[str, Forgery]] = {
     "V1 version": _shifted("version", 1),
     "V1 validator set": _lost("validator_set_hash"),
     "V1 parent certificate": _lost("parent_certificate_hash"),
-    "V1 named hash": lambda draft, shop: replace(draft, named=shop.digest()),
+    "V1 named hash": lambda draft, world: replace(draft, named=world.random.randbytes(32)),
     "V2 time before parent": _shifted("time_ms", -(10**13)),
     "V2 time in the future": _shifted("time_ms", 10**9),
     "V3 state root": _lost("state_root"),
@@ -129,26 +113,28 @@ FORGERIES: Final[dict[str, Forgery]] = {
     "V3 executed too high": lambda draft, _: _with_header(
         draft, executed_height=draft.block.header.height
     ),
-    "V3 executed too low": lambda draft, shop: (
-        _shifted("executed_height", -1)(draft, shop) if draft.block.header.executed_height else None
+    "V3 executed too low": lambda draft, world: (
+        _shifted("executed_height", -1)(draft, world)
+        if draft.block.header.executed_height
+        else None
     ),
-    "V4 not empty behind execution": lambda draft, shop: (
-        _with_transactions(draft, shop.wires(1)) if _is_far_ahead(draft.block.header) else None
+    "V4 not empty behind execution": lambda draft, world: (
+        _with_transactions(draft, _wires(world, 1)) if _is_far_ahead(draft.block.header) else None
     ),
     "V5 next set": _lost("next_validator_set_hash"),
     "V5 previous boundary": _lost("previous_boundary_hash"),
     "V6 transactions root": _lost("transactions_root"),
     "V6 transaction count": _shifted("transaction_count", 1),
     "V6 body bytes": _shifted("body_bytes", 1),
-    "V6 malformed transaction": lambda draft, shop: _with_transactions(
-        draft, [b"\x00" + shop.random.randbytes(31)]
+    "V6 malformed transaction": lambda draft, world: _with_transactions(
+        draft, [b"\x00" + world.random.randbytes(31)]
     ),
     "V6 bad signature": _bad_signature,
     "V6 expired transaction": _expired,
     "V6 transaction of an ancestor": _used_before,
-    "V6 transaction twice": lambda draft, shop: _with_transactions(draft, shop.wires(1) * 2),
-    "V6 too many transactions": lambda draft, shop: _with_transactions(
-        draft, shop.wires(BLOCK_TRANSACTIONS_MAX + 1)
+    "V6 transaction twice": lambda draft, world: _with_transactions(draft, _wires(world, 1) * 2),
+    "V6 too many transactions": lambda draft, world: _with_transactions(
+        draft, _wires(world, BLOCK_TRANSACTIONS_MAX + 1)
     ),
     # Claims an older parent than the certificates allow.
     "A parent view": lambda draft, _: (

@@ -8,13 +8,18 @@ fetcher has them.
 
 from __future__ import annotations
 
+from collections.abc import Generator, Mapping, Sequence
 from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
+from consensus.epochs import Replica
+from consensus.ports import RequestVerification
+from ledger.block import Block
 from ledger.errors import LedgerError
-from ledger.execution import Admission, BlockExecution
+from ledger.execution import Admission, BlockExecution, BlockOutcome
 from ledger.transaction import DecodedTransaction
+from ledger.validators import ValidatorSet
 from ledger.values import Digest
 from node.blocks import Blocks, PoolBlock
 from node.driver import Driver
@@ -22,6 +27,7 @@ from node.epochs import Epochs
 from node.executor import Executor
 from node.home import Records, Seat
 from node.mempool import Mempool
+from node.node import Node
 from node.pacing import Pacing
 from node.progress import Progress
 from node.sync import Server
@@ -29,14 +35,6 @@ from storage.chain import ChainStore
 from storage.schema import HEAD_KEY
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Mapping, Sequence
-
-    from consensus.epochs import Replica
-    from consensus.ports import RequestVerification
-    from ledger.block import Block
-    from ledger.execution import BlockOutcome
-    from ledger.validators import ValidatorSet
-    from node.node import Node
     from tests.simulation.process import Process
 
 NONCE_BYTES = 16
@@ -59,16 +57,6 @@ class Missing:
 
     def __await__(self) -> Generator[Missing, Found, Found]:
         return (yield self)
-
-
-class _Source:
-    """In the place of the fetcher: asks by parking its caller."""
-
-    async def transactions(
-        self, request: RequestVerification, missing: Mapping[int, Digest]
-    ) -> Found:
-        """Return those transactions that could be had."""
-        return await Missing(request, missing)
 
 
 class Home(Records):
@@ -114,22 +102,17 @@ class Ledger:
         self.universe, self.chain_id = world.universe, world.universe.chain_id
         self.home = Home(process)
         self.chain, self.state, self.used = self.home.chain, self.home.state, self.home.used
-        self.timing, self.verify = world.timing, world.scheme.verify
+        self.timing, self.verify = world.timing, world.universe.verify
         self.now_ms, self.post = process.wall_ms, process.feed
         self.network = self.peering = process.fetcher
         self.epochs, self.progress = Epochs(self.chain, self.state), Progress(self.chain)
-        self.mempool, self.costs, self.fetcher = Mempool({}), UNMEASURED, _Source()
+        self.mempool, self.costs = Mempool({}), UNMEASURED
+        self.fetcher = SimpleNamespace(transactions=Missing)
         node = self.node = cast("Node", self)
         """This, for the parts that get a node."""
         self.pacing, self.blocks, self.server = Pacing(node), Blocks(node), Server(node)
         self.executor, self.driver = Executor(node), Driver(node)
-        self._random = world.random
-
-    def nonce(self) -> bytes:
-        """Return what proves an answer to be of this start."""
-        return self._random.randbytes(NONCE_BYTES)
-
-    # --- transactions -----------------------------------------------------------------------------
+        self.nonce = lambda: world.random.randbytes(NONCE_BYTES)
 
     def admit(self, wires: Sequence[bytes]) -> list[bytes]:
         """Put sound, new transactions into the mempool and return them."""
@@ -150,17 +133,6 @@ class Ledger:
     def has_executed(self, transaction_id: Digest) -> bool:
         """Say whether a transaction is in the executed chain."""
         return self.chain.transaction(transaction_id) is not None
-
-    # --- blocks -----------------------------------------------------------------------------------
-
-    def pool_block(self, digest: Digest, block: Block) -> PoolBlock:
-        """Return a whole block whose transactions are sound.
-
-        Raises:
-            LedgerError: one is not.
-        """
-        transactions = [self.universe.decode(wire) for wire in block.transactions]
-        return PoolBlock(digest, block, transactions)
 
     def execute(self, block: PoolBlock) -> BlockOutcome:
         """Execute the next final block."""

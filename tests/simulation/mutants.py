@@ -8,48 +8,37 @@ hide it from random runs. Replacements live here, never in the code that they br
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count, islice
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from unittest.mock import patch
 
 import msgspec
-import pytest
 
 from consensus import engine, rounds, rules
 from consensus.catchup import CatchUp
 from consensus.engine import Engine
 from consensus.epochs import Replica
 from consensus.guard import Guard, Quarantine
-from consensus.ports import Outbox, Persist, Verdict
+from consensus.messages import Certificate, Proposal
+from consensus.ports import Effect, EpochOpened, Outbox, PeerId, Persist, Restored, Verdict
 from consensus.rounds import Tally
-from ledger.block import Block, block_hash
-from ledger.validators import ValidatorSet, VoteKind
-from ledger.values import ZERO_DIGEST, StrictDecoder
+from ledger.block import Block, Header, block_hash
+from ledger.validators import ValidatorSet, Value, VoteKind
+from ledger.values import ZERO_DIGEST, Digest, StrictDecoder, View
 from node import blocks, fetching
 from node.blocks import Blocks, is_payload_of
 from node.fetching import BadAnswer, Want, WholeBlock
-from p2p.messages import BLOCK_WIRE_BYTES_MAX
+from p2p.messages import BLOCK_WIRE_BYTES_MAX, Answer
 from storage.chain import ChainStore
 from tests.simulation import process
 from tests.simulation import test_scenarios as stories
-from tests.simulation.knowledge import Violation
-from tests.simulation.options import expand
+from tests.simulation.checker import Violation
+from tests.simulation.options import Options, expand
 from tests.simulation.simulation import run
-from tests.simulation.test_forgeries import test_block_that_breaks_one_rule_gets_no_honest_vote
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from consensus.messages import Certificate, Proposal
-    from consensus.ports import Effect, EpochOpened, PeerId, Restored
-    from ledger.block import Header
-    from ledger.validators import Value
-    from ledger.values import Digest, View
-    from p2p.messages import Answer
-    from tests.simulation.options import Options
 
 Replacement = tuple[object, str, object]
 """Module or class, the name in it, and what stands there instead."""
@@ -71,15 +60,10 @@ def permits_without_nullified(self: Guard, kind: VoteKind, view: View, value: Va
 
 def persisting(**left_out: Any) -> Replacement:
     """Let every ``Persist`` lack a part."""
-    take, names = Outbox.take, ("votes", "blocks", "certificates", "proposal", "sign_floor")
+    take, without = Outbox.take, partial(msgspec.structs.replace, **left_out)
 
     def take_less(self: Outbox) -> list[Effect]:
-        return [
-            Persist(**{name: getattr(effect, name) for name in names} | left_out)
-            if isinstance(effect, Persist)
-            else effect
-            for effect in take(self)
-        ]
+        return [without(each) if isinstance(each, Persist) else each for each in take(self)]
 
     return Outbox, "take", take_less
 
@@ -219,8 +203,7 @@ def forged(rule: str) -> Callable[[], None]:
     """Return the story in which this rule is broken, and nothing else."""
 
     def story() -> None:
-        with pytest.MonkeyPatch.context() as patched:
-            test_block_that_breaks_one_rule_gets_no_honest_vote(rule, patched)
+        stories.test_block_that_breaks_one_rule_gets_no_honest_vote(rule)
 
     story.__name__ = f"block that breaks {rule}"
     return story
@@ -234,7 +217,7 @@ class Mutant:
     """One removed defence."""
 
     name: str
-    replaced: tuple[Replacement, ...]
+    replaced: Replacement
     breaks: str = ""
     """Invariants of which one must be reported."""
     seeds_max: int = 40
@@ -243,174 +226,162 @@ class Mutant:
     """Which seeds can show it."""
     story: Callable[[], None] | None = None
     """Notices it instead of random seeds."""
-
-    def installed(self) -> ExitStack:
-        """Return a context in which the defence is missing."""
-        with ExitStack() as stack:
-            for where, name, instead in self.replaced:
-                stack.enter_context(patch.object(where, name, instead))
-            return stack.pop_all()
+    also: Replacement | None = None
+    """A second defence that would hide the lack of the first."""
 
 
 MUTANTS: Final = (
     Mutant(
         "guard without nullified",
-        ((Guard, "permits", permits_without_nullified),),
+        (Guard, "permits", permits_without_nullified),
         "I3 I2 I1",
         200,
     ),
-    Mutant("votes not persisted", (persisting(votes=()),), "I4"),
-    Mutant("block bodies not persisted", (persisting(blocks=()),), "I4"),
-    Mutant("notarizations not persisted", (persisting(certificates=()),), "I4"),
-    Mutant("own proposals not persisted", (persisting(proposal=None),), "I4"),
+    Mutant("votes not persisted", persisting(votes=()), "I4"),
+    Mutant("block bodies not persisted", persisting(blocks=()), "I4"),
+    Mutant("notarizations not persisted", persisting(certificates=()), "I4"),
+    Mutant("own proposals not persisted", persisting(proposal=None), "I4"),
     Mutant(
         "own votes not tallied after restart",
-        ((Engine, "restore", restore_without_count),),
+        (Engine, "restore", restore_without_count),
         story=stories.test_crash_of_all_nodes_after_a_synced_nullification_leaves_the_view,
     ),
     Mutant(
         "no quarantine after loss of the disk",
-        ((Engine, "restore", restore_without_quarantine),),
+        (Engine, "restore", restore_without_quarantine),
         "I3 H",
         100,
         lambda options: options.disk_loss != "",
     ),
     Mutant(
         "quarantine ends after one answer",
-        ((Quarantine, "report", report_once),),
+        (Quarantine, "report", report_once),
         story=stories.test_quarantine_lasts_until_a_quorum_has_answered,
     ),
     Mutant(
         "quorum of at least two thirds",
-        ((ValidatorSet, "has_quorum", is_two_thirds),),
+        (ValidatorSet, "has_quorum", is_two_thirds),
         "I2",
         fits=lambda options: (options.government + options.commercial) % 3 == 0,
     ),
     Mutant(
         "chambers do not count",
-        ((ValidatorSet, "has_quorum", is_without_chambers),),
+        (ValidatorSet, "has_quorum", is_without_chambers),
         "I2",
         80,
         lambda options: options.commercial > 2,
     ),
     Mutant(
         "signatures unchecked",
-        ((Tally, "verify_vote", lambda *_: True),),
+        (Tally, "verify_vote", lambda *_: True),
         "I2 I9 I3 H",
         fits=has_liar,
     ),
     Mutant(
         "certificates unchecked",
-        ((rounds, "verify_certificate", nothing),),
+        (rounds, "verify_certificate", nothing),
         "I2 H CRASH",
         fits=has_liar,
     ),
     Mutant(
         "headers unchecked",
-        ((engine, "check_header", nothing),),
+        (engine, "check_header", nothing),
         "V I7 I8 CRASH",
         fits=has_forger,
     ),
-    Mutant(
-        "skips unchecked",
-        ((engine, "missing_ancestry", only_parent),),
-        "I6 I1 H",
-        80,
-        has_forger,
-    ),
+    Mutant("skips unchecked", (engine, "missing_ancestry", only_parent), "I6 I1 H", 80, has_forger),
     Mutant(
         "views ahead unlimited",
-        ((engine, "VIEWS_AHEAD_MAX", 2**63),),
+        (engine, "VIEWS_AHEAD_MAX", 2**63),
         "I10",
         10,
         lambda options: has("flooder", options) and options.safety_ms >= 6_000,
     ),
     Mutant(
         "used nonces unchecked",
-        ((blocks, "UsedBefore", lambda *_: frozenset()),),
+        (blocks, "UsedBefore", lambda *_: frozenset()),
         story=forged("V6 transaction of an ancestor"),
     ),
     Mutant(
         "roots unchecked",
-        ((Blocks, "_judge_claims", lambda *_: Verdict.VALID),),
+        (Blocks, "_judge_claims", lambda *_: Verdict.VALID),
         story=forged("V3 state root"),
     ),
-    Mutant("clock unchecked", ((blocks, "TIME_AHEAD_MS_MAX", 2**62),), "V", 200, has_forger),
+    Mutant("clock unchecked", (blocks, "TIME_AHEAD_MS_MAX", 2**62), "V", 200, has_forger),
     Mutant(
         "bodies unchecked",
-        ((blocks, "check_body", nothing),),
+        (blocks, "check_body", nothing),
         story=forged("V6 transaction twice"),
     ),
     Mutant(
         "fetched bodies believed",
-        ((fetching, "_recompute", believe_body),),
+        (fetching, "_recompute", believe_body),
         "CRASH",
         fits=lambda options: has("false server", options) and is_cheap(options),
     ),
-    Mutant("silence blamed", ((Want, "answered", blame_silence),), "I9"),
-    Mutant("nothing repeated", ((Engine, "retry", nothing),), "LIVE"),
+    Mutant("silence blamed", (Want, "answered", blame_silence), "I9"),
+    Mutant("nothing repeated", (Engine, "retry", nothing), "LIVE"),
     Mutant(
         "no relay",
-        ((Engine, "relay", nothing),),
+        (Engine, "relay", nothing),
         story=stories.test_certificate_that_one_node_formed_reaches_the_others_before_any_retry,
     ),
     Mutant(
         "no help_for",
-        ((CatchUp, "help_for", nothing),),
+        (CatchUp, "help_for", nothing),
         story=stories.test_observer_that_missed_the_end_is_helped_by_idle_validators,
     ),
     Mutant(
         "certificates not asked for",
-        ((CatchUp, "request_certificates", nothing),),
+        (CatchUp, "request_certificates", nothing),
         story=stories.test_node_that_missed_more_nullifications_than_a_proposal_carries_asks_for_them,
     ),
     Mutant(
         "certificates not served",
-        ((CatchUp, "page", nothing),),
+        (CatchUp, "page", nothing),
         story=stories.test_node_that_missed_more_nullifications_than_a_proposal_carries_asks_for_them,
     ),
     Mutant(
         "nullifier ignores notarization",
-        ((Engine, "take_certificate", take_stubbornly),),
+        (Engine, "take_certificate", take_stubbornly),
         "LIVE",
         200,
     ),
     Mutant(
         "boundary extended instead of repeated",
-        ((engine, "is_boundary", lambda _: False), (engine, "check_header", check_as_usual)),
+        (engine, "is_boundary", lambda _: False),
+        also=(engine, "check_header", check_as_usual),
         story=stories.test_boundary_block_that_misses_its_view_is_proposed_again,
     ),
     Mutant(
         "repeated boundary block not taken",
-        ((process, "carries_its_payload", is_whole),),
+        (process, "carries_its_payload", is_whole),
         story=stories.test_boundary_block_that_misses_its_view_is_proposed_again,
     ),
     Mutant(
         "votes counted by the old set",
-        ((Replica, "_open", open_with_old_set),),
+        (Replica, "_open", open_with_old_set),
         "I1 I2 I4 I9 LIVE CRASH",
         fits=changes,
     ),
     Mutant(
         "schedule interval closed at both ends",
-        ((ChainStore, "schedules", schedules_with_base),),
+        (ChainStore, "schedules", schedules_with_base),
         "V5",
         200,
         changes,
     ),
     Mutant(
         "votes of the old epoch counted in the new one",
-        (
-            (Engine, "is_here", lambda *_: True),
-            (Replica, "_epoch_of", lambda self, _: self._config.epoch),
-        ),
+        (Engine, "is_here", lambda *_: True),
         "I1 I2 I3 I9 H CRASH",
         80,
         changes,
+        also=(Replica, "_epoch_of", lambda self, _: self._config.epoch),
     ),
     Mutant(
         "closing certificate not served",
-        ((Replica, "_answer_straggler", lambda *_: []),),
+        (Replica, "_answer_straggler", lambda *_: []),
         story=stories.test_straggler_learns_at_once_how_its_epoch_ended,
     ),
 )
@@ -431,27 +402,21 @@ class Finding(NamedTuple):
 
 def find(mutant: Mutant) -> Finding:
     """Run fitting seeds, or the story, until the mutant is noticed."""
-    with mutant.installed():
+    also = patch.object(*mutant.also) if mutant.also else nullcontext()
+    with patch.object(*mutant.replaced), also:
         if mutant.story is not None:
-            return by_story(mutant, mutant.story)
+            name = mutant.story.__name__.removeprefix("test_").replace("_", " ")
+            try:
+                mutant.story()
+            except (AssertionError, Violation) as noticed:
+                return Finding(mutant.name, name, 0, None, str(noticed).split("\n", 1)[0])
+            return Finding(mutant.name, "", 0, None, "the story went on as usual")
         fitting = (options for options in map(expand, count()) if mutant.fits(options))
         seen: set[str] = set()
         for number, options in enumerate(islice(fitting, mutant.seeds_max), 1):
             result = run(options)
-            if result.invariant in mutant.breaks.split():
-                return Finding(
-                    mutant.name, str(result.invariant), number, options.seed, result.detail
-                )
+            if result.invariant and result.invariant in mutant.breaks.split():
+                return Finding(mutant.name, result.invariant, number, options.seed, result.detail)
             if result.invariant is not None:
                 seen.add(f"{result.invariant} of {options.seed}: {result.detail[:200]}")
     return Finding(mutant.name, "", mutant.seeds_max, None, "; ".join(sorted(seen)))
-
-
-def by_story(mutant: Mutant, story: Callable[[], None]) -> Finding:
-    """Let a story notice the mutant."""
-    name = story.__name__.removeprefix("test_").replace("_", " ")
-    try:
-        story()
-    except (AssertionError, Violation) as noticed:
-        return Finding(mutant.name, name, 0, None, str(noticed).split("\n", 1)[0])
-    return Finding(mutant.name, "", 0, None, "the story went on as usual")

@@ -7,14 +7,10 @@ runs, since one fault can hide another (a node that is down cannot equivocate).
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from collections.abc import Collection
+from dataclasses import dataclass
 from random import Random
-from typing import TYPE_CHECKING, Final
-
-from consensus.ports import Timing
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from typing import Final
 
 CHAMBERS: Final = {
     (2, 2): 24,
@@ -112,15 +108,6 @@ class Options:
     rejoins: bool = False
     """In the end every validator that can be spared loses its disk, one after the other."""
 
-    @property
-    def timing(self) -> Timing:
-        """Return the engine's timing: defaults but for the beacon."""
-        return Timing(idle_ms=self.idle_ms)
-
-    def describe(self) -> str:
-        """Return all options on one line."""
-        return " ".join(f"{field.name}={getattr(self, field.name)}" for field in fields(self))
-
 
 def expand(seed: int) -> Options:
     """Return the options that a seed stands for."""
@@ -130,11 +117,15 @@ def expand(seed: int) -> Options:
     if whole_chamber:
         government, commercial = random.choice(((3, 2), (4, 3), (3, 3)))
     faulty = choose_byzantine(random, government, commercial, whole_chamber=whole_chamber)
-
-    is_large = government + commercial >= LARGE
-
+    names, failed = validator_names(government, commercial), dict(faulty)
+    honest = [name for name in names if name not in failed]
+    # Who loses a disk must not be needed while in quarantine.
+    spare = [name for name in honest if rest_is_quorum(names, [*failed, name])]
+    is_large = len(names) >= LARGE
     is_changing = not whole_chamber and random.random() < 0.4
-    joiners = choose_joiners(random, government, commercial, faulty) if is_changing else ()
+    new = [f"g{government}", *([f"c{commercial}"] if commercial else [])]
+    new += [f"{name}b" for name in honest]
+    joiners = tuple(sorted(random.sample(new, random.randint(1, 2)))) if is_changing else ()
 
     def sometimes(percent: int, *values: int) -> int:
         return random.choice(values) if random.random() * 100 < percent else 0
@@ -158,7 +149,7 @@ def expand(seed: int) -> Options:
         crash_every_ms=sometimes(60, 700, 2_000, 5_000),
         crash_all=random.random() < 0.3,
         chamber_stops=random.choice("gc") if commercial and random.random() < 0.12 else "",
-        disk_loss=choose_disk_loss(random, government, commercial, faulty),
+        disk_loss=random.choice(spare) if spare and random.random() < 0.35 else "",
         disk_damage=random.random() < 0.4,
         disk_slow_ms=sometimes(40, 2, 20, 500),
         sync_errors=random.random() < 0.2,
@@ -177,16 +168,12 @@ def expand(seed: int) -> Options:
     )
 
 
-def rest_is_quorum(government: int, commercial: int, failed: Iterable[str]) -> bool:
-    """Say whether the validators other than the failed ones are a quorum (condition H)."""
-    names = set(failed)
-    present_g = government - sum(name[0] == "g" for name in names)
-    present_c = commercial - sum(name[0] == "c" for name in names)
-    return (
-        3 * (present_g + present_c) > 2 * (government + commercial)
-        and 2 * present_g >= government
-        and 2 * present_c >= commercial
-    )
+def rest_is_quorum(names: Collection[str], failed: Collection[str]) -> bool:
+    """Say whether the members of a set other than the failed ones are a quorum (condition H)."""
+    everybody = [name[0] for name in names]
+    rest = [name[0] for name in names if name not in failed]
+    halves = all(2 * rest.count(chamber) >= everybody.count(chamber) for chamber in "gc")
+    return 3 * len(rest) > 2 * len(everybody) and halves
 
 
 def validator_names(government: int, commercial: int) -> list[str]:
@@ -208,30 +195,8 @@ def choose_byzantine(
         return tuple((f"{letter}{i}", random.choice(("equivocator", "twins"))) for i in range(size))
     chosen: list[str] = []
     if random.random() >= 0.35:
-        for name in random.sample(validator_names(government, commercial), government + commercial):
-            if rest_is_quorum(government, commercial, [*chosen, name]) and len(chosen) < 2:
+        names = validator_names(government, commercial)
+        for name in random.sample(names, len(names)):
+            if rest_is_quorum(names, [*chosen, name]) and len(chosen) < 2:
                 chosen.append(name)
     return tuple((name, random.choice(BEHAVIOURS)) for name in sorted(chosen))
-
-
-def choose_joiners(
-    random: Random, government: int, commercial: int, byzantine: tuple[tuple[str, str], ...]
-) -> tuple[str, ...]:
-    """Draw up to two people that may join: new organisations, or new keys of present members."""
-    failed = [name for name, _ in byzantine]
-    names = [f"g{government}", *([f"c{commercial}"] if commercial else [])]
-    names += [f"{n}b" for n in validator_names(government, commercial) if n not in failed]
-    return tuple(sorted(random.sample(names, random.randint(1, 2))))
-
-
-def choose_disk_loss(
-    random: Random, government: int, commercial: int, byzantine: tuple[tuple[str, str], ...]
-) -> str:
-    """Draw a validator that the rest can spare while it is in quarantine; empty for none."""
-    failed = [name for name, _ in byzantine]
-    spare = [
-        name
-        for name in validator_names(government, commercial)
-        if name not in failed and rest_is_quorum(government, commercial, [*failed, name])
-    ]
-    return random.choice(spare) if spare and random.random() < 0.35 else ""

@@ -2,56 +2,94 @@
 
 Engine, ledger and fetcher live in volatile memory. The driver is that of production
 (:mod:`node.driver`): it says what is on disk before the effects of a turn are carried out. A
-process can die between any two effects. What is done for blocks is in
-:mod:`tests.simulation.blocks`.
+process can die between any two effects. What is done with blocks, and whom to ask for what, is
+production code too; here is only when it happens.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, get_args
+from collections.abc import Callable, Coroutine, Hashable, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from consensus import ports
 from consensus.epochs import Replica
 from consensus.messages import ConsensusMessage, Proposal
-from ledger.values import TimeMs
-from node.blocks import carries_its_payload
+from consensus.ports import Input, PeerId, Verdict
+from ledger.crypto import SigningKey
+from ledger.errors import LedgerError
+from ledger.values import Digest, TimeMs
+from node.blocks import PoolBlock, carries_its_payload
+from node.fetching import (
+    REQUEST_TIMEOUT_MS,
+    Ask,
+    Want,
+    WantedBlock,
+    WantedChain,
+    WantedTransactions,
+)
 from node.node import HOUSEKEEPING_S
 from node.peering import overdue
-from p2p.messages import (
-    BlockAnswer,
-    ChainAnswer,
-    GetBlock,
-    GetChain,
-    GetTransactions,
-    Message,
-    TransactionBatch,
-    Transactions,
-)
+from node.sync import GOSSIP_GRACE_S
+from p2p.messages import Answer, GetBlock, GetChain, GetTransactions, Message, TransactionBatch
 from storage.errors import StoreCorrupt
-from tests.simulation.blocks import Blocks
-from tests.simulation.fetch import Fetcher
-from tests.simulation.ledger import Ledger
+from storage.kv import Batch
+from tests.simulation.checker import Violation
+from tests.simulation.hardware import Disk
+from tests.simulation.ledger import Found, Ledger, Missing
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from consensus.ports import Input
-    from node.driver import Write
-    from tests.simulation.node import Node
     from tests.simulation.world import World
+
+Filter = Callable[[int, Message], Message | None]
+"""Takes target and message; returns what is sent instead, or None for nothing."""
+
+
+@dataclass(slots=True)
+class Node:
+    """What lasts over crashes: who the node is, its disk, and its clock's error."""
+
+    index: int
+    """Place in the network: validators first, in the order of the first set, then the others."""
+    key: SigningKey | None
+    """Its consensus key; it votes in the epochs whose sets have that key. None for an observer."""
+    disk: Disk
+    clock_offset_ms: int = 0
+    """Error of its wall clock. Timers run on a monotonic clock without error."""
+    execution_ms: int = 0
+    """Time to execute one block."""
+    verification_ms: int = 0
+    """Longest time to verify or build a block."""
+    process: Process | None = None
+    boots: int = 0
+    finalized_height: int = 0
+    """Height that the engine of this boot has declared final."""
+    durable_height: int = 0
+    """Highest executed height whose batch was synced: a restart may never go below it (I8)."""
+    filter: Filter | None = None
+    """Byzantine nodes only: changes or drops what the node sends to a peer."""
+
+    @property
+    def is_up(self) -> bool:
+        return self.process is not None and self.process.is_alive
+
+    def on_packet(self, source: int, packet: bytes) -> None:
+        """Take bytes from the network, if anybody is there."""
+        if self.process is not None:
+            self.process.guarded(self.process.on_packet, source, packet)
+
 
 HOUSEKEEPING_MS: Final = round(HOUSEKEEPING_S * 1000)
 """Certificates that nobody waits for are written, and the oldest transactions are repeated: gossip
 may have been lost."""
 
-REQUESTS = (GetTransactions, GetBlock, GetChain)
-ANSWERS = (Transactions, BlockAnswer, ChainAnswer)
-NODE_MESSAGES: Final = frozenset((TransactionBatch, *REQUESTS, *ANSWERS))
-"""Messages that are not for the engine."""
-CONSENSUS_MESSAGES: Final = frozenset(get_args(ConsensusMessage))
-"""Messages that are."""
+
+GOSSIP_GRACE_MS: Final = round(GOSSIP_GRACE_S * 1000)
+
+Judging = Coroutine[Missing, Found | None, Verdict]
 
 
 class Process:
@@ -72,54 +110,28 @@ class Process:
         self._effects: deque[ports.Effect] = deque()
         self._is_running = False
         self._is_syncing = False
-        self._timers: dict[ports.Timer, int] = {}
-        self._timer_sequence = 0
+        self._timers: dict[ports.Timer, object] = {}
         self.fetcher = Fetcher(self)
-        self._blocks: Blocks
-        self._handlers: dict[type, Callable[[Any], None]] = {}
+        self._judging: set[Digest] = set()
+        self._is_executing = False
 
     # --- life -------------------------------------------------------------------------------------
 
     def boot(self) -> None:
         """Open the disk, restore the engine and start it."""
-        self.guarded(self._boot)
-
-    def _boot(self) -> None:
         node, world = self.node, self.world
         self.ledger = Ledger(self)
         driver = self.ledger.driver
         restored = driver.restored()
         world.checker.on_boot(node, restored)
-        self._blocks = Blocks(self)
-        self._handlers = {
-            ports.Persist: lambda _: None,  # it is on disk by now
-            ports.Store: self._on_store,
-            ports.Broadcast: self._on_broadcast,
-            ports.Send: self._on_send,
-            ports.SetTimer: self._on_set_timer,
-            ports.CancelTimer: self._on_cancel_timer,
-            ports.RequestProposal: self._blocks.on_request_proposal,
-            ports.RequestVerification: self._blocks.on_request_verification,
-            ports.FetchBlock: self._blocks.on_fetch_block,
-            ports.FetchChain: self._blocks.on_fetch_chain,
-            ports.Finalize: self._blocks.on_finalize,
-            ports.ReportEvidence: self._on_evidence,
-            ports.Penalise: self.on_penalise,
-            ports.Halt: self._on_halt,
-        }
         self.replica = self.ledger.engine = Replica(driver.config(), restored)
         self.is_booted = True
         self._begin(self.replica.start(self.now_ms()))
         self._run()
         for peer in self.peers:
             if world.is_connected(node.index, peer):
-                self.feed(ports.PeerConnected(world.peer_id(peer)))
-        self.after(HOUSEKEEPING_MS, self._keep_house, None)
-
-    def die(self) -> None:
-        """Lose everything volatile."""
-        self.is_alive = False
-        self._effects.clear()
+                self.feed(ports.PeerConnected(world.peer_ids[peer]))
+        self.after(HOUSEKEEPING_MS, self._keep_house)
 
     def guarded(self, action: Callable[..., None], *arguments: object) -> None:
         """Do something while alive; a damaged record ends the process, as in production."""
@@ -136,58 +148,38 @@ class Process:
             if isinstance(item, ports.EpochOpened):
                 self.world.on_epoch(item.config, item.closing)
             elif isinstance(item, ports.Built) and item.header is not None:
-                self.world.checker.knowledge.add_block(item.header)
+                self.world.checker.add_block(item.header)
             self.ledger.driver.post(item)
             self.guarded(self._run)
 
     def on_packet(self, source: int, packet: bytes) -> None:
         """Take bytes from the network."""
-        if not self.is_alive:
-            return
         message = self.world.net.unpack(packet)
-        if message is None:
-            return
-        kind = type(message)
-        if kind in NODE_MESSAGES:
-            self.guarded(self._on_message, source, message)
-        elif kind not in CONSENSUS_MESSAGES:  # distorted into one of the channel's own
-            self.world.coverage["message of the channel ignored"] += 1
-        elif kind is Proposal and not carries_its_payload(message):  # type: ignore[arg-type]
+        if isinstance(message, Proposal) and not carries_its_payload(message):
             self.world.coverage["forged payload dropped"] += 1  # as ports.Received demands
-        else:
-            self.feed(ports.Received(self.world.peer_id(source), message))  # type: ignore[arg-type]
-
-    def _on_message(self, source: int, message: Message) -> None:
-        if isinstance(message, TransactionBatch):
-            self.add_transactions(message.wires)
-        elif isinstance(message, REQUESTS):
-            self.send(source, self.ledger.server.answer(message))
-        elif isinstance(message, ANSWERS):
+        elif isinstance(message, ConsensusMessage):
+            self.feed(ports.Received(self.world.peer_ids[source], message))
+        elif isinstance(message, TransactionBatch):
+            self.add_transactions(message.wires, gossip=False)
+        elif isinstance(message, GetTransactions | GetBlock | GetChain):
+            self.send((source,), self.ledger.server.answer(message))
+        elif isinstance(message, Answer):
             self.fetcher.on_answer(source, message)
+        elif message is not None:  # distorted into one of the channel's own
+            self.world.coverage["message of the channel ignored"] += 1
 
-    def submit(self, wires: Sequence[bytes]) -> None:
-        """Take transactions from a client."""
-        self.guarded(lambda: self.add_transactions(wires, gossip=True))
-
-    def add_transactions(self, wires: Sequence[bytes], *, gossip: bool = False) -> None:
+    def add_transactions(self, wires: Sequence[bytes], gossip: bool) -> None:
         """Take transactions from a client (which are then gossiped) or from a peer."""
         added = self.ledger.admit(wires)
         if added and gossip:
-            self.multicast(TransactionBatch(tuple(added)))
+            self.send(self.peers, TransactionBatch(tuple(added)))
         if added:
             self.ledger.driver.work_changed()
 
     # --- sending ----------------------------------------------------------------------------------
 
-    def send(self, target: int, message: Message) -> None:
-        """Send one message."""
-        self._transmit((target,), message)
-
-    def multicast(self, message: Message) -> None:
-        """Send to every other node."""
-        self._transmit(self.peers, message)
-
-    def _transmit(self, targets: tuple[int, ...], message: Message) -> None:
+    def send(self, targets: tuple[int, ...], message: Message) -> None:
+        """Send a message, or what a filter makes of it."""
         node, world = self.node, self.world
         world.checker.on_sent(node, message)
         if node.filter is None:
@@ -208,9 +200,9 @@ class Process:
         """Wall clock with this node's error."""
         return TimeMs(self.world.wall_ms() + self.node.clock_offset_ms)
 
-    def after(self, delay_ms: int, action: Callable[..., None], argument: object) -> None:
+    def after(self, delay_ms: int, action: Callable[..., None], *arguments: object) -> None:
         """Do something later, if the process still lives then."""
-        self.world.timeline.after(delay_ms, self.guarded, action, argument)
+        self.world.timeline.after(delay_ms, self.guarded, action, *arguments)
 
     def _run(self) -> None:
         if self._is_running:
@@ -220,8 +212,7 @@ class Process:
         try:
             while self.is_alive and not self._is_syncing:
                 if effects:
-                    effect = effects.popleft()
-                    self._handlers[type(effect)](effect)
+                    self._carry_out(effects.popleft())
                     self._come_nearer_to_death()
                 elif driver.inbox:
                     if turned := driver.turn(self.now_ms()):
@@ -238,7 +229,59 @@ class Process:
         if write is not None:
             self._come_nearer_to_death()
             if self.is_alive:
-                self._save(write)
+                persisted = [each for each in self._effects if isinstance(each, ports.Persist)]
+                self._is_syncing = True
+                self._save(write.batch, self._on_synced, persisted)
+
+    def _carry_out(self, effect: ports.Effect) -> None:
+        """Do what the engine says; a ``Persist`` is on disk by now."""
+        world, node, ledger = self.world, self.node, self.ledger
+        match effect:
+            case ports.SetTimer():
+                ticket = self._timers[effect.timer] = object()
+                self.after(effect.at_ms - self.now_ms(), self._fire, effect.timer, ticket)
+            case ports.CancelTimer():
+                self._timers.pop(effect.timer, None)
+            case ports.Broadcast():
+                self.send(self.peers, effect.message)
+            case ports.Send():
+                target = world.peer_indexes[effect.peer]
+                if world.is_connected(node.index, target):
+                    self.send((target,), effect.message)
+            case ports.Store():
+                for certificate in effect.certificates:
+                    world.checker.on_certificate(node, certificate)
+            case ports.RequestProposal():
+                self.after(self._work_ms(), ledger.driver.build, effect)
+            case ports.RequestVerification() if effect.block_hash not in self._judging:
+                self._judging.add(effect.block_hash)
+                self.after(self._work_ms(), self._judge, effect)
+            # Who judges a block asks for just those transactions that are missing.
+            case ports.FetchBlock() if effect.block_hash not in self._judging:
+                world.coverage["block fetched by hash"] += 1
+                want = WantedBlock(ledger.node, effect, self.now_ms())
+                self.fetcher.pursue(effect.block_hash, want)
+            case ports.FetchChain():
+                world.coverage["chain segment fetched"] += 1
+                self.fetcher.pursue("chain", WantedChain(ledger.node, effect, self.now_ms()))
+            case ports.Finalize():
+                world.checker.on_finalized(node, effect)
+                if len(effect.blocks) > 1:
+                    world.coverage["several blocks finalised at once"] += 1
+                ledger.driver.finalize(effect)
+                self._execute_later()
+            case ports.ReportEvidence():
+                world.checker.on_evidence(node, effect)
+            case ports.Penalise():
+                self.fetcher.penalise(effect.peer, effect.reason)
+            case ports.Halt():
+                world.checker.on_halt(node, effect)
+
+    def _fire(self, timer: ports.Timer, ticket: object) -> None:
+        if self._timers.get(timer) is ticket:  # neither cancelled nor set again
+            del self._timers[timer]
+            self.world.checker.on_timer(self.node, timer)
+            self.feed(ports.TimerFired(timer))
 
     def _come_nearer_to_death(self) -> None:
         if self.crash_after is None:
@@ -247,72 +290,205 @@ class Process:
         if self.crash_after <= 0:
             self.world.crash(self.node, "between effects")
 
-    def _keep_house(self, _: None) -> None:
+    def _keep_house(self) -> None:
         wires = overdue(self.ledger.mempool, self.wall_ms())
         if wires:
-            self.multicast(TransactionBatch(tuple(wires)))
+            self.send(self.peers, TransactionBatch(tuple(wires)))
         if not self._is_syncing:
             self._begin(())
-        self.after(HOUSEKEEPING_MS, self._keep_house, None)
+        self.after(HOUSEKEEPING_MS, self._keep_house)
 
     # --- effects: disk ----------------------------------------------------------------------------
 
-    def _save(self, write: Write) -> None:
-        persisted = [effect for effect in self._effects if isinstance(effect, ports.Persist)]
-        self._is_syncing = True
-        self.node.disk.append(write.batch)
-        self.node.disk.sync(lambda succeeded: self.guarded(self._on_synced, persisted, succeeded))
+    def _save(self, batch: Batch, then: Callable[..., None], *arguments: object) -> None:
+        """Write and sync, then go on; a failed sync is fatal."""
 
-    def _on_synced(self, persisted: Sequence[ports.Persist], succeeded: bool) -> None:
+        def done(succeeded: bool) -> None:
+            if succeeded:
+                then(*arguments)
+            else:
+                self.world.crash(self.node, "sync failed")
+
+        self.node.disk.append(batch)
+        self.node.disk.sync(lambda succeeded: self.guarded(done, succeeded))
+
+    def _on_synced(self, persisted: Sequence[ports.Persist]) -> None:
         self._is_syncing = False
-        if not succeeded:
-            self.world.crash(self.node, "sync failed")
-            return
         for effect in persisted:
             if effect.sign_floor is not None:
                 self.world.coverage["quarantine ended"] += 1
             self.world.checker.on_persisted(self.node, effect)
         self._run()
 
-    def _on_store(self, effect: ports.Store) -> None:
-        for certificate in effect.certificates:
-            self.world.checker.on_certificate(self.node, certificate)
+    # --- judging and executing blocks -------------------------------------------------------------
 
-    # --- effects: network and time ----------------------------------------------------------------
+    def _work_ms(self) -> int:
+        limit = self.node.verification_ms
+        return self.world.random.randint(0, limit) if limit else 0
 
-    def _on_broadcast(self, effect: ports.Broadcast) -> None:
-        self.multicast(effect.message)
+    def _judge(self, effect: ports.RequestVerification) -> None:
+        # The application is written for a loop; what it awaits here is only what it may lack.
+        coroutine: Judging = self.ledger.blocks.judge(effect)
+        self._advance(effect.block_hash, coroutine, lambda: coroutine.send(None))
 
-    def _on_send(self, effect: ports.Send) -> None:
-        target = self.world.index_of_peer(effect.peer)
-        if self.world.is_connected(self.node.index, target):
-            self.send(target, effect.message)
+    def _advance(self, digest: Digest, judging: Judging, resume: Callable[[], Missing]) -> None:
+        """Run a verdict up to its end, or to where it lacks transactions."""
+        try:
+            parked = resume()
+        except StopIteration as stop:
+            self._judging.discard(digest)
+            verdict: Verdict = stop.value
+            self.world.coverage[f"block judged {verdict.value}"] += 1
+            self.ledger.driver.judged(digest, verdict)
+            return
+        self.world.coverage["transactions of a proposal fetched"] += 1
+        # Gossip may bring them in a moment.
+        self.after(GOSSIP_GRACE_MS, self._fetch_transactions, judging, parked)
 
-    def _on_set_timer(self, effect: ports.SetTimer) -> None:
-        self._timer_sequence += 1
-        self._timers[effect.timer] = self._timer_sequence
-        self.world.timeline.at(
-            effect.at_ms + self._boot_ms, self._fire, effect.timer, self._timer_sequence
-        )
+    def _fetch_transactions(self, judging: Judging, parked: Missing) -> None:
+        found = self.ledger.mempool.find(parked.missing.values())
+        left = {index: item for index, item in parked.missing.items() if item not in found}
+        want = WantedTransactions(self.ledger.node, parked.request, left, self.now_ms())
 
-    def _on_cancel_timer(self, effect: ports.CancelTimer) -> None:
-        self._timers.pop(effect.timer, None)
+        def resume() -> Missing:
+            try:
+                decoded = [self.ledger.universe.decode(wire) for wire in want.wires]
+            except LedgerError as error:
+                return judging.throw(error)
+            return judging.send(found | {item.wire_hash: item for item in decoded})
 
-    def _fire(self, timer: ports.Timer, sequence: int) -> None:
-        if self.is_alive and self._timers.get(timer) == sequence:
-            del self._timers[timer]
-            self.world.checker.on_timer(self.node, timer)
-            self.feed(ports.TimerFired(timer))
+        digest = parked.request.block_hash
+        self.fetcher.pursue(want, want, lambda: self._advance(digest, judging, resume))
 
-    def on_penalise(self, effect: ports.Penalise) -> None:
+    def _execute_later(self) -> None:
+        if self.ledger.executor.queue and not self._is_executing:
+            self._is_executing = True
+            self.after(self.node.execution_ms, self._execute)
+
+    def _execute(self) -> None:
+        block, certificate = self.ledger.executor.queue.popleft()
+        outcome = self.ledger.execute(block)
+        batch = self.ledger.executor.batch(block, outcome, certificate)
+        self.world.checker.on_executed(self.node, block, outcome)
+
+        def on_durable() -> None:
+            self._is_executing = False
+            self.world.checker.on_durable(self.node, block)
+            self.ledger.driver.executed(block, outcome, certificate)
+            self._execute_later()
+
+        self._save(batch, on_durable)
+
+
+# --- fetching -------------------------------------------------------------------------------------
+
+WANTS_MAX: Final = 128
+"""Wants of one node at a time; more would mean that it asks for what it does not need (I10)."""
+PAGE_BLOCKS: Final = 16
+"""Blocks asked for at a time; small, so that a node far behind needs several pages."""
+
+
+class Fetcher:
+    """Drives the wants of one process; they see it as the network, and as the judge of peers."""
+
+    def __init__(self, process: Process) -> None:
+        self._process = process
+        self._pursuits: dict[Hashable, Pursuit] = {}
+        self._asked: dict[int, tuple[Pursuit, PeerId]] = {}
+        # An answer ends with its connection. Here it may outlive a restart, and must fit nothing.
+        self._ids = process.node.boots << 16
+
+    def pursue(self, key: Hashable, want: Want, end: Callable[[], None] = lambda: None) -> None:
+        """Ask as a want says until it is over, unless one with this key is under way."""
+        if key in self._pursuits:
+            return
+        if len(self._pursuits) >= WANTS_MAX:
+            raise Violation("I10", f"node {self._process.node.index} asks for too much: {key}")
+
+        def forget() -> None:
+            del self._pursuits[key]
+            end()
+
+        self._pursuits[key] = Pursuit(self._process, want, forget)
+        self._pursuits[key].go_on()
+
+    def ask(self, pursuit: Pursuit, ask: Ask) -> None:
+        """Send a question; it is answered in time, if only by None."""
+        self._ids += 1
+        question = replace(ask.question, request_id=self._ids)
+        if isinstance(question, GetChain):
+            question = replace(question, count=PAGE_BLOCKS)
+        self._asked[self._ids] = pursuit, ask.peer
+        self._process.send((self._process.world.peer_indexes[ask.peer],), question)
+        self._process.after(REQUEST_TIMEOUT_MS, self._give_up, self._ids)
+
+    def _give_up(self, request_id: int) -> None:
+        if request_id in self._asked:
+            pursuit, peer = self._asked.pop(request_id)
+            pursuit.take(peer, None)
+
+    def on_answer(self, source: int, answer: Answer) -> None:
+        """Take an answer from the network."""
+        pursuit, peer = self._asked.get(answer.request_id, (None, None))
+        if pursuit is not None and peer == self._process.world.peer_ids[source]:
+            del self._asked[answer.request_id]
+            pursuit.take(peer, answer)
+
+    # --- what wants see of a node -----------------------------------------------------------------
+
+    def connected(self) -> list[PeerId]:
+        """Return the peers with an open channel."""
+        world, here = self._process.world, self._process.node.index
+        return [
+            world.peer_ids[peer] for peer in self._process.peers if world.is_connected(here, peer)
+        ]
+
+    def penalise(self, peer: PeerId, reason: str) -> None:
         """Have the checker look whether a peer deserves it."""
-        index = self.world.index_of_peer(effect.peer)
-        honest = self.world.nodes.get(index)
-        if honest is None or honest.filter is None:  # whose story lets it lie
-            self.world.checker.on_penalised(self.node, self.world.key_of(index), effect)
+        world = self._process.world
+        index = world.peer_indexes[peer]
+        if index not in world.nodes or world.nodes[index].filter is None:  # a story may let it lie
+            world.checker.on_penalised(self._process.node, world.key_of(index), reason)
 
-    def _on_evidence(self, effect: ports.ReportEvidence) -> None:
-        self.world.checker.on_evidence(self.node, effect)
 
-    def _on_halt(self, effect: ports.Halt) -> None:
-        self.world.checker.on_halt(self.node, effect)
+class Pursuit:
+    """A want, with what is planned for it."""
+
+    def __init__(self, process: Process, want: Want, end: Callable[[], None]) -> None:
+        self._process = process
+        self._want = want
+        self._end = end
+        self._looks = 0
+
+    def go_on(self) -> None:
+        """Ask what is due, and look again when more will be."""
+        want, now_ms = self._want, self._process.now_ms()
+        while (ask := want.next(now_ms)) is not None:
+            self._process.fetcher.ask(self, ask)
+        self._looks += 1
+        if want.is_over:
+            self._end()
+        else:
+            self._process.after(want.wake_ms - now_ms, self._look, self._looks)
+
+    def _look(self, number: int) -> None:
+        if number == self._looks:  # nothing has come since this was planned
+            self.go_on()
+
+    def take(self, peer: PeerId, answer: Answer | None) -> None:
+        """Take an answer; whoever is late has one that nobody needs."""
+        want, now_ms = self._want, self._process.now_ms()
+        decode = self._process.world.universe.decode
+        if want.is_over:
+            return
+        found = want.answered(peer, answer, now_ms)
+        if found is not None:
+            try:
+                blocks = [
+                    PoolBlock(digest, b, list(map(decode, b.transactions))) for digest, b in found
+                ]
+            except LedgerError as error:
+                want.refuse(peer, error, now_ms)
+            else:
+                want.keep(peer, blocks, now_ms)
+        self.go_on()

@@ -6,11 +6,15 @@ conspiracy holds, and signs what it likes.
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Callable
+from random import Random
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
 from consensus.messages import (
+    Certificate,
     CertificateMessage,
     GetProposal,
     Proposal,
@@ -20,7 +24,7 @@ from consensus.messages import (
     encode_certificate,
 )
 from consensus.rules import EXECUTION_LAG_MAX
-from ledger.block import Block, transactions_root
+from ledger.block import Block, Header, block_hash, transactions_root
 from ledger.transaction import wire_hash
 from ledger.validators import NULL_VALUE, Value, Vote, VoteKind, vote_signing_bytes
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, View, encode
@@ -29,15 +33,117 @@ from p2p.messages import (
     GetBlock,
     GetTransactions,
     Message,
+    TransactionBatch,
     Transactions,
 )
-from tests.simulation.forgery import FORGERIES, OF_PROPOSALS, Draft, Workshop
+from tests.simulation.forgery import FORGERIES, OF_PROPOSALS, Draft
 from tests.simulation.universe import BLOCK_TRANSACTIONS_MAX
 
 if TYPE_CHECKING:
-    from random import Random
-
     from tests.simulation.world import World
+
+
+class Conspiracy:
+    """What the Byzantine validators of a run know together, about the newest epoch."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.blocks: dict[Digest, Block] = {}
+        self.wires: dict[Digest, bytes] = {}
+        self.headers: dict[Digest, Header] = {}
+        self.open_epoch(Epoch(0), world.universe.header, world.universe.header_hash)
+
+    def open_epoch(self, epoch: Epoch, base: Header, base_hash: Digest) -> None:
+        """Turn to the next epoch: forget votes and certificates of the one before."""
+        self.epoch = epoch
+        self.base_hash = base_hash
+        self.proposals: dict[View, list[Proposal]] = defaultdict(list)
+        self.certificates: dict[tuple[View, VoteKind], Certificate] = {}
+        self.view = View(1)
+        """One above the highest certified view."""
+        self._votes: dict[tuple[View, VoteKind, Value], dict[int, Vote]] = defaultdict(dict)
+        self.headers[base_hash] = base
+
+    def add_block(self, block: Block) -> Digest:
+        """Remember a forged block."""
+        digest = self.world.checker.add_block(block.header)
+        self.blocks[digest] = block
+        self.headers[digest] = block.header
+        return digest
+
+    def learn(self, message: Message) -> None:
+        """Take in what one of the conspirators received or signed."""
+        if isinstance(message, Vote):
+            self._learn_vote(message)
+        elif isinstance(message, Proposal):
+            self._learn_proposal(message)
+        elif isinstance(message, CertificateMessage):
+            for certificate in message.certificates:
+                self._learn_certificate(certificate)
+        elif isinstance(message, TransactionBatch):
+            for wire in message.wires:
+                self.wires.setdefault(wire_hash(wire), wire)
+
+    def parents(self, view: View) -> list[tuple[View, Certificate | None]]:
+        """Return the views whose block a proposal for ``view`` may extend, highest first."""
+        found: list[tuple[View, Certificate | None]] = []
+        for below in range(view - 1, 0, -1):
+            notarization = self.certificates.get((View(below), VoteKind.NOTARIZE))
+            if notarization is not None and notarization.value.block_hash in self.headers:
+                found.append((View(below), notarization))
+            if (View(below), VoteKind.NULLIFY) not in self.certificates:
+                return found
+        return [*found, (View(0), None)]
+
+    def forbidden_parents(self, view: View) -> list[tuple[View, Certificate | None]]:
+        """Return certified views that lie below a view which is not nullified (A3 forbids them)."""
+        allowed = {parent for parent, _ in self.parents(view)}
+        notarized = sorted(v for v, kind in self.certificates if kind is VoteKind.NOTARIZE)
+        return [
+            (below, self.certificates[below, VoteKind.NOTARIZE])
+            for below in notarized[-4:]
+            if below < view and below not in allowed
+        ]
+
+    def skips(self, parent: View, view: View) -> tuple[Certificate, ...]:
+        """Return the nullifications between two views."""
+        keys = ((View(skipped), VoteKind.NULLIFY) for skipped in range(parent + 1, view))
+        return tuple(self.certificates[key] for key in keys if key in self.certificates)[:64]
+
+    def _learn_proposal(self, proposal: Proposal) -> None:
+        if proposal.epoch != self.epoch:
+            return
+        known, named = self.proposals[proposal.view], proposal.value.block_hash
+        if proposal not in known and len(known) < 4:
+            known.append(proposal)
+            if block_hash(self.world.universe.chain_id, proposal.header) == named:
+                self.headers[named] = proposal.header
+        self._learn_vote(proposal.leader_vote)
+        for certificate in (proposal.parent_certificate, proposal.finalization, *proposal.skips):
+            if certificate is not None:
+                self._learn_certificate(certificate)
+
+    def _learn_certificate(self, certificate: Certificate) -> None:
+        if certificate.epoch != self.epoch:
+            return
+        self.certificates.setdefault((certificate.view, certificate.kind), certificate)
+        self.view = max(self.view, View(certificate.view + 1))
+
+    def _learn_vote(self, vote: Vote) -> None:
+        members = self.world.checker.sets[self.epoch]
+        if vote.epoch != self.epoch or not 0 <= vote.voter < members.size:
+            return
+        votes = self._votes[vote.view, vote.kind, vote.value]
+        if vote.voter in votes or (vote.view, vote.kind) in self.certificates:
+            return
+        votes[vote.voter] = vote
+        mask = sum(1 << voter for voter in votes)
+        if self.world.checker.is_quorum(self.epoch, mask):
+            bitmap = mask.to_bytes(members.bitmap_bytes, "little")
+            signatures = b"".join(votes[voter].signature for voter in sorted(votes))
+            made = Certificate(vote.kind, vote.epoch, vote.view, vote.value, bitmap, signatures)
+            self._learn_certificate(made)
+
 
 FLOOD_VOTES: Final = 400
 """Votes that a flooder signs in one burst, over far views and many values."""
@@ -83,21 +189,27 @@ class Puppet:
         if view < self.conspiracy.view - 3 or key in self._answered or self.member is None:
             return
         self._answered.add(key)
-        self.world.timeline.after(self.random.randint(0, 60), self._vote_on, key[0], view, value)
+        self._within(60, self.vote_on, view, value)
 
-    def _vote_on(self, epoch: Epoch, view: View, value: Value) -> None:
-        if epoch == self.conspiracy.epoch:
-            self.vote_on(view, value)
+    def _within(self, limit_ms: int, action: Callable[..., None], *arguments: object) -> None:
+        """Do something soon, unless the epoch is over by then."""
+        epoch = self.conspiracy.epoch
+
+        def act() -> None:
+            if epoch == self.conspiracy.epoch:
+                action(*arguments)
+
+        self.world.timeline.after(self.random.randint(0, limit_ms), act)
 
     def vote_on(self, view: View, value: Value) -> None:
         """Vote for a value: as an honest validator would."""
-        self.send_all(self.vote(VoteKind.NOTARIZE, view, value))
+        self.world.net.multicast(self.index, self.peers, self.vote(VoteKind.NOTARIZE, view, value))
 
     @property
     def member(self) -> int | None:
         """Own index in the set of the newest epoch; None if not in it."""
         key = self.world.key_of(self.index)
-        members = self.world.members(self.conspiracy.epoch)
+        members = self.world.checker.sets[self.conspiracy.epoch]
         return None if key is None else members.index_of_key(key)
 
     def vote(self, kind: VoteKind, view: View, value: Value) -> Vote:
@@ -113,9 +225,6 @@ class Puppet:
     def send(self, target: int, message: Message) -> None:
         self.world.net.send(self.index, target, message)
 
-    def send_all(self, message: Message) -> None:
-        self.world.net.multicast(self.index, self.peers, message)
-
     def some_peers(self, share: float) -> tuple[int, ...]:
         """Return a random subset of the other nodes."""
         return tuple(peer for peer in self.peers if self.random.random() < share)
@@ -129,7 +238,7 @@ class Puppet:
         parent_view, certificate = self.random.choice(parents)
         base_hash = conspiracy.base_hash
         parent_hash = base_hash if certificate is None else certificate.value.block_hash
-        parent = self.conspiracy.header(parent_hash)
+        parent = self.conspiracy.headers.get(parent_hash)
         if parent is None:
             return None
         encoded = b"" if certificate is None else encode_certificate(certificate)
@@ -147,7 +256,7 @@ class Puppet:
             parent,
             **roots,
             epoch=conspiracy.epoch,
-            validator_set_hash=self.world.members(conspiracy.epoch).hash,
+            validator_set_hash=self.world.checker.sets[conspiracy.epoch].hash,
             next_validator_set_hash=ZERO_DIGEST,
             height=parent.height + 1,
             view=view,
@@ -162,27 +271,21 @@ class Puppet:
         )
         skips = self.conspiracy.skips(parent_view, view)
         is_late = parent.next_validator_set_hash != ZERO_DIGEST and certificate is not None
-        return Draft(
-            Block(header, encoded, wires, ()),
-            parent_view,
-            certificate,
-            skips,
-            corruption="V5 child of a boundary" if is_late else None,
-        )
+        corruption = "V5 child of a boundary" if is_late else None
+        return Draft(Block(header, encoded, wires, ()), parent_view, certificate, skips, corruption)
 
     def propose(self, draft: Draft, view: View, targets: tuple[int, ...]) -> None:
         """Sign a draft and send it to some."""
         digest = self.conspiracy.add_block(draft.block)
-        knowledge = self.world.checker.knowledge
         if draft.corruption not in OF_PROPOSALS:
-            knowledge.add_block(draft.block.header, draft.corruption)
+            self.world.checker.add_block(draft.block.header, draft.corruption)
         for wire in draft.block.transactions:
             self.conspiracy.wires.setdefault(wire_hash(wire), wire)
         value = Value(draft.parent_view, draft.named or digest)
         if draft.corruption is not None:
-            knowledge.forbidden[value] = draft.corruption
+            self.world.checker.forbidden[value] = draft.corruption
         if draft.named is not None:
-            knowledge.headers[draft.named] = draft.block.header
+            self.world.checker.headers[draft.named] = draft.block.header
         proposal = Proposal(
             epoch=self.conspiracy.epoch,
             view=view,
@@ -204,11 +307,7 @@ class Puppet:
         view, epoch = self.conspiracy.view, self.conspiracy.epoch
         if (epoch, view) not in self._led and self.world.leader(epoch, view) == self.index:
             self._led.add((epoch, view))
-            self.world.timeline.after(self.random.randint(0, 300), self._lead_in, epoch, view)
-
-    def _lead_in(self, epoch: Epoch, view: View) -> None:
-        if epoch == self.conspiracy.epoch:
-            self.lead(view)
+            self._within(300, self.lead, view)
 
     def _serve(self, source: int, message: Message) -> None:
         if self.random.random() < 0.5:
@@ -293,7 +392,7 @@ class Forger(Puppet):
             self.world.count("forged block: A3 skips a view")
         elif draft.corruption is None and self.random.random() < 0.8:
             name = self.random.choice(sorted(FORGERIES))
-            forged = FORGERIES[name](draft, Workshop(self.world, self.random))
+            forged = FORGERIES[name](draft, self.world)
             if forged is not None:
                 self.world.count(f"forged block: {name}")
                 draft = msgspec.structs.replace(forged, corruption=name)

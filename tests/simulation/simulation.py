@@ -10,23 +10,18 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
+from unittest.mock import patch
 
 from consensus.ports import PeerId
+from tests.simulation.checker import Violation, follow_lightly
 from tests.simulation.faults import Faults
-from tests.simulation.governance import Governance
-from tests.simulation.knowledge import Violation
-from tests.simulation.signatures import installed
-from tests.simulation.timeline import EventStorm
-from tests.simulation.workload import Workload
+from tests.simulation.hardware import Timeline
+from tests.simulation.options import Options
+from tests.simulation.workload import Governance, Workload
 from tests.simulation.world import World
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from ledger.values import Digest
-    from tests.simulation.options import Options
 
 LIVENESS_MS: Final = 60_000
 """After healing: catch-up, and two failed leaders in a row at the longest view of 16 s. Half of
@@ -64,6 +59,13 @@ class Result:
     at_ms: int = 0
 
 
+class _Silent:
+    """Stands for the logs of production modules: what they would say is in the trace."""
+
+    def __getattr__(self, name: str) -> Callable[..., None]:
+        return lambda *arguments, **fields: None
+
+
 def run(
     options: Options, sink: Callable[[str], None] | None = None, *, traced: bool = False
 ) -> Result:
@@ -72,14 +74,16 @@ def run(
     ``traced`` computes the hash that identifies the run, ``sink`` receives every event as a line.
     """
     result = Result(options.seed)
-    world = World(options, sink, traced=traced)
+    world = World(options, Timeline(sink, traced=traced))
     try:
-        with installed(world.scheme):
+        with (
+            patch("ledger.network.verify", world.universe.verify),
+            patch("node.blocks.log", _Silent()),
+            patch("node.fetching.log", _Silent()),
+        ):
             run_phases(world, result)
     except Violation as violation:
         result.invariant, result.detail = violation.invariant, violation.detail
-    except EventStorm as storm:
-        result.invariant, result.detail = "I10", str(storm)
     except Exception as error:  # any escape from the engine is a finding, not an end of the tests
         if sink is not None:
             raise
@@ -87,16 +91,15 @@ def run(
     checker = world.checker
     result.at_ms = result.virtual_ms = world.timeline.now_ms
     result.events = world.timeline.events_run
-    knowledge = checker.knowledge
-    result.height = len(knowledge.chain) - 1
-    result.epochs = len(knowledge.sets) - 1
+    result.height = len(checker.chain) - 1
+    result.epochs = len(checker.sets) - 1
     result.views = checker.highest_view
-    result.transactions = len(knowledge.acknowledged)
+    result.transactions = len(checker.acknowledged)
     result.evidence = checker.evidence
     result.faults = world.faults + world.net.faults
     result.coverage = world.coverage
-    world.trace.record(f"end {result.invariant} height {result.height}")
-    result.digest = world.trace.digest()
+    world.timeline.record(f"end {result.invariant} height {result.height}")
+    result.digest = world.timeline.trace_hash.hexdigest() if world.timeline.is_traced else ""
     return result
 
 
@@ -113,7 +116,7 @@ def run_phases(world: World, result: Result) -> None:
     workload.start()
     governance.start()
     world.start()
-    world.timeline.run_until(world.options.safety_ms)
+    world.timeline.wait(world.options.safety_ms)
     workload.is_over = governance.is_over = True
     _check_light(world)
     for node in world.nodes.values():
@@ -125,9 +128,11 @@ def run_phases(world: World, result: Result) -> None:
     _demand_progress(world, workload, faults.core)
     result.healed_ms = world.timeline.now_ms - healed_at_ms
     if world.options.rejoins and not world.byzantine and len(faults.core) == len(world.nodes):
-        _demand_rejoins(world, faults)
+        _demand_rejoins(world)
         _demand_progress(world, workload, faults.core)
-    _check_acknowledged(world, faults.core)
+    for index, process in world.running().items():
+        if index in faults.core:
+            world.checker.check_acknowledged(process)
     _check_light(world)
     if not world.byzantine and len(faults.core) == len(world.nodes):
         _demand_silence(world)
@@ -135,29 +140,30 @@ def run_phases(world: World, result: Result) -> None:
 
 def _demand_progress(world: World, workload: Workload, core: tuple[int, ...]) -> None:
     """LIVE: a fresh transaction becomes final on all nodes of the core."""
-    world.timeline.run_until(world.timeline.now_ms + world.random.randint(0, 1_000))
+    world.timeline.wait(world.random.randint(0, 1_000))
     fresh = workload.submit(world.random.choice(core))
 
+    def lacking() -> Iterator[int]:
+        up = world.running()
+        return (i for i in core if i not in up or not up[i].ledger.has_executed(fresh))
+
     def is_final_everywhere() -> bool:
-        return fresh in world.checker.knowledge.acknowledged and all(
-            _has_executed(world, index, fresh) for index in core
-        )
+        return fresh in world.checker.acknowledged and next(lacking(), None) is None
 
-    if not world.timeline.run_until(world.timeline.now_ms + LIVENESS_MS, is_final_everywhere):
-        lacking = [index for index in core if not _has_executed(world, index, fresh)]
+    if not world.timeline.wait(LIVENESS_MS, is_final_everywhere):
         stand = "; ".join(_describe(world, index) for index in core)
-        raise Violation("LIVE", f"nodes {lacking} of the core lack the new transaction: {stand}")
+        raise Violation("LIVE", f"core nodes {list(lacking())} lack the new transaction: {stand}")
 
 
-def _demand_rejoins(world: World, faults: Faults) -> None:
+def _demand_rejoins(world: World) -> None:
     """LIVE: on an idle chain, one validator after the other loses its disk and votes again."""
-    world.timeline.run_until(world.timeline.now_ms + SETTLE_MS)
-    members = world.members(max(world.checker.knowledge.sets))
+    world.timeline.wait(SETTLE_MS)
+    members = world.checker.sets[max(world.checker.sets)]
     for member in world.random.sample(range(members.size), members.size):
         if any(members.missing_for_quorum(~(1 << member) & ((1 << members.size) - 1))):
             continue
-        index = world.index_of_peer(PeerId(bytes(members[member].node_key)))
-        faults.replace_disk(world.nodes[index])
+        index = world.peer_indexes[PeerId(members[member].node_key)]
+        world.replace_disk(world.nodes[index])
         world.count("rejoin in turn")
 
         def is_voting(index: int = index) -> bool:
@@ -167,7 +173,7 @@ def _demand_rejoins(world: World, faults: Faults) -> None:
             status = process.replica.status()
             return status.me is not None and not status.quarantined
 
-        if not world.timeline.run_until(world.timeline.now_ms + LIVENESS_MS, is_voting):
+        if not world.timeline.wait(LIVENESS_MS, is_voting):
             raise Violation("LIVE", f"no end of a quarantine: {_describe(world, index)}")
 
 
@@ -185,39 +191,21 @@ def _describe(world: World, index: int) -> str:
     )
 
 
-def _has_executed(world: World, index: int, transaction: Digest) -> bool:
-    process = world.nodes[index].process
-    return process is not None and process.is_alive and process.ledger.has_executed(transaction)
-
-
 def _check_light(world: World) -> None:
     """I12: a light client follows what the most advanced honest node has stored."""
-    up = [n.process for n in world.nodes.values() if n.process is not None and n.process.is_booted]
-    alive = [process for process in up if process.is_alive]
-    if alive:
-        best = max(alive, key=lambda process: process.ledger.progress.height)
-        best.guarded(world.checker.light.check, best)
-    world.coverage["light client accepted"] = world.checker.light.accepted
-    world.coverage["light client refused"] = world.checker.light.refused
-
-
-def _check_acknowledged(world: World, core: tuple[int, ...]) -> None:
-    """ACK: every transaction that was reported final is in the chain of every node of the core."""
-    for index in core:
-        process = world.nodes[index].process
-        if process is not None and process.is_alive:
-            world.checker.check_acknowledged(index, process)
+    world.coverage.update({"light client accepted": 0, "light client refused": 0})
+    if best := world.most_advanced():
+        best.guarded(follow_lightly, world.checker, best)
 
 
 def _demand_silence(world: World) -> None:
     """I11: without work there are no views, no timers and no consensus messages."""
-    everything_executed = world.timeline.now_ms + SETTLE_MS
-    world.timeline.run_until(everything_executed)
+    world.timeline.wait(SETTLE_MS)
     before = world.checker.awake
     world.coverage["silence demanded"] += 1
     if world.options.idle_ms is not None:
         return
-    world.timeline.run_until(world.timeline.now_ms + SILENCE_MS)
+    world.timeline.wait(SILENCE_MS)
     noise = world.checker.awake - before
     if noise:
         raise Violation("I11", f"{noise} timers and messages in {SILENCE_MS} ms of idleness")

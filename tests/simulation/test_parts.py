@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from itertools import accumulate
 from random import Random
-from typing import TYPE_CHECKING
-from zlib import crc32
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -17,20 +13,13 @@ from consensus.messages import Proposal
 from ledger.block import block_hash
 from ledger.validators import ValidatorSet, Value, Vote, VoteKind
 from ledger.values import Digest, Epoch, Signature, View
-from p2p.messages import (
-    TransactionBatch,
-)
+from p2p.messages import TransactionBatch
 from storage.errors import StoreCorrupt
-from tests.simulation.disk import Disk, read_log
-from tests.simulation.governance import Governance
-from tests.simulation.network import Link, Network
-from tests.simulation.options import Options, expand, rest_is_quorum
-from tests.simulation.stories import Story
-from tests.simulation.timeline import Timeline
-from tests.simulation.trace import Trace
-
-if TYPE_CHECKING:
-    from storage.kv import Batch
+from storage.kv import Batch
+from tests.simulation.hardware import Disk, Link, Network, Timeline
+from tests.simulation.options import Options, expand, rest_is_quorum, validator_names
+from tests.simulation.test_scenarios import Story
+from tests.simulation.workload import Governance
 
 
 def batch_of(disk: Disk, key: bytes, value: bytes = b"1") -> Batch:
@@ -58,22 +47,6 @@ def test_disk_keeps_a_prefix_of_unsynced_writes_and_everything_synced() -> None:
     assert kept == {0, 1, 2, 3, 4}
 
 
-def test_log_ends_at_the_first_batch_that_is_not_whole() -> None:
-    """Cut at every byte, and with every bit flipped once."""
-    bodies = [msgspec.msgpack.encode({b"k%d" % n: b"v" * n}) for n in range(3)]
-    frames = [len(b).to_bytes(4, "big") + crc32(b).to_bytes(4, "big") + b for b in bodies]
-    log = b"".join(frames)
-    ends = [0, *accumulate(map(len, frames))]
-    for cut in range(len(log) + 1):
-        whole = sum(end <= cut for end in ends[1:])
-        assert len(read_log(log[:cut])) == whole
-    for position in range(len(log)):
-        damaged = bytearray(log)
-        damaged[position] ^= 0x10
-        whole = sum(end <= position for end in ends[1:])
-        assert len(read_log(bytes(damaged))) == whole
-
-
 def test_disk_never_returns_a_damaged_record() -> None:
     """Reading it raises, alone and in a range, until it is written again."""
     disk = Disk(Timeline(), Random(1), Counter())
@@ -89,7 +62,7 @@ def test_disk_never_returns_a_damaged_record() -> None:
 
 def test_network_cut_is_one_way_and_clog_delays_only() -> None:
     timeline = Timeline()
-    net = Network(timeline, Random(1), Trace(timeline))
+    net = Network(timeline, Random(1))
     got: list[tuple[int, int]] = []
     net.attach(0, lambda source, _: got.append((source, 0)), Link())
     net.attach(1, lambda source, _: got.append((source, 1)), Link())
@@ -98,10 +71,10 @@ def test_network_cut_is_one_way_and_clog_delays_only() -> None:
     net.clog((1, 0))
     net.send(0, 1, message)
     net.send(1, 0, message)
-    timeline.run_until(1_000)
+    timeline.wait(1_000)
     assert got == []
     net.heal([0, 1], 20)
-    timeline.run_until(2_000)
+    timeline.wait(1_000)
     assert got == [(1, 0)]
 
 
@@ -111,8 +84,8 @@ def test_options_leave_an_honest_quorum_unless_a_whole_chamber_is_byzantine() ->
         options = expand(seed)
         failed = [name for name, _ in options.byzantine]
         failed += [options.disk_loss] if options.disk_loss else []
-        sizes = (options.government, options.commercial)
-        assert options.whole_chamber or rest_is_quorum(*sizes, failed)
+        names = validator_names(options.government, options.commercial)
+        assert options.whole_chamber or rest_is_quorum(names, failed)
 
 
 def test_closed_set_counts_until_its_honest_members_have_left_it(
@@ -125,7 +98,7 @@ def test_closed_set_counts_until_its_honest_members_have_left_it(
     assert set(governance.possible_sets()) == {first}
     everybody = story.world.universe.everybody
     members = ValidatorSet(everybody[name] for name in sorted(rotated))
-    story.world.checker.knowledge.sets[Epoch(1)] = members
+    story.world.checker.sets[Epoch(1)] = members
     assert governance.possible_sets() == [rotated, first, first]
     monkeypatch.setattr(Replica, "epoch", 1)
     assert governance.possible_sets() == [rotated, first]  # this one is scheduled
@@ -142,6 +115,6 @@ def test_conspirators_do_not_take_a_distorted_header_for_the_block_it_names() ->
     offered = Proposal(Epoch(0), View(1), value, header, b"", None, (), None, vote)
     distorted = replace(header, next_validator_set_hash=Digest(b"\x7f" * 32))
     conspiracy.learn(replace(offered, header=distorted))
-    assert conspiracy.header(value.block_hash) is None
+    assert conspiracy.headers.get(value.block_hash) is None
     conspiracy.learn(offered)
-    assert conspiracy.header(value.block_hash) == header
+    assert conspiracy.headers.get(value.block_hash) == header

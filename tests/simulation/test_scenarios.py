@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from itertools import permutations
-from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -11,18 +12,69 @@ from msgspec.structs import replace
 from consensus.messages import SKIPS_MAX, CertificateMessage, Proposal
 from consensus.rules import EXECUTION_LAG_MAX, is_boundary
 from ledger.block import Block
+from ledger.network import SetValidators
 from ledger.validators import Round, Vote, VoteKind
-from ledger.values import Digest, Epoch, StrictDecoder, encode
-from p2p.messages import BLOCK_WIRE_BYTES_MAX, BlockAnswer
+from ledger.values import Digest, Epoch, StrictDecoder, View, encode
+from p2p.messages import BLOCK_WIRE_BYTES_MAX, BlockAnswer, Message
 from storage.schema import VOTES, encode_round
+from tests.simulation import puppets
+from tests.simulation.forgery import FORGERIES, OF_PROPOSALS
+from tests.simulation.hardware import Timeline
 from tests.simulation.options import Options
-from tests.simulation.stories import Story
+from tests.simulation.process import Node, Process
+from tests.simulation.puppets import Forger
+from tests.simulation.workload import Workload
+from tests.simulation.world import World
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
+GOVERNANCE_MS = 60_000
+"""Validity of a story's changes of the set."""
 
-    from p2p.messages import Message
-    from tests.simulation.node import Node
+
+class Story:
+    """A world whose faults are told one by one."""
+
+    def __init__(self, options: Options | None = None) -> None:
+        self.world = World(options or Options(), Timeline())
+        self.wait = self.world.timeline.wait
+        self.clients = Workload(self.world)
+        self.world.start()
+
+    def process(self, index: int) -> Process:
+        process = self.world.nodes[index].process
+        assert process is not None
+        return process
+
+    def wait_all(
+        self, what: str, holds: Callable[[Process], bool], limit_ms: int, nodes: Iterable[int]
+    ) -> int:
+        """Wait until something holds of these nodes; return how long that took."""
+        begun_ms = self.world.timeline.now_ms
+        in_time = self.wait(limit_ms, lambda: all(holds(self.process(i)) for i in nodes))
+        assert in_time, f"not {what} in time"
+        return self.world.timeline.now_ms - begun_ms
+
+    def wait_final(self, sent: Digest, limit_ms: int, nodes: Iterable[int] = range(4)) -> int:
+        return self.wait_all("final", lambda p: p.ledger.has_executed(sent), limit_ms, nodes)
+
+    def wait_epoch(self, epoch: int, limit_ms: int, nodes: Iterable[int]) -> int:
+        return self.wait_all("in the epoch", lambda p: p.replica.epoch >= epoch, limit_ms, nodes)
+
+    def drop(self, is_dropped: Callable[[int, Message], bool] | None) -> None:
+        """Lose all messages (by target) for which the condition holds; None: no more."""
+        for node in self.world.nodes.values():
+            node.filter = (
+                None
+                if is_dropped is None
+                else lambda target, message: None if is_dropped(target, message) else message
+            )
+
+    def remove(self, name: str) -> None:
+        """Have all validators sign that one of them leaves, and send that to the first node."""
+        world, everybody = self.world, self.world.universe.validators
+        change = SetValidators(tuple(member for member in everybody if member.name != name))
+        until_ms, names = world.wall_ms() + GOVERNANCE_MS, [member.name for member in everybody]
+        self.clients.submit_wire(0, world.universe.change(world.random, 1, until_ms, change, names))
+
 
 HOUR_MS = 3_600_000
 _decode_block = StrictDecoder(Block, BLOCK_WIRE_BYTES_MAX).decode
@@ -37,11 +89,11 @@ def test_first_block_soon_after_an_hour_without_quorum(idle_ms: int | None) -> N
     for node in down:
         story.world.crash(node, "for an hour")
     story.clients.submit(0)
-    height = len(story.world.checker.knowledge.chain)
+    height = len(story.world.checker.chain)
     story.wait(HOUR_MS)
-    assert len(story.world.checker.knowledge.chain) == height
+    assert len(story.world.checker.chain) == height
     for node in down:
-        story.world.restart(node)
+        story.world.boot(node)
     assert story.wait_final(story.clients.submit(0), 30_000) < 5_000
 
 
@@ -61,7 +113,7 @@ def test_crash_of_all_nodes_after_a_synced_nullification_leaves_the_view() -> No
     story = Story()
     story.wait_final(story.clients.submit(0), 1_000)
     view = story.process(0).replica.status().view
-    leader = story.world.nodes[story.leader(view)]
+    leader = story.world.nodes[story.world.leader(Epoch(0), view)]
     story.world.crash(leader, "for good")
     others = [index for index in story.world.nodes if index != leader.index]
     story.drop(lambda _, message: isinstance(message, Vote))
@@ -74,7 +126,7 @@ def test_crash_of_all_nodes_after_a_synced_nullification_leaves_the_view() -> No
         story.world.crash(node, "after its nullification")
     story.drop(None)
     for index in others:
-        story.world.restart(story.world.nodes[index])
+        story.world.boot(story.world.nodes[index])
     story.wait_final(story.clients.submit(others[1]), 10_000, others)
 
 
@@ -87,10 +139,7 @@ def test_slow_execution_holds_the_chain_back_and_recovers() -> None:
         story.clients.submit(0)
         story.wait(100)
     last = story.clients.submit(0)
-    headers = [
-        story.world.checker.knowledge.headers[digest]
-        for digest in story.world.checker.knowledge.chain
-    ]
+    headers = [story.world.checker.headers[digest] for digest in story.world.checker.chain]
     full = [header for header in headers if header.transaction_count]
     assert max(header.height - header.executed_height for header in full) <= EXECUTION_LAG_MAX
     for node in story.world.nodes.values():
@@ -106,8 +155,8 @@ def test_a_block_may_survive_the_failed_sync_that_killed_its_process() -> None:
     node = story.world.nodes[0]
     story.clients.submit(0)
     _fail_first_sync_of_an_execution(story, node)
-    assert story.world.timeline.run_until(5_000, lambda: not node.is_up)
-    story.world.restart(node)
+    assert story.world.timeline.wait(5_000, lambda: not node.is_up)
+    story.world.boot(node)
     assert story.process(0).ledger.progress.height == 1
     story.wait_final(story.clients.submit(0), 10_000, nodes=(0,))
     assert node.durable_height == 2
@@ -145,7 +194,7 @@ def test_crash_after_every_single_effect_is_survived(index: int) -> None:
         transaction = story.clients.submit((index + 1) % 4)
         story.wait(300)
         has_crashed = not node.is_up
-        story.world.restart(node)
+        story.world.boot(node)
         story.wait_final(transaction, 20_000)
     assert effects > 20
 
@@ -204,7 +253,7 @@ def test_quarantine_lasts_until_a_quorum_has_answered() -> None:
     story.wait_final(story.clients.submit(0), 1_000)
     for other in (1, 2):
         story.world.set_connected(3, other, connected=False)
-    story.lose_disk(3)
+    story.world.replace_disk(story.world.nodes[3])
     story.wait(3_000)
     assert story.process(3).replica.status().quarantined
     story.world.reconnect_all()
@@ -224,7 +273,8 @@ def test_every_validator_rejoins_in_turn(order: tuple[int, ...], is_loaded: bool
     if is_loaded:
         story.clients.start()
     for index in order:
-        story.rejoin(index)
+        story.world.replace_disk(story.world.nodes[index])
+        story.wait_all("voting", lambda p: not p.replica.status().quarantined, 5_000, [index])
         story.wait(0 if is_loaded else 60_000)
     story.wait_final(story.clients.submit(0), 1_000)
 
@@ -282,7 +332,7 @@ def test_false_next_set_in_an_answer_does_not_make_the_block_invalid() -> None:
 def test_boundary_block_that_misses_its_view_is_proposed_again() -> None:
     """The same block, in a later view, becomes final; then the next epoch."""
     story = Story(Options(government=3, commercial=2, real_signatures=True))
-    headers = story.world.checker.knowledge.headers
+    headers = story.world.checker.headers
     repeated: set[Digest] = set()
 
     def is_lost(_: int, message: Message) -> bool:
@@ -298,3 +348,56 @@ def test_boundary_block_that_misses_its_view_is_proposed_again() -> None:
     story.wait_epoch(1, 30_000, range(5))
     assert len(repeated) == 1
     story.wait_final(story.clients.submit(0), 10_000, range(5))
+
+
+# --- every kind of bad block ----------------------------------------------------------------------
+
+TURNS_MAX = 200
+"""Transactions until a forger that leads every fifth view has surely forged twice."""
+
+
+@pytest.mark.parametrize("name", sorted(FORGERIES))
+def test_block_that_breaks_one_rule_gets_no_honest_vote(name: str) -> None:
+    """The checker fails at the first honest vote; the chain grows past the forger's views."""
+    with patch.object(puppets, "FORGERIES", {name: FORGERIES[name]}):
+        story = Story(Options(government=3, commercial=2, byzantine=(("g0", "forger"),)))
+        needs_lag = name == "V4 not empty behind execution"
+        for node in story.world.nodes.values():
+            node.execution_ms = 2_000 if needs_lag else 1
+        honest = tuple(story.world.nodes)
+        for turn in range(TURNS_MAX):
+            story.clients.submit(honest[turn % len(honest)])
+            story.wait(200)
+            if story.world.faults[f"forged block: {name}"] >= 2 and turn > 20:
+                break
+        for node in story.world.nodes.values():
+            node.execution_ms = 1
+        assert story.world.faults[f"forged block: {name}"] >= 2
+        story.wait_final(story.clients.submit(honest[0]), 30_000, honest)
+
+
+@pytest.mark.parametrize("name", sorted(OF_PROPOSALS))
+def test_valid_block_that_one_node_is_offered_badly_may_be_voted_for(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What is wrong with one proposal of a block is not wrong with the block."""
+    offered: set[Digest] = set()
+
+    def lead(self: Forger, view: View) -> None:
+        draft = self.draft(view)
+        if draft is None:
+            return
+        bad = FORGERIES[name](draft, self.world)
+        if bad is not None:
+            offered.add(self.conspiracy.add_block(draft.block))
+            self.propose(replace(bad, corruption=name), view, self.peers[:1])
+        self.propose(draft, view, self.peers[1:])
+
+    monkeypatch.setattr(Forger, "lead", lead)
+    story = Story(Options(government=3, commercial=2, byzantine=(("g0", "forger"),)))
+    honest = tuple(story.world.nodes)
+    for turn in range(TURNS_MAX):
+        story.wait_final(story.clients.submit(honest[turn % len(honest)]), 30_000, honest)
+        if not offered.isdisjoint(story.world.checker.chain):
+            return
+    pytest.fail("no block that was offered in both ways became final")

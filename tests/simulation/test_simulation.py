@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
 from dataclasses import replace
 from functools import cache
 from itertools import count, islice
+from pathlib import Path
 
 import pytest
 
-from tests.simulation.__main__ import explain, run_seed
-from tests.simulation.options import expand
+from tests.simulation import __main__ as campaign
+from tests.simulation.__main__ import explain
+from tests.simulation.mutants import MUTANTS, Mutant, find
+from tests.simulation.options import Options, expand
 from tests.simulation.simulation import Result, run
 
 SEEDS = 200
@@ -26,7 +30,7 @@ DETERMINISM_SEEDS = (1, 2, 3, 4, 5)
 @cache
 def result(seed: int) -> Result:
     """Run a seed, unless another test of this run has."""
-    return run_seed(seed)
+    return run(expand(seed))
 
 
 @pytest.mark.simulation
@@ -96,3 +100,51 @@ def test_random_runs_change_sets_and_accuse_traitors() -> None:
 
 def test_an_answer_from_before_a_restart_is_held_against_nobody() -> None:
     assert run(expand(2606)).invariant is None
+
+
+# --- mutants --------------------------------------------------------------------------------------
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
+def test_mutant_is_noticed(mutant: Mutant) -> None:
+    """A seeded bug is found, by an invariant that it breaks or by a story."""
+    finding = find(mutant)
+    assert finding.by, f"{finding.seeds} seeds: {finding.detail}"
+
+
+def test_there_are_enough_mutants_and_none_twice() -> None:
+    assert len({mutant.name for mutant in MUTANTS}) == len(MUTANTS) >= 20
+
+
+# --- the command line -----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("seeds", "failed"), [("10..13", [11]), ("0..5", [])])
+def test_command_names_failed_seeds_and_how_to_replay_them(
+    seeds: str,
+    failed: list[int],
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def run(options: Options) -> Result:
+        if options.seed == 11:
+            return Result(11, invariant="I1", detail="two final blocks at height 3", at_ms=1234)
+        return Result(options.seed, virtual_ms=3_600_000, healed_ms=options.seed)
+
+    monkeypatch.setattr(campaign, "run", run)
+    out = tmp_path / "summary.json"
+    assert campaign.main(["--seeds", seeds, "--out", str(out)]) == bool(failed)
+    printed = capsys.readouterr()
+    summary = json.loads(printed.out)
+    assert summary == json.loads(out.read_text())
+    assert summary["failed"] == failed
+    assert summary["healing_ms"]["worst_seed"] == int(seeds.partition("..")[2]) - 1
+    for said in (
+        "seed 11 violates I1 at 1234 ms: two final blocks at height 3",
+        "loss_percent=",
+        "python -m tests.simulation --seed 11 --trace",
+    ):
+        assert (said in printed.err) == bool(failed)

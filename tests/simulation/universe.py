@@ -7,36 +7,27 @@ transaction gives the same result on every node, so it is done once per run.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterable
+from functools import cache
+from hashlib import blake2b, sha256
+from random import Random
+from typing import Final, cast
 
+from ledger import crypto
 from ledger.accounts import Account, KeyWeight, address_of, new_account
 from ledger.assets import Asset, AssetPolicy, Transfer
 from ledger.block import Header, block_hash
-from ledger.errors import InvalidSignature, LedgerError
+from ledger.crypto import SigningKey
+from ledger.errors import InvalidSignature
 from ledger.execution import execute_genesis
-from ledger.genesis import (
-    Genesis,
-    chain_id,
-    founded,
-    genesis_block,
-    issued,
-    keyed,
-)
-from ledger.instrument import AssetClass, Record
-from ledger.network import PROTOCOL_VERSION, Parameters
+from ledger.genesis import Genesis, chain_id, founded, genesis_block, issued, keyed
+from ledger.instrument import AssetClass, Operation, Record
+from ledger.network import PROTOCOL_VERSION, Change, ChangeNetwork, Parameters, approve
 from ledger.organisations import Organisation
 from ledger.transaction import DecodedTransaction, decode_transaction, sign_transaction
 from ledger.validators import Chamber, Validator, ValidatorSet
-from ledger.values import Amount, Height, TimeMs
-from tests.simulation.options import validator_names
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from random import Random
-
-    from ledger.instrument import Operation
-    from tests.simulation.options import Options
-    from tests.simulation.signatures import KeyPair, Scheme
+from ledger.values import Amount, Height, PublicKey, Signature, TimeMs
+from tests.simulation.options import Options, validator_names
 
 GENESIS_TIME_MS: Final = 1_700_000_000_000
 """Time of the genesis block; nodes' clocks start a little later."""
@@ -59,41 +50,53 @@ ASSET: Final = "org-g0/CASH"
 class Universe:
     """Everything that all nodes of one run know, and everybody's keys."""
 
-    def __init__(self, options: Options, scheme: Scheme) -> None:
-        self.scheme = scheme
+    def __init__(self, options: Options) -> None:
+        self._is_real = options.real_signatures
+        self._stubs: dict[bytes, StubKey] = {}
+        self.verify: Callable[[bytes, bytes, bytes], bool] = (
+            cache(crypto.verify) if self._is_real else self._verify_stub
+        )
         first = validator_names(options.government, options.commercial)
         self.everybody: Final = {name: self._validator(name) for name in (*first, *options.joiners)}
         """Who is, or may become, a validator, by name."""
         self.validators = ValidatorSet(self.everybody[name] for name in first)
         """The first set."""
-        self.clients = tuple(scheme.key_pair(f"client {i}") for i in range(CLIENTS))
+        self.clients = tuple(self.key_pair(f"client {i}") for i in range(CLIENTS))
         self.genesis: Final = self._create_genesis(options)
         self.chain_id: Final = chain_id(self.genesis)
         self.header: Final[Header] = genesis_block(self.genesis)
         self.header_hash: Final = block_hash(self.chain_id, self.header)
         self.outcome: Final = execute_genesis(self.genesis)
-        self.parameters = self.genesis.parameters
-        self._decoded: dict[bytes, DecodedTransaction | LedgerError] = {}
+        self._decoded: dict[bytes, DecodedTransaction] = {}
 
-    def admin(self, organisation: str) -> KeyPair:
+    def key_pair(self, name: str) -> SigningKey:
+        """Return the key pair called ``name``; the same one every time, in every run."""
+        key = real_key(name)
+        if self._is_real:
+            return key
+        return cast("SigningKey", self._stubs.setdefault(key.public_key, StubKey(key.public_key)))
+
+    def _verify_stub(self, public_key: bytes, message: bytes, signature: bytes) -> bool:
+        return public_key in self._stubs and self._stubs[public_key].sign(message) == signature
+
+    def admin(self, organisation: str) -> SigningKey:
         """Return the key of an organisation's admin account."""
-        return self.scheme.key_pair(f"admin of {organisation}")
+        return self.key_pair(f"admin of {organisation}")
 
-    def sign(
-        self, key: KeyPair, nonce: int, until_ms: int, operations: Sequence[Operation]
-    ) -> bytes:
+    def sign(self, key: SigningKey, random: Random, until_ms: int, operation: Operation) -> bytes:
         """Return a transaction of the account that ``key`` gave its address."""
-        sender = address_of(key.public_key)
-        # A key pair of a stub scheme does what a SigningKey does here.
-        return sign_transaction(
-            self.chain_id,
-            sender,
-            nonce,
-            until_ms,
-            operations,
-            "",
-            [key],  # type: ignore[list-item]
-        )
+        sender, nonce = address_of(key.public_key), random.getrandbits(63)
+        return sign_transaction(self.chain_id, sender, nonce, until_ms, (operation,), "", [key])
+
+    def change(
+        self, random: Random, number: int, until_ms: int, change: Change, names: Iterable[str]
+    ) -> bytes:
+        """Return a transaction that changes the network, approved by these validators."""
+        fields = number, TimeMs(until_ms), change
+        signed = [approve(self.chain_id, *fields, self.key_pair(f"consensus {n}")) for n in names]
+        approvals = tuple(sorted(signed, key=lambda each: each.consensus_key))
+        operation = ChangeNetwork(None, *fields, approvals)
+        return self.sign(self.admin("org-g0"), random, until_ms, operation)
 
     def transfer(self, random: Random, now_ms: int, life_ms: int | None = None) -> bytes:
         """Return a random transfer between clients; some will fail for lack of funds."""
@@ -102,8 +105,7 @@ class Universe:
         operation = Transfer(None, address_of(receiver.public_key), ASSET, amount)
         if life_ms is None:
             life_ms = random.randint(VALIDITY_WINDOW_MS // 4, VALIDITY_WINDOW_MS * 9 // 10)
-        until = now_ms + life_ms
-        return self.sign(sender, random.getrandbits(63), until, (operation,))
+        return self.sign(sender, random, now_ms + life_ms, operation)
 
     def decode(self, wire: bytes) -> DecodedTransaction:
         """Return a transaction whose signatures hold.
@@ -111,21 +113,12 @@ class Universe:
         Raises:
             LedgerError: the bytes are none.
         """
-        known = self._decoded.get(wire)
-        if known is None:
-            known = self._decoded[wire] = self._examine(wire)
-        if isinstance(known, LedgerError):
-            raise known
-        return known
-
-    def _examine(self, wire: bytes) -> DecodedTransaction | LedgerError:
-        try:
+        if wire not in self._decoded:
             decoded = decode_transaction(self.chain_id, wire)
-        except LedgerError as error:
-            return error
-        if not all(self.scheme.verify(*item) for item in decoded.signature_items()):
-            return InvalidSignature(f"transaction {decoded.id.hex()}: a signature is not valid")
-        return decoded
+            if not all(self.verify(*item) for item in decoded.signature_items()):
+                raise InvalidSignature(f"transaction {decoded.id.hex()}: a signature is not valid")
+            self._decoded[wire] = decoded
+        return self._decoded[wire]
 
     def _validator(self, name: str) -> Validator:
         """``g2`` is of government organisation org-g2; ``g2b`` is a new pair of keys of it."""
@@ -133,8 +126,8 @@ class Universe:
             name=name,
             organisation=f"org-{name.rstrip('b')}",
             chamber=Chamber.GOVERNMENT if name[0] == "g" else Chamber.COMMERCIAL,
-            consensus_key=self.scheme.key_pair(f"consensus {name}").public_key,
-            node_key=self.scheme.key_pair(f"node {name}").public_key,
+            consensus_key=self.key_pair(f"consensus {name}").public_key,
+            node_key=self.key_pair(f"node {name}").public_key,
         )
 
     def _create_genesis(self, options: Options) -> Genesis:
@@ -166,5 +159,26 @@ class Universe:
         )
 
     @staticmethod
-    def _account(organisation: str, key: KeyPair) -> Account:
+    def _account(organisation: str, key: SigningKey) -> Account:
         return new_account(Height(0), organisation, (KeyWeight(key.public_key, 1),), 1, 1, 0)
+
+
+@cache
+def real_key(name: str) -> SigningKey:
+    """Return the Ed25519 key of a name."""
+    return SigningKey.from_seed(sha256(f"secret of {name}".encode()).digest())
+
+
+class StubKey:
+    """Signs by a keyed hash: here as unforgeable as a signature, and a hundred times cheaper.
+
+    The public key is real, because the ledger refuses strings that are no key.
+    """
+
+    def __init__(self, public_key: PublicKey) -> None:
+        self.public_key = public_key
+        self.secret = sha256(b"stub" + public_key).digest()
+
+    def sign(self, message: bytes) -> Signature:
+        """Return the tag of a message."""
+        return Signature(blake2b(message, key=self.secret, digest_size=64).digest())

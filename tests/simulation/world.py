@@ -8,38 +8,27 @@ happens is decided by :mod:`tests.simulation.faults`, and *how a run goes* by
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
+from functools import cache
 from random import Random
 from struct import Struct
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from consensus import ports
-from consensus.ports import PeerId
+from consensus.messages import Certificate
+from consensus.ports import EngineConfig, PeerId
 from consensus.rules import leader_order
+from ledger.block import Block
 from ledger.validators import Value, VoteKind
 from ledger.values import Digest, Epoch, Signature, View
-from tests.simulation.byzantine import create_actor
-from tests.simulation.checker import Checker
-from tests.simulation.conspiracy import Conspiracy
-from tests.simulation.disk import Disk
-from tests.simulation.knowledge import Violation
-from tests.simulation.network import Link
-from tests.simulation.network import Network as Net
-from tests.simulation.node import Node
-from tests.simulation.process import Process
-from tests.simulation.signatures import Ed25519Scheme, Scheme, StubScheme
-from tests.simulation.timeline import Timeline
-from tests.simulation.trace import Trace
+from storage.schema import QUARANTINE_KEY
+from tests.simulation.byzantine import ACTORS, Actor
+from tests.simulation.checker import Checker, Violation
+from tests.simulation.hardware import Disk, Image, Link, Network, Timeline
+from tests.simulation.options import Options
+from tests.simulation.process import Node, Process
+from tests.simulation.puppets import Conspiracy
 from tests.simulation.universe import GENESIS_TIME_MS, Universe
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from consensus.messages import Certificate
-    from consensus.ports import EngineConfig
-    from ledger.block import Block
-    from ledger.validators import ValidatorSet
-    from tests.simulation.byzantine import Actor
-    from tests.simulation.options import Options
 
 CLOCK_START_MS: Final = 60_000
 """Wall clocks start this long after the genesis block, more than any clock error."""
@@ -51,43 +40,32 @@ _SIGNED: Final = Struct(">48xQQBQ32s")
 class World:
     """One simulated network."""
 
-    def __init__(
-        self,
-        options: Options,
-        sink: Callable[[str], None] | None = None,
-        *,
-        traced: bool = False,
-    ) -> None:
+    def __init__(self, options: Options, timeline: Timeline) -> None:
         self.options = options
-        self.random = Random(options.seed)
-        self.timeline = Timeline()
-        self.trace = Trace(self.timeline, sink, is_on=traced)
+        self.random: Random = Random(options.seed)
+        self.timeline = timeline
         self.clock_ms = 0
         """How far the clocks of all machines are from the truth."""
-        self.timing = options.timing
+        self.timing = ports.Timing(idle_ms=options.idle_ms)
         self.faults: Counter[str] = Counter()
         self.coverage: Counter[str] = Counter()
         """Rare paths of the code that were taken."""
-        self.scheme: Scheme = Ed25519Scheme() if options.real_signatures else StubScheme()
-        self.universe = Universe(options, self.scheme)
+        self.universe = Universe(options)
         first = self.universe.validators
         joiners = [self.universe.everybody[name] for name in options.joiners]
         people = [*first, *joiners]
         self.names: Final = {member.name: index for index, member in enumerate(people)}
         self.byzantine: Final = {self.names[name]: what for name, what in options.byzantine}
-        self._keys = [self.scheme.key_pair(f"consensus {member.name}") for member in people]
+        self._keys = [self.universe.key_pair(f"consensus {member.name}") for member in people]
         self.checker = Checker(
             self.universe, frozenset(self._keys[index].public_key for index in self.byzantine)
         )
-        self.net = Net(self.timeline, self.random, self.trace)
+        self.net = Network(timeline, self.random)
         self.node_indexes: Final = tuple(range(len(people) + options.observers))
-        observers = (
-            self.scheme.key_pair(f"node of observer {i}") for i in range(options.observers)
-        )
-        self._peer_ids = [PeerId(bytes(member.node_key)) for member in people]
-        self._peer_ids += [PeerId(bytes(key.public_key)) for key in observers]
-        self._peer_indexes = {peer: index for index, peer in enumerate(self._peer_ids)}
-        self._orders: dict[Epoch, tuple[int, ...]] = {}
+        owners = [*self.names, *(f"of observer {i}" for i in range(options.observers))]
+        self.peer_ids = [PeerId(self.universe.key_pair(f"node {o}").public_key) for o in owners]
+        self.peer_indexes = {peer: index for index, peer in enumerate(self.peer_ids)}
+        self._order = cache(lambda e: leader_order(self.universe.chain_id, e, self.checker.sets[e]))
         self._disconnected: set[tuple[int, int]] = set()
         self.conspiracy = Conspiracy(self)
         self.nodes: dict[int, Node] = {}
@@ -99,40 +77,30 @@ class World:
 
     # --- who is who -------------------------------------------------------------------------------
 
-    def peer_id(self, index: int) -> PeerId:
-        """Return the network identity of a node."""
-        return self._peer_ids[index]
-
-    def index_of_peer(self, peer: PeerId) -> int:
-        """Return whose network identity this is."""
-        return self._peer_indexes[peer]
-
     def key_of(self, index: int) -> bytes | None:
         """Return the consensus key of a node; None for an observer."""
         return bytes(self._keys[index].public_key) if index < len(self._keys) else None
 
-    def members(self, epoch: Epoch) -> ValidatorSet:
-        """Return the validators of an epoch that has been opened."""
-        return self.checker.knowledge.sets[epoch]
-
     def leader(self, epoch: Epoch, view: View) -> int:
         """Return the index of the node that leads a view."""
-        members = self.members(epoch)
-        order = self._orders.get(epoch)
-        if order is None:
-            order = leader_order(self.universe.chain_id, epoch, members)
-            self._orders[epoch] = order
-        return self.index_of_peer(PeerId(bytes(members[order[view % len(order)]].node_key)))
+        members, order = self.checker.sets[epoch], self._order(epoch)
+        return self.peer_indexes[PeerId(members[order[view % len(order)]].node_key)]
+
+    def running(self) -> dict[int, Process]:
+        """Return the processes of the honest nodes that are up, by index."""
+        return {i: node.process for i, node in self.nodes.items() if node.process and node.is_up}
+
+    def most_advanced(self) -> Process | None:
+        """Return the honest process that has executed most."""
+        return max(self.running().values(), key=lambda p: p.ledger.progress.height, default=None)
 
     def find_block(self, digest: Digest) -> Block | None:
         """Return a whole block that some honest node has."""
-        for node in self.nodes.values():
-            if node.process is not None and node.is_up:
-                ledger = node.process.ledger
-                pooled = ledger.blocks.get(digest)
-                found = ledger.chain.block(digest) if pooled is None else pooled.whole
-                if found is not None:
-                    return found
+        for process in self.running().values():
+            pooled = process.ledger.blocks.get(digest)
+            found = process.ledger.chain.block(digest) if pooled is None else pooled.whole
+            if found is not None:
+                return found
         return None
 
     def signer(self, index: int) -> Callable[[bytes], Signature]:
@@ -142,11 +110,14 @@ class World:
             return key.sign
 
         def sign_registered(message: bytes) -> Signature:
-            (epoch, view), statement = parse_signed(message)
-            members = self.checker.knowledge.sets.get(epoch)
+            if len(message) != _SIGNED.size or not message.startswith(b"MBI-VOTE-v1"):
+                raise Violation("I3", "a consensus key signed something else than a vote")
+            epoch, view, kind, parent_view, digest = _SIGNED.unpack(message)
+            statement = VoteKind(kind), Value(parent_view, digest)
+            members = self.checker.sets.get(epoch)
             member = None if members is None else members.index_of_key(key.public_key)
             if member is not None:
-                self.checker.knowledge.add_statement((epoch, view), member, statement)
+                self.checker.add_statement((epoch, view), member, statement)
             return key.sign(message)
 
         return sign_registered
@@ -168,7 +139,7 @@ class World:
         self.checker.on_epoch(epoch, config.validators, base)
         if epoch > self.conspiracy.epoch:
             self.conspiracy.open_epoch(epoch, config.base, base)
-            self.trace.record(f"epoch {epoch} opens with {[m.name for m in config.validators]}")
+            self.timeline.record(f"epoch {epoch} opens with {[m.name for m in config.validators]}")
 
     # --- life of nodes ----------------------------------------------------------------------------
 
@@ -182,19 +153,17 @@ class World:
         for index in self.node_indexes:
             if index in self.actors:
                 self.actors[index].start()
-            elif not self.is_joiner(index):
+            elif not self.universe.validators.size <= index < len(self._keys):
                 self.boot(self.nodes[index])
 
-    def is_joiner(self, index: int) -> bool:
-        """Say whether a node belongs to somebody who is no validator at first."""
-        return self.universe.validators.size <= index < len(self._keys)
-
     def boot(self, node: Node) -> None:
-        """Start a node's process from its disk."""
+        """Start a node's process from its disk, if it is down."""
+        if node.is_up:
+            return
         node.boots += 1
-        self.trace.record(f"{node.index} boots for the {node.boots}. time")
+        self.timeline.record(f"{node.index} boots for the {node.boots}. time")
         node.process = Process(self, node)
-        node.process.boot()
+        node.process.guarded(node.process.boot)
         if node.is_up and node.index in self.nodes:
             self._tell_peers(node.index, is_up=True)
 
@@ -204,19 +173,25 @@ class World:
             return
         if self.byzantine:
             self.checker.check_memory(node)
-        node.process.die()
+        node.process.is_alive = False
         lost = node.disk.crash()
-        self.trace.record(f"{node.index} crashes {why}, {lost} writes lost")
+        self.timeline.record(f"{node.index} crashes {why}, {lost} writes lost")
         self.count(f"crash {why}")
         if lost:
             self.count("crash that lost writes")
         if node.index in self.nodes:
             self._tell_peers(node.index, is_up=False)
 
-    def restart(self, node: Node) -> None:
-        """Boot a node if it is down."""
-        if not node.is_up:
-            self.boot(node)
+    def put_back(self, node: Node, image: Image) -> None:
+        """Give a node an old disk, marked as one that may have forgotten votes."""
+        node.disk.restore({**image, QUARANTINE_KEY: b"votes may be lost"})
+        node.durable_height = 0
+
+    def replace_disk(self, node: Node) -> None:
+        """The operator starts a node anew with an empty disk."""
+        self.crash(node, "for a look at its disk")
+        self.put_back(node, {})
+        self.boot(node)
 
     # --- connections ------------------------------------------------------------------------------
 
@@ -230,10 +205,7 @@ class World:
         pair = (min(one, other), max(one, other))
         if connected == (pair not in self._disconnected):
             return
-        if connected:
-            self._disconnected.discard(pair)
-        else:
-            self._disconnected.add(pair)
+        self._disconnected ^= {pair}
         if self._is_up(one) and self._is_up(other):
             self._tell(one, other, is_up=connected)
             self._tell(other, one, is_up=connected)
@@ -256,23 +228,15 @@ class World:
         node = self.nodes.get(listener)
         if node is not None and node.process is not None:
             event = ports.PeerConnected if is_up else ports.PeerDisconnected
-            node.process.feed(event(self.peer_id(about)))
+            node.process.feed(event(self.peer_ids[about]))
 
     # --- creation ---------------------------------------------------------------------------------
 
     def _add(self, index: int) -> None:
         if index in self.byzantine:
-            actor = create_actor(self.byzantine[index], self, index)
-            self.actors[index] = actor
-            receiver = actor.on_packet
+            self.actors[index] = ACTORS[self.byzantine[index]](self, index)
         else:
-            node = self.create_node(index)
-            self.nodes[index] = node
-
-            def receiver(source: int, packet: bytes) -> None:
-                if node.process is not None:
-                    node.process.on_packet(source, packet)
-
+            self.nodes[index] = self.create_node(index)
         options = self.options
         link = Link(
             self.random.randint(1, options.delay_ms),
@@ -280,12 +244,4 @@ class World:
             options.loss_percent,
             options.duplicate_percent,
         )
-        self.net.attach(index, receiver, link)
-
-
-def parse_signed(message: bytes) -> tuple[tuple[Epoch, View], tuple[VoteKind, Value]]:
-    """Read the 105 signed bytes of a vote back: (epoch, view), (kind, value)."""
-    if len(message) != _SIGNED.size or not message.startswith(b"MBI-VOTE-v1"):
-        raise Violation("I3", "a consensus key signed something else than a vote")
-    epoch, view, kind, parent_view, digest = _SIGNED.unpack(message)
-    return (epoch, view), (VoteKind(kind), Value(View(parent_view), Digest(digest)))
+        self.net.attach(index, (self.actors.get(index) or self.nodes[index]).on_packet, link)
