@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from tests.model.interleavings import by_views, close
 from tests.model.liveness import check_liveness
-from tests.model.mutants import MUTANTS, Mutant
 from tests.model.properties import check, culprits, unexplained
-from tests.model.rules import RULES, Committee, Kind
+from tests.model.rules import RULES, Committee, Kind, Rules
 
 VIEWS = 3
 """Per epoch."""
@@ -47,6 +47,67 @@ CHANGES = tuple((old, new) for old in ONE_TRAITOR for new in ONE_TRAITOR if old[
 """One set change, with a traitor in the old set and one in the new."""
 
 
+@dataclass(frozen=True)
+class Mutant:
+    """One left-out rule: the model must find what it is for."""
+
+    name: str
+    rules: Rules
+    breaks: str = "agreement"
+    """Property for which a counterexample is expected; "liveness" is not one of safety."""
+    committees: tuple[Committee, ...] = ONE_TRAITOR[:1]
+
+
+MUTANTS = (
+    Mutant(
+        "chambers bind FINALIZE only",
+        Rules(chambers_bind=frozenset({Kind.FINALIZE})),
+        committees=WHOLE_CHAMBER[:1],
+    ),
+    Mutant(
+        "chambers bind NOTARIZE and FINALIZE only",
+        Rules(chambers_bind=frozenset({Kind.NOTARIZE, Kind.FINALIZE})),
+        committees=WHOLE_CHAMBER[:1],
+    ),
+    Mutant("no chambers", Rules(chambers_bind=frozenset()), committees=WHOLE_CHAMBER[:1]),
+    Mutant(
+        "two thirds instead of more",
+        Rules(is_strictly_above_two_thirds=False),
+        committees=(Committee(2, 1, 0, 1),),
+    ),
+    Mutant("FINALIZE after NULLIFY", Rules(nullified_bars_finalize=False)),
+    Mutant("NULLIFY after FINALIZE", Rules(finalized_bars_nullify=False)),
+    Mutant(
+        "several NOTARIZE in a view",
+        Rules(one_notarize_per_view=False, notarize_and_finalize_agree=False),
+        breaks="L1",
+    ),
+    Mutant(
+        "FINALIZE of another value than NOTARIZE",
+        Rules(notarize_and_finalize_agree=False),
+        breaks="I3",
+    ),
+    Mutant(
+        "FINALIZE without a notarization",
+        Rules(finalize_needs_notarization=False),
+        breaks="I5",
+    ),
+    Mutant("no NULLIFY after NOTARIZE", Rules(notarize_permits_nullify=False), breaks="liveness"),
+    Mutant("A2 left out", Rules(a2_parent_is_certified=False)),
+    Mutant("A3 left out", Rules(a3_every_view_between_is_nullified=False)),
+    Mutant(
+        "a boundary block is extended, not proposed again",
+        Rules(boundary_is_proposed_again=False),
+        committees=(ONE_TRAITOR[0], Committee(3, 2, 0, 1)),
+    ),
+    Mutant(
+        "an epoch opens at the notarization of its boundary block",
+        Rules(epoch_opens_at_finalize=False),
+        committees=(ONE_TRAITOR[0], Committee(3, 2, 0, 1)),
+    ),
+)
+
+
 class Finding(NamedTuple):
     """One exploration."""
 
@@ -56,9 +117,6 @@ class Finding(NamedTuple):
     """Why it is not what is expected; None if it is."""
     trace: str = ""
     """Counterexample that was expected."""
-
-
-Job = tuple[str, Callable[[], Finding]]
 
 
 def safe(committees: tuple[Committee, ...], views: int) -> Finding:
@@ -152,10 +210,6 @@ def jobs(*, full: bool) -> Iterator[Finding]:
         yield accountable(committee, VIEWS if full else 2)
     for mutant in MUTANTS:
         yield mutated(mutant, VIEWS)
-    yield from _cross_checks(full=full)
-
-
-def _cross_checks(*, full: bool) -> Iterator[Finding]:
     small = ONE_TRAITOR[0]
     unguarded = next(m for m in MUTANTS if m.name == "FINALIZE after NULLIFY")
     unanchored = next(m for m in MUTANTS if m.name == "A3 left out")

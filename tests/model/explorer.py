@@ -8,7 +8,6 @@ without disabling a vote, and the later views depend on the earlier ones by thei
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import cache
@@ -144,16 +143,14 @@ class Exploration:
     """Every state, with how it was reached first."""
     accused: Run | None = None
     """A run in which an honest validator signed a conflicting pair."""
-    reached: Counter[str] = field(default_factory=Counter)
-    """Sanity: what happened in how many states."""
 
 
 def explore(
-    rules: Rules, committees: tuple[Committee, ...], views: int, base: Block = GENESIS
+    rules: Rules, committees: tuple[Committee, ...], views: int
 ) -> Iterator[tuple[Exploration, Run]]:
     """Yield every reachable run once, with the exploration so far, to closure."""
     done = Exploration(rules, committees, views)
-    start: Run = (Epoch(base, ()),)
+    start: Run = (Epoch(GENESIS, ()),)
     done.runs[start] = None
     frontier = [start]
     while frontier:
@@ -211,29 +208,19 @@ def opened_by(rules: Rules, epoch: Epoch) -> frozenset[Block]:
 
 def trace(done: Exploration, run: Run) -> str:
     """Return how a run comes about, view by view, for people."""
-    steps = []
-    present: Run | None = run
-    while present is not None:
-        cause = done.runs[present]
-        steps.append((present, cause))
-        present = None if cause is None else cause[0]
-    lines: list[str] = []
-    for reached, cause in reversed(steps):
-        number, epoch = len(reached) - 1, reached[-1]
-        if cause is None or len(cause[0]) < len(reached):
-            lines.append(f"epoch {number}: {done.committees[number]}, base {epoch.base}")
-            continue
-        lines += _view_lines(len(epoch.history), epoch.history[-1], cause[1], cause[2])
-    return "\n".join(lines)
+    cause, number, epoch = done.runs[run], len(run) - 1, run[-1]
+    opening = f"epoch {number}: {done.committees[number]}, base {epoch.base}"
+    if cause is None:
+        return opening
+    before, values, profile = cause
+    if len(before) < len(run):
+        return f"{trace(done, before)}\n{opening}"
 
-
-def _view_lines(
-    view: int, outcome: Outcome, values: tuple[Value, ...], profile: Profile
-) -> list[str]:
     def name(kind: Kind, choice: int) -> str:
         return kind.value if kind is Kind.NULLIFY else f"{kind.value} {values[choice].block}"
 
-    lines = [f"  view {view}"]
+    outcome = epoch.history[-1]
+    lines = [trace(done, before), f"  view {len(epoch.history)}"]
     lines += [
         f"    proposed: {value.block} on {value.block.parent}, parent view {value.parent_view}"
         for value in values
@@ -246,4 +233,4 @@ def _view_lines(
     made += [f"FINALIZE {v.block}" for v in in_order(outcome.finalized)]
     made += ["NULLIFY"] if outcome.is_nullified else []
     lines.append(f"    certificates: {', '.join(made) or 'none'}")
-    return lines
+    return "\n".join(lines)

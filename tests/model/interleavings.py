@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import cache
+from itertools import product
 from typing import NamedTuple
 
 from tests.model.explorer import explore
@@ -158,21 +159,17 @@ def by_views(
         return frozenset(found)
     if views > 1:
         raise ValueError("the names of variants are put back for one view only")
-    swapped = {False: {0: 0, 1: 1}, True: {0: 1, 1: 0}}
-    return frozenset(
-        (_renamed(history[0], {False: swapped[plain], True: swapped[boundary]}),)
-        for history in found
-        for plain in (False, True)
-        for boundary in (False, True)
-    )
+    swaps = list(product((0, 1), repeat=2))
+    return frozenset((_renamed(history[0], swap),) for history in found for swap in swaps)
 
 
-def _renamed(outcome: Outcome, names: dict[bool, dict[int, int]]) -> Outcome:
+def _renamed(outcome: Outcome, swap: tuple[int, ...]) -> Outcome:
+    """Exchange the two variants of plain blocks, and of boundary blocks, where ``swap`` has a 1."""
+
     def rename(values: frozenset[Value]) -> frozenset[Value]:
         return frozenset(
-            value._replace(block=value.block._replace(variant=names[value.block.is_boundary][v]))
-            for value in values
-            for v in [value.block.variant]
+            Value(view, block._replace(variant=block.variant ^ swap[block.is_boundary]))
+            for view, block in values
         )
 
     return Outcome(rename(outcome.notarized), rename(outcome.finalized), outcome.is_nullified)

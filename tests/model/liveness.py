@@ -12,11 +12,9 @@ from functools import cache
 from itertools import chain, combinations
 from typing import NamedTuple
 
-from tests.model.explorer import Epoch as EpochRun
-from tests.model.explorer import Indexed, Profile, certificates, in_play, opened_by, profiles
+from tests.model.explorer import Epoch, Indexed, Profile, certificates, in_play, opened_by, profiles
 from tests.model.rules import (
     GENESIS,
-    Block,
     Committee,
     History,
     Kind,
@@ -25,7 +23,6 @@ from tests.model.rules import (
     Rules,
     acceptable,
     permits,
-    records,
 )
 
 
@@ -63,22 +60,20 @@ def known(rules: Rules, committee: Committee, values: int) -> frozenset[tuple[In
     return frozenset(found)
 
 
-def check_liveness(
-    rules: Rules, committee: Committee, views: int, base: Block = GENESIS, epoch: int = 0
-) -> Liveness:
+def check_liveness(rules: Rules, committee: Committee, views: int) -> Liveness:
     """Explore what can be known after up to ``views`` views, and heal in each of these states."""
     frontier: list[History] = [()]
     states = 0
     while frontier:
         history = frontier.pop()
-        if opened_by(rules, EpochRun(base, history)):
+        if opened_by(rules, Epoch(GENESIS, history)):
             continue  # this epoch is over; the next one begins like a first one
         view = len(history) + 1
         nullified = (*history, Outcome(is_nullified=True))
-        if not can_finalise(rules, committee, nullified, base, epoch):
+        if not can_finalise(rules, committee, nullified):
             return Liveness(states + 1, f"no block can become final in view {view + 1}: {history}")
         grown: dict[History, None] = {}
-        for chosen in in_play(acceptable(rules, epoch, base, history)):
+        for chosen in in_play(acceptable(rules, 0, GENESIS, history)):
             for indexed, profile in known(rules, committee, len(chosen)):
                 if not (indexed.notarized or indexed.finalized or indexed.is_nullified):
                     states += 1
@@ -125,19 +120,17 @@ def can_leave(rules: Rules, committee: Committee, profile: Profile) -> bool:
     return _is_certified(rules, committee, _cast(rules, profile, Kind.NULLIFY), Kind.NULLIFY)
 
 
-def can_finalise(
-    rules: Rules, committee: Committee, history: History, base: Block, epoch: int
-) -> bool:
+def can_finalise(rules: Rules, committee: Committee, history: History) -> bool:
     """Tell whether an honest leader's block becomes final in the view after this history.
 
     The leader follows PR1, the voters A1 to A3; none of them has voted in that view.
     """
     final_view = max((v for v, o in enumerate(history, 1) if o.finalized), default=0)
     best = max((v for v, o in enumerate(history, 1) if o.certified), default=0)
-    proposable = [v for v in acceptable(rules, epoch, base, history) if v.parent_view == best]
+    proposable = [v for v in acceptable(rules, 0, GENESIS, history) if v.parent_view == best]
     if best < final_view or not proposable:
         return False
-    fresh = tuple((records(rules, 1)[0],) * count for count in committee.honest)
+    fresh = tuple((Record(),) * count for count in committee.honest)
     notarized = _cast(rules, fresh, Kind.NOTARIZE)
     return _is_certified(rules, committee, notarized, Kind.NOTARIZE) and _is_certified(
         rules, committee, _cast(rules, notarized, Kind.FINALIZE), Kind.FINALIZE

@@ -4,19 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from itertools import product
 from typing import NamedTuple
 
-from tests.model.explorer import (
-    Epoch,
-    Exploration,
-    Run,
-    explore,
-    opened_by,
-    profiles,
-    trace,
-    voters,
-)
-from tests.model.rules import Block, Committee, Kind, Rules, Value, in_order
+from tests.model.explorer import Exploration, Profile, Run, explore, profiles, trace, voters
+from tests.model.rules import Block, Committee, Kind, Rules, Vote, is_conflicting
 
 SAFETY = ("agreement", "L1", "L2", "L3", "I5", "I3")
 """One block per height; one value per view; no NULLIFY with FINALIZE; descent; FINALIZE has its
@@ -40,17 +32,10 @@ def lineage(block: Block) -> Iterator[Block]:
         each = each.parent
 
 
-def finalized(run: Run) -> Iterator[tuple[int, int, Value]]:
-    """Yield epoch, view and value of every finalization."""
-    for number, epoch in enumerate(run):
-        for view, outcome in enumerate(epoch.history, 1):
-            for value in in_order(outcome.finalized):
-                yield number, view, value
-
-
 def agrees(run: Run) -> bool:
     """Tell whether all final blocks of all epochs, bases included, are one chain."""
-    tips = [value.block for _, _, value in finalized(run)] + [epoch.base for epoch in run]
+    tips = [v.block for epoch in run for outcome in epoch.history for v in outcome.finalized]
+    tips += [epoch.base for epoch in run]
     by_height: dict[int, Block] = {}
     return all(
         by_height.setdefault(block.height, block) == block for tip in tips for block in lineage(tip)
@@ -79,18 +64,13 @@ def note_reached(run: Run, reached: Counter[str]) -> None:
     epoch = run[-1]
     view = len(epoch.history)
     if not view:
-        if len(run) > 1:
-            reached[f"epoch {len(run) - 1} opened"] += 1
         return
     last, place = epoch.history[-1], f"epoch {len(run) - 1} view {view}"
     for kind, happened in (
         ("NOTARIZE", last.notarized),
         ("NULLIFY", last.is_nullified),
         ("FINALIZE", last.finalized),
-        ("NOTARIZE with NULLIFY", last.notarized and last.is_nullified),
-        ("no certificate", last.is_open),
-        ("boundary final", opened_by(Rules(), Epoch(epoch.base, (last,)))),
-        ("boundary final by second proposal", any(v.block.view < view for v in last.finalized)),
+        ("boundary final", any(value.block.is_boundary for value in last.finalized)),
     ):
         if happened:
             reached[f"{place}: {kind}"] += 1
@@ -140,62 +120,28 @@ def culprits(rules: Rules, committee: Committee) -> Culprits | None:
     and a finalization. Every conflict of finalizations leads to such a view (that it
     does is checked by :func:`unexplained`). None if no view can have any.
     """
-    fewest: int | None = None
+    overlaps: set[int] = set()
     accused = 0
     traitors = committee.government_traitors, committee.commercial_traitors
+
+    def quorums(profile: Profile, vote: Vote) -> list[tuple[int, ...]]:
+        """Return how many of each chamber a certificate of this vote may have as signers."""
+        counts = (range(voters(profile, *vote)[c] + traitors[c] + 1) for c in (0, 1))
+        return [each for each in product(*counts) if committee.is_quorum(rules, vote[0], *each)]
+
     for profile, outcome in profiles(rules, committee, 2):
         made = [(Kind.NOTARIZE, i) for i in sorted(outcome.notarized)]
         made += [(Kind.FINALIZE, i) for i in sorted(outcome.finalized)]
         made += [(Kind.NULLIFY, 0)] if outcome.is_nullified else []
-        for a in made:
-            for b in made:
-                if not _contradict(a, b):
-                    continue
-                both = [sum(a in r and b in r for r in chamber) for chamber in profile]
-                accused = max(accused, sum(both))
-                sizes = [
-                    [n + bad for n, bad in zip(voters(profile, *v), traitors, strict=True)]
-                    for v in (a, b)
-                ]
-                shared = [n + bad for n, bad in zip(both, traitors, strict=True)]
-                least = _least_overlap(rules, committee, a[0], b[0], sizes, shared)
-                fewest = least if fewest is None else min(fewest, least)
-    return None if fewest is None else Culprits(fewest, accused)
-
-
-def _contradict(a: tuple[Kind, int], b: tuple[Kind, int]) -> bool:
-    if Kind.NULLIFY in (a[0], b[0]):
-        return {a[0], b[0]} == {Kind.NULLIFY, Kind.FINALIZE}
-    return a[1] != b[1]
-
-
-def _least_overlap(
-    rules: Rules,
-    committee: Committee,
-    first: Kind,
-    second: Kind,
-    sizes: list[list[int]],
-    shared: list[int],
-) -> int:
-    """Return the smallest overlap of two certificates made of these signers."""
-    least = committee.size
-    quorums = [
-        [
-            (g, c)
-            for g in range(size[0] + 1)
-            for c in range(size[1] + 1)
-            if committee.is_quorum(rules, kind, g, c)
-        ]
-        for kind, size in zip((first, second), sizes, strict=True)
-    ]
-    for one in quorums[0]:
-        for other in quorums[1]:
-            overlap = 0
-            for chamber in (0, 1):
-                apart = sizes[0][chamber] + sizes[1][chamber] - shared[chamber]
-                overlap += max(0, one[chamber] + other[chamber] - apart)
-            least = min(least, overlap)
-    return least
+        for a, b in product(made, made):
+            if not is_conflicting(frozenset((a, b))):
+                continue
+            accused = max(accused, sum(a in r and b in r for chamber in profile for r in chamber))
+            # Two quorums out of so many signers of a chamber share what does not fit side by side.
+            either = [sum(a in r or b in r for r in profile[c]) + traitors[c] for c in (0, 1)]
+            for one, other in product(quorums(profile, a), quorums(profile, b)):
+                overlaps.add(sum(max(0, one[c] + other[c] - either[c]) for c in (0, 1)))
+    return Culprits(min(overlaps), accused) if overlaps else None
 
 
 def unexplained(rules: Rules, committees: tuple[Committee, ...], views: int) -> tuple[int, int]:

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ledger.validators import Chamber, ValidatorSet
-from tests.model.campaign import jobs
-from tests.model.mutants import MUTANTS
+from tests.model.campaign import MUTANTS, jobs
 from tests.model.properties import check
 from tests.model.rules import RULES, Committee, Kind
 from tests.unit.consensus.kit import validators
@@ -18,9 +17,7 @@ FINDINGS = 10 + 2 + 6 + 6 + len(MUTANTS) + 3
 def test_every_exploration_shows_what_is_expected() -> None:
     """Agreement, L1 to L3, liveness, culprits; each left-out rule has a counterexample."""
     found = list(jobs(full=False))
-    wrong = [f"{finding.name}: {finding.problem}\n{finding.trace}" for finding in found]
-    wrong = [text for text, finding in zip(wrong, found, strict=True) if finding.problem]
-    assert wrong == []
+    assert [f"{each.name}: {each.problem}\n{each.trace}" for each in found if each.problem] == []
     assert len(found) == FINDINGS
 
 
@@ -32,7 +29,7 @@ def test_an_expected_counterexample_is_a_readable_trace() -> None:
 
 
 def test_an_even_chamber_does_not_hold_a_dishonest_one() -> None:
-    """CONSENSUS, Result 3: beside an even honest chamber a whole dishonest one can fork."""
+    """Beside an even honest chamber a whole dishonest one can fork."""
     broken = check(RULES, (Committee(2, 2, 2, 0),), 1).broken
     assert "FINALIZE b0.1a, FINALIZE b0.1b" in broken["agreement"]
 
