@@ -7,7 +7,7 @@ from pathlib import Path
 from ledger.values import Height
 from storage.chain import ChainStore
 from storage.leveldb import LevelDBStore
-from tests.pipeline.pipeline import Pipeline
+from tests.pipeline.__main__ import Pipeline
 
 
 def test_every_transfer_is_executed_stored_and_accounted_for(tmp_path: Path) -> None:

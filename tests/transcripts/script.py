@@ -19,6 +19,7 @@ from typing import Any, Final
 
 import msgspec
 
+from consensus import ports
 from consensus.messages import (
     Certificate,
     CertificateMessage,
@@ -29,32 +30,7 @@ from consensus.messages import (
     Status,
     StatusRequest,
 )
-from consensus.ports import (
-    BlockReceived,
-    Broadcast,
-    Built,
-    CancelTimer,
-    Effect,
-    FetchBlock,
-    FetchChain,
-    Finalize,
-    Halt,
-    PeerConnected,
-    PeerDisconnected,
-    PeerId,
-    Penalise,
-    Persist,
-    Received,
-    ReportEvidence,
-    RequestProposal,
-    RequestVerification,
-    Restored,
-    Send,
-    SetTimer,
-    Store,
-    Verdict,
-    Verified,
-)
+from consensus.ports import Effect, PeerId, Restored, Verdict
 from ledger.validators import NULL_VALUE, Chamber, Validator, ValidatorSet, Value, Vote, VoteKind
 from ledger.values import Digest, Epoch, Height, PublicKey, Signature, View
 from tests.unit.consensus.kit import Block, Driven, Net
@@ -89,10 +65,10 @@ class Scenario:
         self.base = "genesis"
         self.blocks: dict[str, Block] = {"genesis": self.net.base}
         self.names: dict[Digest, str] = {self.net.base.hash: "genesis"}
-        self.now_ms = 0
         restored = Restored(self.net.base_header, quarantined=in_doubt, nonce=NONCE)
-        self.node = self._begin(Driven(self.net, self._place(me), restored=restored))
-        self.commands: list[tuple[str, Callable[..., list[Effect]]]] = [
+        self.node = Driven(self.net, self._place(me), restored=restored)
+        self.node.judge = None
+        self.commands: list[tuple[str, Callable[..., object]]] = [
             (r"transactions wait", lambda: self.node.work()),
             (r"no transactions wait", lambda: self.node.work(pending=False)),
             (rf"([A-Z]) proposes {BLOCK}(?:, skipping ([\d, ]+))?", self._proposes),
@@ -110,8 +86,11 @@ class Scenario:
             (r"height (\d+) is executed", lambda h: self.node.executed(int(h))),
             (r"(\d+) ms pass", lambda ms: self.node.advance(int(ms))),
             (rf"there are the blocks ((?:{NAME}(?: on {NAME})?(?:, )?)+)", self._there_are),
-            (r"([A-Z]) connects", lambda x: self.node.feed(PeerConnected(self._peer(x)))),
-            (r"([A-Z]) disconnects", lambda x: self.node.feed(PeerDisconnected(self._peer(x)))),
+            (r"([A-Z]) connects", lambda x: self.node.feed(ports.PeerConnected(self._peer(x)))),
+            (
+                r"([A-Z]) disconnects",
+                lambda x: self.node.feed(ports.PeerDisconnected(self._peer(x))),
+            ),
             (
                 r"([A-Z]) (tells|answers) that it is in view (\d+)( without proof)?"
                 r"(?:, and votes (no more|from view \d+))?",
@@ -122,8 +101,7 @@ class Scenario:
             (r"([A-Z]) asks for status", lambda x: self._hears(x, StatusRequest(NONCE))),
             (r"the application will find every block (VALID|INVALID|NOT_YET)", self._judges),
             (r"the operator looks", list),
-            (r"the node crashes and starts again", self._restarts),
-            (r"the node crashes, loses what was not synced and starts again", self._forgets),
+            (r"the node crashes(, loses what was not synced)? and starts again", self._restarts),
         ]
 
     def happens(self, line: str) -> list[str]:
@@ -135,47 +113,42 @@ class Scenario:
                 command(*match.groups())
                 start = before[1] if self.node is before[0] else 0
                 happened = zip(self.node.history[start:], self.node.times[start:], strict=True)
-                told = [text for effect, at_ms in happened for text in self._tell(effect, at_ms)]
+                told = [self._tell(effect, at_ms) for effect, at_ms in happened]
                 return [*told, self._status()] if line == "the operator looks" else told
         raise ValueError(f"no scenario knows the line {line!r}")
 
     # --- what happens -----------------------------------------------------------------------------
 
-    def _begin(self, node: Driven) -> Driven:
-        node.judge = None
-        return node
-
-    def _there_are(self, blocks: str) -> list[Effect]:
+    def _there_are(self, blocks: str) -> None:
         for block in blocks.split(", "):
             name, _, parent = block.partition(" on ")
             self._block(name, parent or None)
-        return []
 
-    def _proposes(
-        self, who: str, name: str, parent: str | None, skipped: str | None
-    ) -> list[Effect]:
+    def _proposes(self, who: str, name: str, parent: str | None, skipped: str | None) -> None:
         views = [int(view) for view in (skipped or "").split(",") if view]
         skips = [self.net.nullification(view) for view in views]
         block = self._block(name, parent)
-        return self.node.receive(self.net.proposal(block, skips), self._index(who))
+        self.node.receive(self.net.proposal(block, skips), self._index(who))
 
-    def _builds(self, name: str, parent: str | None) -> list[Effect]:
+    def _builds(self, name: str, parent: str | None) -> None:
         """The application uses the parent certificate that it was given."""
-        request = next(e for e in reversed(self.node.history) if isinstance(e, RequestProposal))
+        request = next(
+            e for e in reversed(self.node.history) if isinstance(e, ports.RequestProposal)
+        )
         certificate = request.parent_certificate
         block = self._block(name, parent, certificate)
-        return self.node.feed(Built(block.view, block.header, b"payload"))
+        self.node.built(block)
 
-    def _builds_nothing(self) -> list[Effect]:
-        return self.node.built_nothing(self.node.view)
+    def _builds_nothing(self) -> None:
+        self.node.feed(ports.Built(View(self.node.view), None, b""))
 
-    def _finds(self, name: str, verdict: str) -> list[Effect]:
-        return self.node.feed(Verified(self.blocks[name].hash, Verdict[verdict]))
+    def _finds(self, name: str, verdict: str) -> None:
+        self.node.feed(ports.Verified(self.blocks[name].hash, Verdict[verdict]))
 
-    def _repeats(self, who: str, name: str, view: str) -> list[Effect]:
-        return self.node.receive(self.net.repeated(self.blocks[name], int(view)), self._index(who))
+    def _repeats(self, who: str, name: str, view: str) -> None:
+        self.node.receive(self.net.repeated(self.blocks[name], int(view)), self._index(who))
 
-    def _votes(self, source: str, who: str, what: str, bad: str | None) -> list[Effect]:
+    def _votes(self, source: str, who: str, what: str, bad: str | None) -> None:
         kind, name, *in_view = what.replace(" in view", "").split(" ")
         index, value, view = self._index(who), NULL_VALUE, name
         if kind != "NULLIFY":
@@ -183,41 +156,38 @@ class Scenario:
             view = in_view[0] if in_view else str(block.view)
             value = Value(block.view, block.hash) if in_view else block.value
         changes = {"signature": Signature(bytes(64))} if bad else {}
-        return self._hears(
-            source, self.net.vote(VoteKind[kind], index, int(view), value, **changes)
-        )
+        self._hears(source, self.net.vote(VoteKind[kind], index, int(view), value, **changes))
 
-    def _hears(self, who: str, message: ConsensusMessage) -> list[Effect]:
-        return self.node.feed(Received(self._peer(who), message))
+    def _hears(self, who: str, message: ConsensusMessage) -> None:
+        self.node.feed(ports.Received(self._peer(who), message))
 
-    def _asks_for_views(self, who: str, first: str, last: str) -> list[Effect]:
-        return self._hears(who, GetCertificates(self.net.epoch, View(int(first)), View(int(last))))
+    def _asks_for_views(self, who: str, first: str, last: str) -> None:
+        self._hears(who, GetCertificates(self.net.epoch, View(int(first)), View(int(last))))
 
-    def _asks_for_proposal(self, who: str, view: str) -> list[Effect]:
-        return self._hears(who, GetProposal(self.net.epoch, View(int(view))))
+    def _asks_for_proposal(self, who: str, view: str) -> None:
+        self._hears(who, GetProposal(self.net.epoch, View(int(view))))
 
-    def _judges(self, verdict: str) -> list[Effect]:
+    def _judges(self, verdict: str) -> None:
         self.node.judge = Verdict[verdict]
-        return []
 
-    def _votes_late(self, who: str, view: str) -> list[Effect]:
+    def _votes_late(self, who: str, view: str) -> None:
         assert self.before is not None
         index = self.before.validators.index_of_key(self.who[who].consensus_key)
         assert index is not None
         vote = self.before.vote(VoteKind.NULLIFY, index, int(view))
-        return self.node.feed(Received(self._peer(who), vote))
+        self._hears(who, vote)
 
-    def _tells_early(self, who: str) -> list[Effect]:
+    def _tells_early(self, who: str) -> None:
         epoch = Epoch(self.net.epoch + 1)
         status = Status(b"", epoch, View(1), Height(0), None, None, None, View(1))
-        return self.node.feed(Received(self._peer(who), status))
+        self._hears(who, status)
 
-    def _begins(self, name: str) -> list[Effect]:
+    def _begins(self, name: str) -> None:
         """The driver has executed the boundary block."""
         boundary, self.closing = self.blocks[name], self.net.finalization(self.blocks[name])
         self.before, self.net = self.net, Net(members=self._next_set(name), after=boundary)
         self.base, self.blocks = name, {name: boundary}
-        return self.node.open(self.net, self._place(self.letter), self.closing)
+        self.node.open(self.net, self._place(self.letter), self.closing)
 
     def _next_set(self, name: str) -> ValidatorSet:
         gone = self.who["A"] if name.startswith("r") else None
@@ -225,7 +195,7 @@ class Scenario:
 
     def _relays(
         self, who: str, noun: str, what: str, view: str | None, all_: str | None, bad: str | None
-    ) -> list[Effect]:
+    ) -> None:
         kind = next(kind for kind, name in NOUNS.items() if name == noun)
         signers = range(self.net.n) if all_ else None
         if kind is VoteKind.NULLIFY:
@@ -237,30 +207,27 @@ class Scenario:
         if bad:
             forged = bytes(len(certificate.signatures))
             certificate = msgspec.structs.replace(certificate, signatures=forged)
-        return self._hears(who, CertificateMessage((certificate,)))
+        self._hears(who, CertificateMessage((certificate,)))
 
-    def _arrives(self, name: str, parent: str | None) -> list[Effect]:
+    def _arrives(self, name: str, parent: str | None) -> None:
         block = self._block(name, parent)
-        return self.node.feed(BlockReceived(block.header, block.parent_certificate))
+        self.node.feed(ports.BlockReceived(block.header, block.parent_certificate))
 
     def _tells(
         self, who: str, how: str, view: str, unproven: str | None, votes: str | None
-    ) -> list[Effect]:
+    ) -> None:
         proof = None if view == "1" or unproven else self.net.nullification(int(view) - 1)
         votes_from = None if votes == "no more" else View(int((votes or "1").split()[-1]))
         place = (self.net.epoch, View(int(view)), Height(0))
         nonce = NONCE if how == "answers" else b""
-        return self._hears(who, Status(nonce, *place, proof, None, None, votes_from))
+        self._hears(who, Status(nonce, *place, proof, None, None, votes_from))
 
-    def _restarts(self, *, lose_unsynced: bool = False) -> list[Effect]:
+    def _restarts(self, loses: str | None) -> None:
         past: dict[str, Any] = {}
         if self.before is not None:
             past = {"finalized": self.blocks[self.base], "closings": (self.closing,)}
-        self.node = self._begin(self.node.restart(lose_unsynced=lose_unsynced, **past))
-        return self.node.history
-
-    def _forgets(self) -> list[Effect]:
-        return self._restarts(lose_unsynced=True)
+        self.node = self.node.restart(lose_unsynced=bool(loses), **past)
+        self.node.judge = None
 
     def _block(
         self, name: str, parent: str | None = None, certificate: Certificate | None = None
@@ -345,47 +312,47 @@ class Scenario:
         assert isinstance(message, StatusRequest)
         return "request for status"
 
-    def _tell(self, effect: Effect, now_ms: int) -> list[str]:
-        """Return the lines that tell of an effect."""
+    def _tell(self, effect: Effect, now_ms: int) -> str:
+        """Return the line that tells of an effect."""
         match effect:
-            case Persist():
+            case ports.Persist():
                 things = [f"vote {self._vote(vote)}" for vote in effect.votes]
                 things += [f"block {self.names[digest]}" for digest in effect.blocks]
                 things += map(self._certificate, effect.certificates)
                 things += ["the proposal"] * (effect.proposal is not None)
                 if effect.sign_floor is not None:
                     things.append(f"no vote up to view {effect.sign_floor.view}")
-                return [f"sync to disk: {', '.join(things)}"]
-            case Store():
-                return [f"write: {', '.join(map(self._certificate, effect.certificates))}"]
-            case Broadcast():
-                return [f"to all: {self._message(effect.message)}"]
-            case Send():
-                return [f"to {self._who([effect.peer])}: {self._message(effect.message)}"]
-            case SetTimer():
+                return f"sync to disk: {', '.join(things)}"
+            case ports.Store():
+                return f"write: {', '.join(map(self._certificate, effect.certificates))}"
+            case ports.Broadcast():
+                return f"to all: {self._message(effect.message)}"
+            case ports.Send():
+                return f"to {self._who([effect.peer])}: {self._message(effect.message)}"
+            case ports.SetTimer():
                 after_ms = effect.at_ms - now_ms
-                return [f"set {effect.timer.kind.name} in {after_ms} ms"]
-            case CancelTimer():
-                return [f"cancel {effect.timer.kind.name}"]
-            case RequestProposal():
+                return f"set {effect.timer.kind.name} in {after_ms} ms"
+            case ports.CancelTimer():
+                return f"cancel {effect.timer.kind.name}"
+            case ports.RequestProposal():
                 name = next(n for n, b in self.blocks.items() if b.header == effect.parent)
-                return [f"ask for a block for view {effect.view} on {name}"]
-            case RequestVerification():
-                return [f"ask for a verdict on {self.names[effect.block_hash]}"]
-            case FetchBlock():
-                return [f"fetch {self.names[effect.block_hash]} from {self._who(effect.peers)}"]
-            case FetchChain():
+                return f"ask for a block for view {effect.view} on {name}"
+            case ports.RequestVerification():
+                return f"ask for a verdict on {self.names[effect.block_hash]}"
+            case ports.FetchBlock():
+                return f"fetch {self.names[effect.block_hash]} from {self._who(effect.peers)}"
+            case ports.FetchChain():
                 source = f" from {self._who(effect.peers)}" if effect.target is None else ""
-                return [f"fetch the chain from height {effect.first}{source}"]
-            case Finalize():
-                return [f"finalise {', '.join(self.names[digest] for digest in effect.blocks)}"]
-            case ReportEvidence():
+                return f"fetch the chain from height {effect.first}{source}"
+            case ports.Finalize():
+                return f"finalise {', '.join(self.names[digest] for digest in effect.blocks)}"
+            case ports.ReportEvidence():
                 votes = f"{self._vote(effect.first)} and {self._vote(effect.second)}"
-                return [f"evidence against {self._letter(effect.first.voter)}: {votes}"]
-            case Penalise():
-                return [f"penalise {self._who([effect.peer])}: {effect.reason}"]
-            case Halt():
-                return [f"halt: {effect.reason}"]
+                return f"evidence against {self._letter(effect.first.voter)}: {votes}"
+            case ports.Penalise():
+                return f"penalise {self._who([effect.peer])}: {effect.reason}"
+            case ports.Halt():
+                return f"halt: {effect.reason}"
 
 
 def play(text: str) -> str:

@@ -19,29 +19,9 @@ from unittest.mock import patch
 import msgspec
 
 from consensus import engine as engine_module
+from consensus import ports
 from consensus.messages import certificate_hash
-from consensus.ports import (
-    BlockReceived,
-    Broadcast,
-    Built,
-    Effect,
-    FetchBlock,
-    Finalize,
-    Halt,
-    Input,
-    Penalise,
-    Persist,
-    Received,
-    ReportEvidence,
-    RequestProposal,
-    RequestVerification,
-    Send,
-    TimerFired,
-    TimerKind,
-    Timing,
-    Verdict,
-    Verified,
-)
+from consensus.ports import Effect, Input, TimerKind, Timing, Verdict
 from ledger.block import block_hash
 from ledger.validators import Chamber, ValidatorSet, are_conflicting
 from ledger.values import Digest, Height, TimeMs
@@ -100,13 +80,13 @@ class Instance(Driven):
         self.half = half
         """0, or 1 for the second process of the twin, which builds other blocks."""
         self.twin = twin
-        self.held: RequestProposal | None = None
-        self.blocks: dict[Digest, BlockReceived] = {}
+        self.held: ports.RequestProposal | None = None
+        self.blocks: dict[Digest, ports.BlockReceived] = {}
         """Those at hand, as others receive them."""
         self.final: list[Digest] = []
         """Hashes of the finalised blocks, from height 1."""
         self.peer = net.peer(me)
-        super().__init__(net, me, timing=Timing(idle_ms=None))
+        super().__init__(net, me)
         if me == twin:
             self.core.is_forgotten = never_forgotten  # type: ignore[assignment, method-assign]
         self.work()
@@ -114,31 +94,33 @@ class Instance(Driven):
     def answer(self, effect: Effect) -> Input | None:
         """Do the application's part, and look at what the engine says."""
         match effect:
-            case RequestVerification():
+            case ports.RequestVerification():
                 if effect.payload is not None:
-                    block = BlockReceived(effect.header, effect.parent_certificate)
+                    block = ports.BlockReceived(effect.header, effect.parent_certificate)
                     self.blocks.setdefault(effect.block_hash, block)
-                return Verified(effect.block_hash, Verdict.VALID)
-            case RequestProposal():
+                return ports.Verified(effect.block_hash, Verdict.VALID)
+            case ports.RequestProposal():
                 if effect.view <= self.views:
                     return self.build(effect)
                 self.held = effect
-            case Finalize():
+            case ports.Finalize():
                 self.final += effect.blocks
-            case Persist() if self.me != self.twin:
+            case ports.Persist() if self.me != self.twin:
                 votes = self.disk.votes
                 for vote in effect.votes:
                     if any(are_conflicting(vote, v) for v in votes if v.view == vote.view):
                         raise Violation(f"I3: validator {self.me} signed a conflicting pair")
-            case Halt() if self.me != self.twin:
+            case ports.Halt() if self.me != self.twin:
                 raise Violation(f"I1: validator {self.me} halted: {effect.reason}")
-            case ReportEvidence() if self.me != self.twin and effect.first.voter != self.twin:
+            case ports.ReportEvidence() if self.me != self.twin and effect.first.voter != self.twin:
                 raise Violation(f"I9: evidence against honest validator {effect.first.voter}")
-            case Penalise() if self.me != self.twin and effect.peer != self.net.peer(self.twin):
+            case ports.Penalise() if self.me != self.twin and effect.peer != self.net.peer(
+                self.twin
+            ):
                 raise Violation(f"I9: an honest peer is penalised for {effect.reason}")
         return None
 
-    def build(self, request: RequestProposal) -> Built:
+    def build(self, request: ports.RequestProposal) -> ports.Built:
         """Return an empty block; the twins build different ones."""
         parent = request.parent
         content = b"half %d of %d view %d" % (self.half, request.proposer, request.view)
@@ -153,9 +135,9 @@ class Instance(Driven):
             parent_certificate_hash=certificate_hash(request.parent_certificate),
             previous_boundary_hash=self.net.base.hash,
         )
-        block = BlockReceived(header, request.parent_certificate)
+        block = ports.BlockReceived(header, request.parent_certificate)
         self.blocks[block_hash(CHAIN_ID, header)] = block
-        return Built(request.view, header, b"")
+        return ports.Built(request.view, header, b"")
 
 
 Delivery = tuple[Instance, Input]
@@ -230,12 +212,12 @@ def settle(nodes: Sequence[Instance], now_ms: int, kinds: Collection[TimerKind])
             node.now_ms = now_ms
             for timer in node.timers:
                 if timer.kind in kinds and (kinds is not TIMEOUTS or timer.view <= node.views):
-                    queue.append((node, TimerFired(timer)))
+                    queue.append((node, ports.TimerFired(timer)))
         if not queue:
             return
         while queue:
             node, event = queue.popleft()
-            if isinstance(event, TimerFired) and node.timers.pop(event.timer, None) is None:
+            if isinstance(event, ports.TimerFired) and node.timers.pop(event.timer, None) is None:
                 continue  # cancelled meanwhile
             for effect in node.feed(event):
                 queue += carry(nodes, node, effect)
@@ -249,13 +231,13 @@ def carry(nodes: Sequence[Instance], node: Instance, effect: Effect) -> list[Del
     """Return who hears what an instance says, or the answer to what it asks."""
     others = [other for other in nodes if other.me != node.me]
     match effect:
-        case FetchBlock():
+        case ports.FetchBlock():
             held = [o.blocks[effect.block_hash] for o in others if effect.block_hash in o.blocks]
             return [(node, block) for block in held[:1]]
-        case Broadcast():
-            return [(other, Received(node.peer, effect.message)) for other in others]
-        case Send():
-            heard = Received(node.peer, effect.message)
+        case ports.Broadcast():
+            return [(other, ports.Received(node.peer, effect.message)) for other in others]
+        case ports.Send():
+            heard = ports.Received(node.peer, effect.message)
             return [(other, heard) for other in others if other.peer == effect.peer]
     return []
 

@@ -67,8 +67,6 @@ def array(items: Sequence[bytes]) -> bytes:
 
 
 NIL = b"\xc0"
-FALSE = b"\xc2"
-TRUE = b"\xc3"
 
 
 # --- Section 3: keys and addresses --------------------------------------------------------------
