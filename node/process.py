@@ -11,12 +11,14 @@ for changes of state only; nothing is logged per transaction, and never a key or
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import gc
 import json
 import logging
 import os
 import resource
 import signal
+import struct
 import sys
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -40,6 +42,11 @@ EXIT_WITH_PARENT: Final = "MBI_EXIT_WITH_PARENT"
 EXIT_FAILED: Final = 1
 SWITCH_SECONDS: Final = 0.0005
 """Between two threads of Python; its default is 5 ms."""
+TIME_SLICE_NS: Final = 10_000_000
+"""Where nodes share cores, each change between them leaves the processor's cache cold. With this
+in the place of the usual 1 to 3 ms, four on two cores carry a tenth more."""
+SCHED_SETATTR: Final = {"x86_64": 314, "aarch64": 274}
+"""Number of the system call, for which Python has no function."""
 COLLECT_AFTER: Final = 100_000
 """Containers more than at the last look for garbage. Pending transactions have three each and none
 in a cycle: a full mempool is no reason to look."""
@@ -54,6 +61,7 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
     # A core dump would contain the validator key.
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     self_test()
+    _ask_for_long_time_slices()
     if not IS_NATIVE:
         log.warning(
             "signatures_one_by_one",
@@ -76,6 +84,18 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
         sys.stderr.write(f"node stopped: {code}: {cause}\n")
         return EXIT_FAILED
     return 0
+
+
+def _ask_for_long_time_slices() -> None:
+    """Ask for this thread and all that it starts; the share of the processor stays the same.
+
+    Linux heeds it since 6.12 (``sched_setattr(2)``); if it is refused, nothing is lost.
+    """
+    call = SCHED_SETATTR.get(os.uname().machine)
+    if call is not None and os.sched_getscheduler(0) == os.SCHED_OTHER:
+        layout = struct.Struct("II8xi4xQ16x")  # size, policy, nice, runtime
+        attributes = layout.pack(layout.size, os.SCHED_OTHER, os.nice(0), TIME_SLICE_NS)
+        ctypes.CDLL(None).syscall(call, 0, attributes, 0)
 
 
 def _root_cause(error: BaseException) -> BaseException:
