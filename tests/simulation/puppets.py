@@ -106,9 +106,9 @@ class Conspiracy:
         ]
 
     def skips(self, parent: View, view: View) -> tuple[Certificate, ...]:
-        """Return the nullifications between two views."""
-        keys = ((View(skipped), VoteKind.NULLIFY) for skipped in range(parent + 1, view))
-        return tuple(self.certificates[key] for key in keys if key in self.certificates)[:64]
+        """Return the nullifications between two views, which a liar may have put far apart."""
+        known = sorted(key for key in self.certificates if parent < key[0] < view)
+        return tuple(self.certificates[key] for key in known if key[1] is VoteKind.NULLIFY)[:64]
 
     def _learn_proposal(self, proposal: Proposal) -> None:
         if proposal.epoch != self.epoch:

@@ -148,3 +148,8 @@ def test_command_names_failed_seeds_and_how_to_replay_them(
         "python -m tests.simulation --seed 11 --trace",
     ):
         assert (said in printed.err) == bool(failed)
+
+
+@pytest.mark.simulation
+def test_a_run_ends_in_which_a_traitor_leads_a_view_beyond_all_counting() -> None:
+    assert result(58703).invariant is None
