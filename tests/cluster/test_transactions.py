@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import secrets
 import statistics
@@ -236,3 +237,11 @@ def test_every_metric_of_rules_and_board_is_on_the_live_page(cluster: Cluster) -
     for node in (cluster.validators[0], cluster.nodes[-1]):
         page = node.api.request("GET", "/metrics").body.decode()
         assert metrics_used() - metrics_exposed(page) == set()
+
+
+def test_a_node_has_long_time_slices(cluster: Cluster) -> None:
+    path = Path(f"/proc/{cluster.nodes[0].pid}/sched")
+    linux = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
+    if linux < (6, 12) or not path.exists() or os.sched_getscheduler(0) != os.SCHED_OTHER:
+        pytest.skip("this system does not grant them, or does not tell")
+    assert re.search(r"se\.slice +: +10000000\n", path.read_text())
