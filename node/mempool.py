@@ -3,8 +3,8 @@
 A transaction enters once its form, its sender's authority and its signatures are checked, and
 leaves when a block with it is final or when no block can take it any more; then the reason can be
 queried by its id. Space and block room are shared fairly between
-organisations by their weight, so that none starves the others. The set is bounded in number and
-bytes, in total and per sender. Pure: no clock, no I/O.
+organisations by their weight, so that none starves the others. The set is bounded in number, in
+total and per sender, and in the bytes of all. Pure: no clock, no I/O.
 """
 
 from __future__ import annotations
