@@ -243,7 +243,7 @@ def final_transactions(node: Node, height: Height, indices: Iterable[int]) -> It
     """Yield some transactions of a final block, which is read once for all of them."""
     block, receipts = _body(node, height), node.chain.receipts(height)
     for index in indices:
-        decoded = decode_transaction(node.chain_id, block.transactions[index])
+        decoded = decode_transaction(node.chain_id, block.transactions[index], check_keys=False)
         outcome = _final(receipts[index], Location(height, index))
         about = describe(node, decoded, receipts[index].events)
         yield Transaction(time_ms=block.header.time_ms, **outcome, **about)
@@ -427,11 +427,11 @@ class Simulation(Answer):
 @post("/v1/transactions/simulate", ONE)
 async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     """Try a signed transaction on the present state; changes nothing."""
-    transaction, time_ms = decode_transaction(node.chain_id, body), now_ms()
+    transaction, time_ms = decode_transaction(node.chain_id, body, check_keys=False), now_ms()
     Admission(node.state, time_ms, node.chain.head().header.time_ms).check(transaction)
     if not all(await node.verifier.in_thread(transaction.signature_items())):
         raise InvalidSignature(f"transaction {transaction.id.hex()}: a signature is not valid")
-    receipt, detail = simulate(node.state, transaction, time_ms)
+    receipt, detail = simulate(node.state, decode_transaction(node.chain_id, body), time_ms)
     height, is_ok = node.progress.height, receipt.code == OK_CODE
     return Simulation.of(receipt, height=height, would_succeed=is_ok, detail=detail or None)
 

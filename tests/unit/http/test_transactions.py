@@ -5,15 +5,18 @@ from __future__ import annotations
 import json
 import time
 from typing import Any
+from unittest.mock import patch
 
 import msgpack
 import pytest
 
 from ledger.crypto import SigningKey
+from ledger.errors import WeakPublicKey
 from node.http import transactions
 from node.http.transactions import BATCH_TRANSACTIONS_MAX, BODY_BYTES_MAX
 from node.mempool import Dropped
 from tests.unit.http.conftest import JSON, Served
+from tests.unit.ledger.builders import register
 
 MSGPACK = {"Content_Type": "application/msgpack"}
 HEAD = b"POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/msgpack\r\n"
@@ -59,6 +62,17 @@ def test_simulation_changes_nothing(served: Served) -> None:
     answer = served.post("/v1/transactions/simulate", {"tx": signed.wire.hex()}).document
     assert (answer["would_succeed"], answer["code"]) == (False, "insufficient_balance")
     assert served.api.get(f"/v1/transactions/{signed.id}")["status"] == "unknown"
+
+
+def test_keys_are_checked_for_who_signed_them_and_not_for_who_reads_them(served: Served) -> None:
+    signed = served.alice.sign([register("dave")])
+    served.submit(signed.wire)
+    with patch("ledger.accounts.check_public_key", side_effect=WeakPublicKey("checked")):
+        assert served.api.get(f"/v1/transactions/{signed.id}")["operations"]
+        forged = signed.wire[:-64] + bytes(64)
+        for wire, code in ((forged, "invalid_signature"), (signed.wire, "weak_public_key")):
+            answer = served.post("/v1/transactions/simulate", {"tx": wire.hex()})
+            assert answer.document["code"] == code
 
 
 @pytest.mark.parametrize(
