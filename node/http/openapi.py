@@ -215,7 +215,7 @@ def _operation(route: Route, schemas: Schemas, refusal: Schema) -> Schema:
         "parameters": [*_parameters(route, schemas)],
         "responses": {"200": success, "default": refusal},
     }
-    if get_origin(route.answer) is Reply:
+    if "wait" in route.parameters:  # for finality; who does not is answered before
         operation["responses"]["202"] = {**success, "description": "accepted, not final yet"}
     if route.body is not None:
         as_json = {"schema": schemas.of(route.body.type), "example": route.body.example}

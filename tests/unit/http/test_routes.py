@@ -77,6 +77,8 @@ def test_document_is_for_generators() -> None:
             assert named == places, path
     used = {text.split('"')[0] for text in json.dumps(DOCUMENT).split("#/components/schemas/")[1:]}
     assert used <= DOCUMENT["components"]["schemas"].keys()
+    answer_early = [one["operationId"] for one in operations if "202" in one["responses"]]
+    assert answer_early == ["submit_transaction"]
 
 
 @pytest.mark.parametrize("path", ["/openapi.json", "/v1/schema"])
