@@ -71,6 +71,9 @@ SPAN_HEIGHTS: Final = 32
 chain with 100,000 accounts, and double memory (10 MB at 1,000 transactions a block) and work at
 start."""
 
+TOPIC_BYTES_MAX: Final = 255
+"""A topic's length stands in one byte. No id is that long, but what is asked for may be."""
+
 T = TypeVar("T")
 
 encode = msgspec.msgpack.Encoder().encode
@@ -163,7 +166,7 @@ class Topic(bytes):
 
     @classmethod
     def _named(cls, kind: int, name: str) -> Topic:
-        value = name.encode()[:255]  # no id is that long, but what is asked for may be
+        value = name.encode()[:TOPIC_BYTES_MAX]
         return cls(TOPIC + bytes((kind, len(value))) + value)
 
 
