@@ -1,4 +1,4 @@
-// Checks of what a node says: that a block is final, and what a proof file proves. Rules L1 to L4, and the names of the
+// Checks of what a node says: that a block is final, and what a proof file proves. Rules LC1 to LC4, and the names of the
 // steps that errors carry as `code`, are those of docs/protocol.md, section 10.
 import { verifyAsync } from "./vendor/noble-ed25519.js";
 import { hex, pack, tagged, taggedHash, unhex, unpack } from "./mbi.js";
@@ -31,7 +31,7 @@ async function headerOf(chain, values) {
   return { ...Object.fromEntries(named), hash: hex(await taggedHash("MBI-HEAD-v1", chain, pack(values))) };
 }
 
-/** L2, with a signature or null for each member. Returns how many of each chamber have signed. */
+/** LC2, with a signature or null for each member. Returns how many of each chamber have signed. */
 async function verifyFinal(chain, header, members, { view, parentView, signatures }) {
   const step = "light_not_finalized";
   demand(await setHash(members) === header.validator_set_hash, "light_foreign_header", "The header names other validators.");
@@ -87,12 +87,12 @@ export async function verifyProof(bytes, { chainId, validators, checkpoints = {}
   const header = await headerOf(chain, claimed);
   const { roots, ...facts } = await (claim[0] === TRANSACTION_CLAIM ? transactionOf(chain, header, claim) : stateOf(claim));
   const leaf = await taggedHash("MBI-HIST-v1", unhex(header.hash), ...roots);
-  const root = await rootOf(leaf, header.height, certified.executed_height + 1, path); // L4
+  const root = await rootOf(leaf, header.height, certified.executed_height + 1, path); // LC4
   demand(hex(root) === certified.history_root, "light_not_executed", "The certified history has another result.");
   return { height: header.height, time_ms: header.time_ms, ...facts };
 }
 
-/** L1 and L3: go from the genesis through one final header of each epoch, and return the last. */
+/** LC1 and LC3: go from the genesis through one final header of each epoch, and return the last. */
 async function verifyEpochs(chain, epochs, first, checkpoints) {
   const isLate = Object.keys(checkpoints).every((epoch) => epoch < epochs.length);
   demand(isLate, "light_checkpoint_mismatch", "The proof ends before a checkpoint.");

@@ -4,7 +4,7 @@
 
 It shares no code with the node that made the proof: read it, copy it, and run it anywhere with
 msgpack and py-ed25519-zebra-bindings. Genesis and chain id are what you trust: take them from your
-network, not from whoever hands you the proof. What is proved and what is not, L1 to L4 and the
+network, not from whoever hands you the proof. What is proved and what is not, LC1 to LC4 and the
 names of the steps are in ``docs/protocol.md``, section 10.
 """
 
@@ -67,7 +67,7 @@ def check_signatures(message: bytes, keys: list[bytes], signatures: bytes, step:
 
 
 def check_final(chain_id: bytes, header: Any, certificate: Any, members: Any) -> bytes:
-    """L2: return the hash of a header that a quorum of the members has finalised."""
+    """LC2: return the hash of a header that a quorum of the members has finalised."""
     step, size = "light_not_finalized", len(members)
     digest = hashed("MBI-HEAD-v1", chain_id, msgpack.packb(header))
     tag, kind, epoch, view, (parent, block), bitmap, signatures = certificate
@@ -93,7 +93,7 @@ def check_changes(parts: Iterator[Any], chain_id: bytes, members: Any, checkpoin
     while True:
         change = next(parts) if epoch < changes else (next(parts), next(parts), None)
         header, certificate, following = change
-        # L1. The base of epoch 0 is the genesis block, which a quorum of the genesis names.
+        # LC1. The base of epoch 0 is the genesis block, which a quorum of the genesis names.
         base = base or header[BASE]
         place = [1, epoch, hashed("MBI-VSET-v1", msgpack.packb(members)), base]
         found = [header[0], header[EPOCH], header[SET_HASH], header[BASE]]
@@ -106,7 +106,7 @@ def check_changes(parts: Iterator[Any], chain_id: bytes, members: Any, checkpoin
             is_late = epoch >= max(checkpoints, default=0)
             demand(is_late, "light_checkpoint_mismatch", f"it ends in epoch {epoch}, before it")
             return header, opened
-        # L3
+        # LC3
         demand(header[NEXT_SET] != bytes(32), "light_not_a_boundary", f"end of epoch {epoch}")
         epoch, members = epoch + 1, following
         is_next = header[NEXT_SET] == hashed("MBI-VSET-v1", msgpack.packb(members))
@@ -170,7 +170,7 @@ def check_proof(data: bytes, chain_id: bytes, members: Any, checkpoints: Any) ->
         facts, *roots = check_claim(chain_id, header, claim)
         block = hashed("MBI-HEAD-v1", chain_id, msgpack.packb(header))
         leaf, step = hashed("MBI-HIST-v1", block, *roots), "light_not_executed"
-        root = root_of(leaf, header[HEIGHT], certified[EXECUTED] + 1, path, step)  # L4
+        root = root_of(leaf, header[HEIGHT], certified[EXECUTED] + 1, path, step)  # LC4
     except MALFORMED as error:
         raise Refused(f"light_damaged_proof: no proof file: {error}") from error
     demand(root == certified[HISTORY_ROOT], step, "the certified history has another result")
