@@ -12,8 +12,10 @@ from __future__ import annotations
 import argparse
 import gc
 import json
+import signal
 import sys
 import time
+import traceback
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, field
@@ -33,6 +35,17 @@ CHUNK_SEEDS: Final = 8
 PROGRESS_SECONDS: Final = 10.0
 """Time between two lines of progress."""
 
+SEED_SECONDS_MAX: Final = 60.0
+"""Processor time after which a seed counts as hanging; most need less than a second."""
+
+
+class Hang(BaseException):
+    """A seed has used up its time. No Exception: execution would make a receipt of that."""
+
+
+def _interrupt(*_: object) -> None:
+    raise Hang
+
 
 def collect_rarely() -> None:
     """Look for garbage between runs, and not in code: a run's objects live as long as itself."""
@@ -41,8 +54,16 @@ def collect_rarely() -> None:
 
 
 def run_one_of_many(seed: int) -> Result:
-    """Run one seed and clear up behind it."""
-    result = run(expand(seed))
+    """Run one seed and clear up behind it; one that hangs fails, and says where."""
+    signal.signal(signal.SIGPROF, _interrupt)
+    signal.setitimer(signal.ITIMER_PROF, SEED_SECONDS_MAX)
+    try:
+        result = run(expand(seed))
+    except Hang:
+        detail = f"no end in {SEED_SECONDS_MAX:g} s of processor time\n{traceback.format_exc()}"
+        result = Result(seed, invariant="HANG", detail=detail)
+    finally:
+        signal.setitimer(signal.ITIMER_PROF, 0)
     gc.collect()
     return result
 
