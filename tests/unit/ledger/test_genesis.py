@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from ledger.errors import GenesisError
-from ledger.genesis import chain_id, genesis_json, parse_genesis
+from ledger.genesis import chain_id, genesis_json, parse_genesis, validate_genesis
 from ledger.values import format_address
 from tests.unit.ledger.builders import GENESIS_TIME_MS, address, make_genesis, make_key
+from tests.unit.ledger.electorate import make_network
 
 GENESIS = make_genesis()
 DOCUMENT = json.loads(genesis_json(GENESIS))
@@ -136,6 +137,12 @@ def test_a_wrong_genesis_names_the_place_and_what_is_allowed(
         parse_genesis(changed(path, value))
     assert str(refusal.value).startswith(expected), str(refusal.value)
     assert refusal.value.code == "invalid_genesis"
+
+
+@pytest.mark.parametrize("count", [0, 129])
+def test_no_genesis_is_made_with_a_number_of_validators_that_no_node_reads(count: int) -> None:
+    with pytest.raises(GenesisError, match=f"1 to 128 validators, received {count}"):
+        validate_genesis(make_network(count, 0))
 
 
 def test_a_faucet_belongs_to_development_networks() -> None:

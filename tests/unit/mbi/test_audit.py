@@ -104,6 +104,13 @@ def test_only_the_latest_header_passes_every_checkpoint(served: Served) -> None:
     assert mbi_json(check)["set_changes"] == 2
 
 
+@pytest.mark.parametrize("command", [CHECK, f"audit checkpoints --genesis {GENESIS}"])
+def test_a_genesis_above_16_mib_is_read_whole(served: Served, command: str) -> None:
+    fetch_proof(served.id)
+    GENESIS.write_bytes(b" " * 2**24 + GENESIS.read_bytes())
+    mbi(command)
+
+
 def test_a_damaged_proof_proves_nothing(served: Served) -> None:
     path = fetch_proof(served.id)
     path.write_bytes(path.read_bytes()[:-1])

@@ -152,6 +152,14 @@ def test_structures_are_words_and_names_of_keys_and_files_do() -> None:
     assert [each["document"] for each in both] == 2 * [sha256(b"all is well\n").hexdigest()]
 
 
+def test_a_draft_takes_its_100th_operation_and_no_more() -> None:
+    anchor = f"tx build anchor_record --reference log-1 --document {'ab' * 32}"
+    draft = mbi_json(anchor)
+    Path("draft.json").write_text(json.dumps(draft | {"operations": 99 * draft["operations"]}))
+    mbi(f"{anchor} --add-to draft.json")
+    assert "full with 100 operations" in complaint(f"{anchor} --add-to draft.json")
+
+
 @pytest.mark.parametrize(("text", "amount"), [("100.50", 10050), ("100", 10000), ("0.05", 5)])
 def test_amounts_are_typed_and_shown_in_units(text: str, amount: int) -> None:
     assert minor_units(text, 2) == amount
