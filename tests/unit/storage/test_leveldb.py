@@ -16,6 +16,7 @@ import pytest
 
 from storage.errors import StoreCorrupt
 from storage.leveldb import LevelDBStore
+from storage.schema import STATE
 from tests.unit.ledger.builders import written
 from tests.unit.storage.builders import refused
 
@@ -196,6 +197,22 @@ def test_a_table_that_cannot_be_read_at_all_does_not_look_empty(tmp_path: Path) 
                 list(store.iterate(b"k", b"l", reverse=reverse))
     with pytest.raises(StoreCorrupt, match=table.name):
         LevelDBStore.open(path)
+
+
+def test_a_damaged_record_of_the_state_is_neither_absent_nor_the_one_before(tmp_path: Path) -> None:
+    """A seek steps over what it cannot read, to the older value in another table."""
+    path, key = tmp_path / "data", STATE.prefix + b"alice"
+    LevelDBStore.create(path).close()
+    for value in (b"before", b"latest"):
+        with closing(LevelDBStore.open(path)) as store:
+            with written(store) as batch:
+                batch.put(key, value)
+            assert (store.get(key), store.get(key[:-1])) == (value, None)
+    LevelDBStore.open(path).close()  # opening makes a table of the log
+    table = max(path.glob("*.ldb"))
+    flip(table, table.read_bytes().index(b"latest"), 0)
+    with closing(LevelDBStore.open(path)) as store, refused("store_corrupt", match=table.name):
+        store.get(key)
 
 
 # --- writing ---------------------------------------------------------------------------------
