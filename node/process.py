@@ -47,6 +47,10 @@ TIME_SLICE_NS: Final = 10_000_000
 in the place of the usual 1 to 3 ms, four on two cores carry a tenth more."""
 SCHED_SETATTR: Final = {"x86_64": 314, "aarch64": 274}
 """Number of the system call, for which Python has no function."""
+M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3
+"""Options of ``mallopt(3)``."""
+HEAP_PIECE_BYTES_MAX: Final = 2 * 1024 * 1024
+"""More than a full block of payments, less than the table of a busy minute's nonces."""
 COLLECT_AFTER: Final = 100_000
 """Containers more than at the last look for garbage. Pending transactions have three each and none
 in a cycle: a full mempool is no reason to look."""
@@ -62,6 +66,7 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     self_test()
     _ask_for_long_time_slices()
+    _keep_large_pieces_out_of_the_heap()
     if not IS_NATIVE:
         log.warning(
             "signatures_one_by_one",
@@ -96,6 +101,17 @@ def _ask_for_long_time_slices() -> None:
         layout = struct.Struct("II8xi4xQ16x")  # size, policy, nice, runtime
         attributes = layout.pack(layout.size, os.SCHED_OTHER, os.nice(0), TIME_SLICE_NS)
         ctypes.CDLL(None).syscall(call, 0, attributes, 0)
+
+
+def _keep_large_pieces_out_of_the_heap() -> None:
+    """Have them go back to the system when they are freed.
+
+    Left alone, glibc raises its limit to the largest piece freed so far. Tables of nonces then come
+    from the heap, which grows by one whenever small pieces have split the gap of the one before.
+    """
+    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
+        mallopt(M_MMAP_THRESHOLD, HEAP_PIECE_BYTES_MAX)
+        mallopt(M_TRIM_THRESHOLD, 2 * HEAP_PIECE_BYTES_MAX)  # its own proportion
 
 
 def _root_cause(error: BaseException) -> BaseException:
