@@ -20,7 +20,7 @@ x-hardened: &hardened
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   pids_limit: 64
-  mem_limit: 1g
+  mem_limit: 2g
   init: true
   logging:
     driver: json-file

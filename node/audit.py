@@ -97,7 +97,7 @@ class Replay:
         self._write(first)
         reader = StateStore(self.store)
         history = History.load(1, reader.history_page)
-        self.state: Final = State.load(self._chain_id, reader, reader.records(), history)
+        self.state: Final = State(self._chain_id, reader, reader.records(), history)
         self.scheduled: list[tuple[Height, tuple[Validator, ...]]] = []
         """Each validator set that the chain scheduled, and at which height."""
         self.uncovered = 0

@@ -107,7 +107,7 @@ class Records:
         self.votes = VoteStore(store, self.chain)
         states, head = StateStore(store), self.chain.head()
         history = History.load(head.height + 1, states.history_page)
-        self.state = State.load(identity, states, states.records(), history)
+        self.state = State(identity, states, states.records(), history)
         if (head.state_root, head.history_root) != (self.state.root, self.state.history.root):
             raise HomeError(
                 f"the records on disk give state root {self.state.root.hex()}, block {head.height} "

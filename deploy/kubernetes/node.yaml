@@ -166,7 +166,7 @@ spec:
           securityContext: *confined
           resources:
             requests: {cpu: "1", memory: 512Mi}
-            limits: {memory: 1Gi}
+            limits: {memory: 2Gi}
           # Checking the database takes its time.
           startupProbe:
             httpGet: {path: /healthz, port: http}

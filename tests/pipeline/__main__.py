@@ -64,7 +64,7 @@ class Pipeline:
         self._store.write(batch)
         reader = StateStore(self._store)
         history = History.load(1, reader.history_page)
-        self.state = State.load(self._chain_id, reader, reader.records(), history)
+        self.state = State(self._chain_id, reader, reader.records(), history)
         self._random = Random(1)
         self._nonce = 0
         self._since_s = 0.0

@@ -22,7 +22,7 @@ def test_every_service_is_hardened(name: str) -> None:
         assert service[key] == wanted[key], key
     assert IMAGE.fullmatch(service["image"]), service["image"]
     assert service.get("user", "10001:10001").split(":")[0] != "0"
-    assert (wanted["pids_limit"], wanted["mem_limit"], wanted["init"]) == (64, "1g", True)
+    assert (wanted["pids_limit"], wanted["mem_limit"], wanted["init"]) == (64, "2g", True)
     for forbidden in ("privileged", "cap_add", "devices", "pid", "ipc"):
         assert forbidden not in service
 

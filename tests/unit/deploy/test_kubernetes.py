@@ -77,8 +77,8 @@ def test_pod_is_confined_like_the_containers_of_compose(pod: Any) -> None:
 
 def test_node_has_the_memory_and_the_time_to_stop_of_compose() -> None:
     (node,) = POD["containers"]
-    assert node["resources"]["limits"]["memory"] == "1Gi"
-    assert COMPOSE["x-hardened"]["mem_limit"] == "1g"
+    assert node["resources"]["limits"]["memory"] == "2Gi"
+    assert COMPOSE["x-hardened"]["mem_limit"] == "2g"
     assert f"{POD['terminationGracePeriodSeconds']}s" == COMPOSE["x-node"]["stop_grace_period"]
 
 

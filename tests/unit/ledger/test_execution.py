@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import permutations
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -291,28 +292,46 @@ def test_blocks_that_are_never_stored_stop_the_node(
         chain.apply(chain.next_block())
 
 
-def test_the_cache_is_bounded_and_forgetting_changes_nothing(
-    chain: Chain, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("size", [0, 256])
+def test_forgetting_records_changes_nothing(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
-    """Each block brings new records and loads none: it must forget old ones all the same."""
+    """They are pushed out by new ones, or have become too large to be kept."""
     twin = Chain()
     for height in range(10):
         transactions = [paid(chain), *registered(chain, *(f"n{height}-{n}" for n in range(10)))]
         twin.execute(*transactions)
         with monkeypatch.context() as patch:
-            patch.setattr(state_module, "CACHE_RECORDS_MAX", 20)
-            patch.setattr(state_module, "_CACHE_EVICTION", 2)
+            patch.setattr(state_module, "DECODED_RECORDS_MAX", 5)
+            patch.setattr(state_module, "ENCODED_RECORDS_MAX", 20)
+            patch.setattr(state_module, "ENCODED_BYTES_MAX", size)
             chain.execute(*transactions)
-            assert max(len(chain.state._encoded), len(chain.state._decoded)) <= 20
     assert chain.state.root == twin.state.root
     chain.restart()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("kept", [10, 1_000])
+def test_the_database_is_read_only_for_what_exceeds_the_caches(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch, kept: int, restarts: bool
+) -> None:
+    """Blocks that only bring new records, and a start, keep the bounds too."""
+    monkeypatch.setattr(state_module, "DECODED_RECORDS_MAX", 10)
+    monkeypatch.setattr(state_module, "ENCODED_RECORDS_MAX", kept)
+    names = [f"n{number}" for number in range(50)]
+    chain.execute(*registered(chain, *names))
+    if restarts:
+        chain.restart()
+    monkeypatch.setattr(chain.store, "get", get := Mock(wraps=chain.store.get))
+    assert all(chain.state.account(address(name)) for name in names)
+    assert get.call_count >= 30 if kept == 10 else not get.called
 
 
 def test_damaged_leaf_numbers_stop_the_start(chain: Chain) -> None:
     """A gap, or a number twice; the order of the stored records does not matter."""
     records = list(StateStore(chain.store).records())
     rest = StateStore(chain.store), chain.state.history
-    assert State.load(chain.chain_id, rest[0], records[::-1], rest[1]).root == chain.state.root
+    assert State(chain.chain_id, rest[0], records[::-1], rest[1]).root == chain.state.root
     for damaged in (records[1:], [*records[1:], records[1]]):
         with pytest.raises(InvariantViolation, match="state_leaf_numbers"):
-            State.load(chain.chain_id, rest[0], damaged, rest[1])
+            State(chain.chain_id, rest[0], damaged, rest[1])
