@@ -38,8 +38,6 @@ READY_S: Final = 30.0
 CONVERGE_S: Final = 20.0
 AT_HEAD_S: Final = 20.0
 """From the start of the process of a node that was away to its being at the head."""
-HEAD_BLOCKS: Final = 3
-"""Two answers under load are never of one moment: so close is at the head."""
 NO_BLOCK_S: Final = 2
 """How long no block may appear without a quorum: many times what one takes."""
 STOP_S: Final = 5.0
@@ -339,12 +337,12 @@ class Cluster:
     # ------------------------------------------------------------------ agreement
 
     def wait_at_head(self, node: Node, deadline_s: float = AT_HEAD_S) -> None:
-        """Wait until a node is as high as the others are at this moment, within a few blocks."""
+        """Wait until a node is as high as the others were a moment before."""
 
         def is_at_head() -> bool:
             best = max(other.api.height() for other in self.running if other is not node)
             height = node.api.height()
-            assert height >= best - HEAD_BLOCKS, f"{height} of {best}"
+            assert height >= best, f"{height} of {best}"
             return True
 
         wait_until(f"{node.name} at the head", deadline_s, is_at_head)

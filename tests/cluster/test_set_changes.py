@@ -137,8 +137,9 @@ def test_a_validator_killed_around_boundaries_comes_back(
         membership.dismiss(joiner.name)
         wait_members([joiner], FIRST)
         restart(victim)
+        for node in network.nodes:
+            node.wait_for("/v1/consensus", EPOCH_S, epoch=began + 2)
         network.wait_at_head(victim)
-        assert epoch(victim) == began + 2
         assert victim.api.status()["role"] == "validator"
     network.assert_equal_chains()
     network.assert_on_every_node(load.finalized)
