@@ -11,6 +11,7 @@ import random
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Iterable, Iterator
@@ -25,7 +26,7 @@ from ledger.values import Digest
 from mbi.client import Client
 from mbi.localnet.builder import build_network
 from mbi.localnet.genesis import DEV_ASSET
-from mbi.localnet.network import Network, NodeEntry, plan, taken_ports
+from mbi.localnet.network import LOOPBACK, PORT_STEP, Network, NodeEntry, plan, taken_ports
 from mbi.localnet.processes import last_words, start_node, state_of, wait_ready
 from mbi.wallet import Wallet, operation
 from tests.cluster.api import Api
@@ -47,11 +48,19 @@ PORT_FIRST, PORT_LAST = 12_000, 32_000
 
 
 def free_port(nodes: int) -> int:
-    """Return the first port of a network of so many nodes, all of whose ports are free now."""
+    """Return the first port of a network of so many nodes, whose ports no other test will get.
+
+    Those of a node that does not run look free, so this process keeps one beside them to its end.
+    """
 
     def choose() -> int | None:
-        port = random.randrange(PORT_FIRST, PORT_LAST)
-        return None if taken_ports(plan(nodes, 0, port)) else port
+        port = random.randrange(PORT_FIRST, PORT_LAST, PORT_STEP)
+        entries = plan(nodes, 0, port)
+        for entry in entries:
+            with socket.socket() as claim:
+                claim.bind((LOOPBACK, max(entry.ports) + 1))
+                claim.detach()
+        return None if taken_ports(entries) else port
 
     return wait_until("free ports", 10.0, choose)
 
