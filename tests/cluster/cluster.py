@@ -199,6 +199,7 @@ def paused(*nodes: Node) -> Iterator[None]:
     """Stop processes where they are; what is sent to them waits."""
     for node in nodes:
         node.signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, node.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
     try:
         yield
     finally:
@@ -262,13 +263,23 @@ class Cluster:
             node.wait_ready()
 
     def repair(self) -> None:
-        """Bring every node up, whatever the test before has left."""
+        """Have every node up, connected and at one block, whatever the test before has left."""
         for node in self.running:
             node.signal(signal.SIGCONT)
         self.start([node for node in self.nodes if not node.is_running])
         for node in self.nodes:
             node.wait_ready()
-        self.began = min(node.api.height() for node in self.nodes)
+        self.wait_connected()
+        self.began = self.wait_converged()["height"]
+
+    def wait_connected(self) -> None:
+        """Wait until all running nodes reach each other: for being ready a quorum is enough."""
+        names = {node.name for node in self.running}
+
+        def is_connected() -> bool:
+            return all(names - node.connected() == {node.name} for node in self.running)
+
+        wait_until("a full mesh", READY_S, is_connected)
 
     def stop(self) -> None:
         """End all processes; those that do not stop when asked are killed."""
@@ -360,13 +371,14 @@ class Cluster:
         """Wait until all running nodes stand at one block, with no work left; return its status."""
 
         def is_converged() -> dict[str, Any]:
-            heads = [node.api.status() for node in self.running]
-            places = {(head["height"], head["hash"], head["state_root"]) for head in heads}
-            assert len(places) == 1, {head["name"]: head["height"] for head in heads}
             waiting = {
                 node.name: node.api.get("/v1/mempool")["transactions"] for node in self.running
             }
             assert not any(waiting.values()), f"pending: {waiting}"
+            # In this order, or the block that took the last ones may be missing.
+            heads = [node.api.status() for node in self.running]
+            places = {(head["height"], head["hash"], head["state_root"]) for head in heads}
+            assert len(places) == 1, {head["name"]: head["height"] for head in heads}
             return dict(heads[0])
 
         return wait_until("all nodes at one block", deadline_s, is_converged)

@@ -61,6 +61,7 @@ def besieged(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     directory = tmp_path_factory.mktemp("besieged") / "net"
     with Cluster.build(directory, observers=observers, seed=SEED) as cluster:
         cluster.start(node for node in cluster.nodes if node.name not in ROGUES)
+        cluster.wait_connected()
         yield cluster
 
 

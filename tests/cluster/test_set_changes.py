@@ -160,7 +160,6 @@ def test_a_peer_off_the_list_is_dropped_without_a_restart(
     """
     node = network.node("gov-1")
     everyone = {other.name for other in network.others(node)}
-    wait_until("a full mesh", EPOCH_S, lambda: node.connected() == everyone)
     before = node.keep_peers(everyone - {"obs-3", "com-2"})
     node.signal(signal.SIGHUP)
     began = time.monotonic()
