@@ -22,7 +22,7 @@ from ledger.validators import ValidatorSet
 from ledger.values import Epoch, View
 from mbi.localnet.network import LOOPBACK, place
 from tests.cluster.cluster import READY_S, Cluster, Node, free_port, paused
-from tests.cluster.membership import Membership, epoch, wait_members
+from tests.cluster.membership import EPOCH_S, Membership, epoch, wait_members
 from tests.cluster.waiting import wait_until
 
 SEED: Final = "double signing"
@@ -68,6 +68,12 @@ def is_proven(node: Node, culprit: str) -> bool:
     return bool(accused)
 
 
+def is_silent(node: Node) -> bool:
+    """Tell whether a node has left the set, or stopped voting for good."""
+    seen = node.consensus()
+    return seen["validator"] is None or bool(seen["halted"])
+
+
 def test_a_key_in_two_processes_is_proven_and_removed(tmp_path: Path) -> None:
     """Both lead one view; the blocks are evidence; the others go on without the key."""
     cluster = Cluster.build(tmp_path / "net", validators=6, observers=1, seed=SEED)
@@ -102,6 +108,6 @@ def test_a_key_in_two_processes_is_proven_and_removed(tmp_path: Path) -> None:
             assert node.consensus()["halted"] is None
             assert not list(node.home.glob("halt-*.json"))
             assert epoch(node) == 1
-        for stand in (twin.consensus(), original.consensus()):
-            assert stand["validator"] is None or stand["halted"], f"it still votes: {stand}"
+        for node in (twin, original):
+            wait_until("the key votes no more", EPOCH_S, partial(is_silent, node))
         cluster.assert_equal_chains()

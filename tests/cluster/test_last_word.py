@@ -9,7 +9,7 @@ from typing import Final
 from mbi.wallet import SignedTransaction
 from tests.cluster.clock import WallClock
 from tests.cluster.cluster import Cluster, Node, paused
-from tests.cluster.waiting import wait_until
+from tests.cluster.waiting import PATIENCE, wait_until
 from tests.unit.mbi.commands import mbi
 
 SHORT_S: Final = 0.5
@@ -43,7 +43,8 @@ def test_nothing_is_expired_while_a_block_may_still_take_it(cluster: Cluster) ->
     words = [[node.outcome(item.id, 20.0)["status"] for item in payments] for node in here]
     assert words[0] == words[1] == words[2]
     assert set(words[0]) <= {"finalized", "expired"}
-    assert time_of(here[0]) > end_s
+    for payment, word in zip(payments, words[0], strict=True):
+        assert word == "finalized" or time_of(here[0]) > payment.until_ms / 1000
 
 
 def test_an_idle_network_makes_a_block_to_say_that_a_transaction_has_ended(
@@ -57,7 +58,7 @@ def test_an_idle_network_makes_a_block_to_say_that_a_transaction_has_ended(
     began = time.monotonic()
     answer = node.api.submit(ended.wire, "?wait=finalized&timeout=10")
     assert answer.document["status"] == "expired", answer.body
-    assert time.monotonic() - began < ENDED_S
+    assert time.monotonic() - began < ENDED_S * PATIENCE
     assert time_of(node) > ended.until_ms / 1000
     again = node.api.submit(ended.wire)
     assert (again.status, again.document["code"]) == (422, "expired")

@@ -80,5 +80,5 @@ def test_connected_validator_that_may_not_vote_is_no_help(small: Cluster) -> Non
     silent.terminate()
     silent.rejoin()
     wait_until("connected", READY_S, lambda: left.connected() == {silent.name})
-    said = wait_until("not ready", SOON_S, lambda: left.why_not_ready("quorum"))
-    assert f"connected, but not voting: {silent.name}" in said
+    words = f"connected, but not voting: {silent.name}"
+    wait_until(words, SOON_S, lambda: words in left.why_not_ready("quorum"))

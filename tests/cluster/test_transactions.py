@@ -29,8 +29,8 @@ IDLE_MS: Final = 200
 P50_MS: Final = 100.0
 """From POST to the final answer, four validators on an idle machine with two cores."""
 DUPLICATES: Final = 2_000
-ROUNDS_MAX: Final = 20
-"""Blocks after which each of four validators has proposed some, in rotation."""
+ROUNDS_MAX: Final = 60
+"""Rounds after which each of four validators has proposed some, even if chance picked them."""
 GROUP_ORDER: Final = 2**252 + 27742317777372353535851937790883648493
 """Order L of the base point of Ed25519."""
 

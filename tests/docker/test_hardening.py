@@ -26,8 +26,12 @@ import json, pathlib
 wanted = ("Name", "Uid", "CapEff", "CapPrm", "CapBnd", "NoNewPrivs")
 found = []
 for file in pathlib.Path("/proc").glob("[0-9]*/status"):
-    fields = dict(line.split(":", 1) for line in file.read_text().splitlines() if ":" in line)
-    found.append({name: fields[name].split() for name in wanted})
+    try:
+        fields = dict(line.split(":", 1) for line in file.read_text().splitlines() if ":" in line)
+    except (FileNotFoundError, ProcessLookupError):
+        continue  # a health check that has just ended
+    if "runc:[" not in fields["Name"]:  # the engine, about to become one
+        found.append({name: fields[name].split() for name in wanted})
 print(json.dumps(found))
 """
 

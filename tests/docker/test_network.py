@@ -78,6 +78,7 @@ def test_older_version_refuses_the_data_of_a_newer_one_and_leaves_it_whole(
 
 def test_chain_and_keys_survive_the_removal_of_the_containers(network: ComposeNetwork) -> None:
     identifier = finalise(network)
+    wait_final(network, identifier, *NODES)
     before = network.network_file()
     network.compose("down")
     network.up()
@@ -97,6 +98,7 @@ def test_network_that_was_killed_as_a_whole_goes_on_from_the_same_block(
     network.compose("kill")
     network.compose("start", *NODES)
     wait_until("all ready", READY_S, network.all_ready)
+    wait_final(network, identifier, *NODES)
     for service in NODES:
         assert network.ask(service, f"/v1/blocks/{height}").document["hash"] == before, service
     wait_final(network, finalise(network), *NODES)

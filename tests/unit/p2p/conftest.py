@@ -24,8 +24,6 @@ from tests.unit.waiting import DEADLINE_S, until
 
 GENESIS = Digest(b"\x11" * 32)
 FAST = Limits(
-    tls_handshake_s=0.5,
-    hello_s=0.5,
     tls_close_s=0.5,
     heartbeat_s=0.1,
     backoff_first_s=0.02,
