@@ -118,6 +118,12 @@ class Node:
 
         return wait_until(f"{self.name} has {wanted} in {path}", deadline_s, found)
 
+    def wait_vote_of(self, voter: Node) -> None:
+        """Wait until one more certificate here carries the vote of a validator."""
+        path, what = f"/v1/validators/{voter.name}", f"a vote of {voter.name} counts"
+        before = self.api.get(path)["signed"]
+        wait_until(what, CONVERGE_S, lambda: self.api.get(path)["signed"] > before)
+
     def outcome(self, identifier: str, deadline_s: float = 10.0) -> Any:
         """Wait for the last word on a transaction; return its document."""
         return Client(self.entry.http).wait_final(identifier, deadline_s * PATIENCE).document

@@ -55,9 +55,7 @@ def test_wiped_validator_syncs_from_genesis_and_votes_again(
         cluster.wait_at_head(node)
         figures["wiped validator at the head (s)"] = round(time.monotonic() - began, 1)
         wait_until("out of quarantine", 10.0, lambda: is_voting_allowed(node))
-        path = f"/v1/validators/{node.name}"
-        signed = witness.api.get(path)["signed"]
-        wait_until("its votes count again", 10.0, lambda: witness.api.get(path)["signed"] > signed)
+        witness.wait_vote_of(node)
     assert cluster.assert_equal_chains() > 0
     cluster.assert_on_every_node(load.finalized)
 

@@ -78,11 +78,7 @@ def test_every_key_is_rotated_without_a_restart(
                 witness.wait_for("/v1/consensus", EPOCH_S, epoch=number)
                 assert members(witness)[node.name]["consensus_key"] == key
             assert node.consensus()["validator"] == node.name
-
-            def is_signing(name: str = node.name, see: Node = witness) -> bool:
-                return bool(members(see)[name]["signed"])
-
-            wait_until(f"{node.name} signs with its new key", EPOCH_S, is_signing)
+            witness.wait_vote_of(node)
         gap_s = load.longest_gap_s(began)
         figures["longest gap over four rotations (s)"] = round(gap_s, 2)
     new = {member["consensus_key"] for member in members(network.nodes[0]).values()}
@@ -113,7 +109,7 @@ def test_who_is_down_may_be_removed_but_not_who_is_needed(
 
         present = [name for name in members(witness) if name not in ("obs-1", "obs-2")]
         membership.shrink_to(present)
-        assert load.finalized
+        load.wait_more(RATE)
     for node in down:
         node.start()
     for node in down:
