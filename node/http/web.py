@@ -289,6 +289,9 @@ class Route:
         if self.takes_request:
             arguments["request"] = request
         node = request.app[NODE]
+        # An earlier answer may have read a block from the disk of which the loop has yet to hear.
+        if node.chain.head().height > node.progress.height:
+            await node.progress.wait_above(node.progress.height)
         found = await self.function(node, **arguments)
         if isinstance(found, web.StreamResponse):
             return found

@@ -287,7 +287,8 @@ async def test_long_poll_holds_up_the_end_only_once(served: Served) -> None:
         asked.set()
         await asyncio.Event().wait()
 
-    node = MagicMock(progress=MagicMock(wait_above=for_ever))
+    node = MagicMock(progress=MagicMock(height=0, wait_above=for_ever))
+    node.chain.head().height = 0
     node.home.config.http = replace(served.node.home.config.http, port=port)
     serving = asyncio.create_task(server.serve(node))
     await asyncio.to_thread(wait_until, lambda: is_listening(port))

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import threading
 import time
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -12,11 +14,13 @@ import pytest
 
 from ledger.crypto import SigningKey
 from ledger.errors import WeakPublicKey
+from ledger.values import Digest, Height
 from node.http import transactions
 from node.http.transactions import BATCH_TRANSACTIONS_MAX, BODY_BYTES_MAX
 from node.mempool import Dropped
 from tests.unit.http.conftest import JSON, Served
 from tests.unit.ledger.builders import register
+from tests.unit.waiting import until, wait_until
 
 MSGPACK = {"Content_Type": "application/msgpack"}
 HEAD = b"POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/msgpack\r\n"
@@ -157,3 +161,30 @@ def test_who_follows_the_chain_waits_for_the_next_block(served: Served) -> None:
     with served.connect(question) as connection:
         served.pay(1)
         assert connection.recv(65536).startswith(b"HTTP/1.1 200 ")
+
+
+def test_no_answer_is_behind_an_earlier_one(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A block can be read from the disk before the loop has heard that it is written."""
+    node, signed = served.node, served.alice.transfer("issuer/MYR", served.bob, 3)
+    write, wait_above, is_awaited = node.writer.write, node.progress.wait_above, threading.Event()
+    location = partial(node.chain.transaction, Digest(bytes.fromhex(signed.id)))
+
+    async def write_and_tell_late(batch: Any, **named: Any) -> None:
+        await write(batch, **named)
+        if location():
+            await until(is_awaited.is_set)
+
+    async def wait_and_say_so(height: Height) -> Height:
+        if location():
+            is_awaited.set()
+        return await wait_above(height)
+
+    monkeypatch.setattr(node.writer, "write", write_and_tell_late)
+    monkeypatch.setattr(node.progress, "wait_above", wait_and_say_so)
+    served.api.submit(signed.wire)
+    wait_until(lambda: location() is not None)
+    height, listed = served.api.height(), served.api.get("/v1/blocks")["items"]
+    is_awaited.set()
+    assert listed[0]["height"] >= height
