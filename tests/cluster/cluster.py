@@ -389,6 +389,17 @@ class Cluster:
 
         return wait_until("all nodes at one block", deadline_s, is_converged)
 
+    def come_to_rest(self) -> None:
+        """Make a block and wait for its seal: the next that nobody asks for is 30 s away then."""
+        first = self.running[0]
+        height = first.outcome(self.finalize_one(first))["height"]
+
+        def is_sealed() -> bool:
+            return bool(first.api.get("/v1/blocks/latest")["header"]["executed_height"] >= height)
+
+        wait_until(f"block {height} is sealed", CONVERGE_S, is_sealed)
+        self.wait_converged()
+
     def assert_equal_chains(self) -> int:
         """Compare hash and roots of every block that the test has seen on every running node.
 

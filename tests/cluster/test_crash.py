@@ -101,9 +101,7 @@ def test_two_of_four_stopped_halt_the_chain_and_are_named(
     cluster: Cluster, figures: Figures
 ) -> None:
     """Without a quorum nothing becomes final; the missing are named; then it goes on."""
-    paid = cluster.nodes[0].outcome(cluster.finalize_one(cluster.nodes[0]))
-    for node in cluster.nodes:
-        node.wait_height(paid["height"] + 1)  # its seal, which could come while two stop
+    cluster.come_to_rest()
     stopped, left = cluster.nodes[:2], cluster.nodes[2:]
     assert [node.terminate()[0] for node in stopped] == [0, 0]
     names = sorted(node.name for node in stopped)

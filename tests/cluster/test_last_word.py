@@ -52,7 +52,7 @@ def test_an_idle_network_makes_a_block_to_say_that_a_transaction_has_ended(
 ) -> None:
     """Nobody else would ever say it: without work there are no blocks."""
     node = cluster.nodes[-1]
-    cluster.wait_converged()
+    cluster.come_to_rest()
     wait_until("an idle second", 10.0, lambda: time.time() > time_of(node) + 1)
     ended = short_lived(cluster, -SHORT_S)
     began = time.monotonic()
