@@ -81,7 +81,7 @@ class Handler(Protocol):
 class Network:
     """Authenticated channels to all listed peers.
 
-    ``bind`` opens the port; ``run`` returns after ``stop`` and raises what the handler raised.
+    ``bind`` opens the port; ``run`` serves until it is cancelled, or the handler raises.
     """
 
     def __init__(
@@ -118,8 +118,8 @@ class Network:
         self._socket: socket.socket | None = None
         self._group: asyncio.TaskGroup | None = None
         """Of the tasks; None unless the network runs."""
-        self._stopping = asyncio.Event()
-        self._failure: Exception | None = None
+        self._defects: asyncio.Queue[Exception] = asyncio.Queue()
+        """Raised in callbacks; the first one ends the network."""
         self._batches: dict[tuple[Peer, ...], tuple[list[bytes], int]] = {}
         """Transactions that wait for company, and their size, by who shall get them."""
         self._batch_timer: asyncio.TimerHandle | None = None
@@ -140,23 +140,20 @@ class Network:
         self.port = self._socket.getsockname()[1]
 
     async def run(self) -> None:
-        """Serve until :meth:`stop`, then say Goodbye and close everything."""
+        """Serve until cancelled, then say Goodbye and close everything."""
         listening = cast("socket.socket", self._socket)
         try:
             async with asyncio.TaskGroup() as group:
                 server = accept(self, listening, self.identity.server_context)
-                tasks = [
-                    group.create_task(server, name="p2p listener"),
-                    group.create_task(self._beat(), name="p2p heartbeat"),
-                ]
+                group.create_task(server, name="p2p listener")
+                group.create_task(self._beat(), name="p2p heartbeat")
                 self._group = group
                 for peer in self._peers.values():
                     self._start_dialling(peer)
-                await self._stopping.wait()
-                self._group = None
-                for task in (*tasks, *(peer.dialling for peer in self._peers.values())):
-                    if task is not None:
-                        task.cancel()
+                try:
+                    raise await self._defects.get()
+                finally:
+                    self._group = None
         finally:
             listening.close()
             channels = list(self.channels)
@@ -164,12 +161,6 @@ class Network:
                 channel.close(ChannelError("shutting_down", "the node is stopping"))
             for channel in channels:
                 await channel.gone.wait()
-        if self._failure is not None:
-            raise self._failure
-
-    def stop(self) -> None:
-        """Make :meth:`run` close everything and return."""
-        self._stopping.set()
 
     def guard(self, callback: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
         """Run a callback of the event loop: that would go on after a defect, a node must stop."""
@@ -177,8 +168,7 @@ class Network:
             with self._measure():
                 callback(*arguments)
         except Exception as error:
-            self._failure = self._failure or error
-            self._stopping.set()
+            self._defects.put_nowait(error)
 
     def update_peers(self, configs: Iterable[PeerConfig]) -> None:
         """Take a new list of peers: dial who is new, refuse and disconnect who is not on it."""

@@ -67,8 +67,10 @@ class Node:
         return self.files.node_id
 
     async def stop(self) -> None:
-        self.network.stop()
-        await self.task
+        await asyncio.sleep(0)  # a task that has not begun would not close its port
+        self.task.cancel()
+        with suppress(asyncio.CancelledError):
+            await self.task
 
     async def end(self) -> None:
         if not self.task.done():

@@ -178,7 +178,7 @@ async def test_a_defect_of_the_handler_ends_the_network(lab: Lab) -> None:
 
     first.seen.answer = fail
     second.network.send(first.id, STATUS_REQUEST, priority=Priority.CONSENSUS)
-    with pytest.raises(ZeroDivisionError):
+    with pytest.RaisesGroup(ZeroDivisionError):
         async with asyncio.timeout(DEADLINE_S):
             await first.task
     await until(lambda: second.seen.disconnected == [first.id])
@@ -188,6 +188,7 @@ async def test_stopping_says_goodbye_and_leaves_no_task(lab: Lab) -> None:
     """The other side learns why, and finds it again; at last nothing of the network is left."""
     first, second = await lab.pair()
     await first.stop()
+    assert first.task.cancelled()
     assert first.seen.disconnected == [second.id]
     await until(lambda: second.info(first.id).last_error == "shutting_down")
     restarted = lab.start(first.files, [listed(second.files)], port=first.network.port)
@@ -195,14 +196,6 @@ async def test_stopping_says_goodbye_and_leaves_no_task(lab: Lab) -> None:
     await restarted.stop()
     await second.stop()
     await until(lambda: len(asyncio.all_tasks()) == 1)
-
-
-async def test_cancelling_stops_as_well(lab: Lab) -> None:
-    first, second = await lab.pair()
-    first.task.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await first.task
-    await until(lambda: second.seen.disconnected == [first.id])
 
 
 DROPPED_S = 5.0
