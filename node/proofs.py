@@ -14,13 +14,13 @@ from typing import Final, NamedTuple
 import msgspec
 
 from consensus.messages import Certificate
-from ledger.block import Block, Header
+from ledger.block import Header
 from ledger.crypto import tag
 from ledger.errors import InvariantViolation
 from ledger.merkle import dense_path
 from ledger.state import State, StateProof
 from ledger.transaction import receipt_leaf, wire_hash
-from ledger.values import DIGEST_BYTES, ZERO_DIGEST, Digest, Height, encode
+from ledger.values import DIGEST_BYTES, ZERO_DIGEST, Digest, Epoch, Height, encode
 from storage.chain import ChainStore
 from storage.schema import ExecutedBlock
 
@@ -45,24 +45,19 @@ class KeyProof(NamedTuple):
 
     key: bytes
     height: Height
-    state_root: Digest
     proof: StateProof
 
 
 class Prover:
     """Answers with proof files; None where no certified header covers the block yet."""
 
-    def __init__(self, chain: ChainStore, chain_id: Digest) -> None:
+    def __init__(self, chain: ChainStore, state: State) -> None:
         self._chain = chain
-        self._chain_id = chain_id
-        self._changes: list[bytes] = []
+        self._state = state
+        self._changes: list[msgspec.Raw] = []
         """Encoded set changes by epoch; all of them together fit into one file's limit."""
-        self._known = Digest(chain.require_executed(0).block_hash)
-        """The block that the last of them ends with; genesis before the first."""
 
-    def transaction(
-        self, state: State, transaction_id: Digest, *, newest: bool = False
-    ) -> bytes | None:
+    def transaction(self, transaction_id: Digest, *, newest: bool = False) -> bytes | None:
         """Return the proof of a final transaction and its outcome.
 
         The first certified header that covers its block makes the smallest file; ``newest`` takes
@@ -86,58 +81,44 @@ class Prover:
             dense_path([receipt_leaf(encode(receipt)) for receipt in receipts], index),
             executed.state_root,
         ]
-        return self._file(state, executed, covering, claim)
+        return self._file(executed, covering, claim)
 
-    def key(self, state: State, key: bytes) -> KeyProof:
+    def key(self, key: bytes) -> KeyProof:
         """Return what the state holds under a key now, for ``key_file``.
 
         As of the last height that a header certifies, if nothing has changed since: an idle network
         makes no block for the sake of its last one.
         """
-        height, covering = state.height, self._last_covering(Height(0))
+        height, covering = self._state.height, self._last_covering(Height(0))
         if covering is not None:
             certified = covering[0].executed_height
-            if self._chain.require_executed(certified).state_root == state.root:
+            if self._chain.require_executed(certified).state_root == self._state.root:
                 height = certified
-        return KeyProof(key, height, state.root, state.prove(key))
+        return KeyProof(key, height, self._state.prove(key))
 
-    def key_file(self, state: State, found: KeyProof) -> bytes | None:
+    def key_file(self, found: KeyProof) -> bytes | None:
         """Return the proof file of what the state held under a key."""
         executed = self._chain.executed(found.height)
         covering = self._covering(found.height, newest=True)
         if executed is None or covering is None:
             return None
-        claim = [
-            STATE_CLAIM,
-            found.key,
-            found.proof,
-            found.state_root,
-            executed.receipts_root,
-        ]
-        return self._file(state, executed, covering, claim)
-
-    def change(self, epoch: int) -> bytes | None:
-        """Return the encoded set change that closed an epoch; None if none has."""
-        self._read_changes()
-        return self._changes[epoch] if 0 <= epoch < len(self._changes) else None
+        claim = [STATE_CLAIM, found.key, found.proof, executed.state_root, executed.receipts_root]
+        return self._file(executed, covering, claim)
 
     def _file(
-        self,
-        state: State,
-        executed: ExecutedBlock,
-        covering: tuple[Header, Certificate],
-        claim: list[object],
+        self, executed: ExecutedBlock, covering: tuple[Header, Certificate], claim: list[object]
     ) -> bytes:
         certified, certificate = covering
-        self._read_changes()
+        while len(self._changes) < certified.epoch:
+            self._changes.append(self._change(Epoch(len(self._changes))))
         data = encode(
             [
                 PROOF_VERSION,
-                self._chain_id,
-                [msgspec.Raw(change) for change in self._changes[: certified.epoch]],
+                self._state.chain_id,
+                self._changes[: certified.epoch],
                 certified,
                 certificate,
-                state.history_path(certified.executed_height + 1, executed.height),
+                self._state.history_path(certified.executed_height + 1, executed.height),
                 executed.header,
                 claim,
                 ZERO_DIGEST,
@@ -172,24 +153,12 @@ class Prover:
                 return header, certificate
         return None
 
-    def _read_changes(self) -> None:
-        """Take in the set changes since the last call, from the newest back to a known one."""
-        head = self._chain.head()
-        is_last = head.header.next_validator_set_hash != ZERO_DIGEST
-        digest = Digest(head.block_hash if is_last else head.header.previous_boundary_hash)
-        found: list[tuple[Digest, Block]] = []
-        while head.height > 0 and digest != self._known:
-            block = self._chain.block(digest)
-            if block is None:
-                raise InvariantViolation("closing_certificates", f"block {digest.hex()} is gone")
-            found.append((digest, block))
-            digest = Digest(block.header.previous_boundary_hash)
-        for digest, block in reversed(found):
-            header = block.header
-            closing = self._chain.certificate(header.height)
-            if closing is None:
-                raise InvariantViolation(
-                    "closing_certificates", f"no finalization of boundary block {digest.hex()}"
-                )
-            self._changes.append(encode([header, closing, block.next_validators]))
-            self._known = digest
+    def _change(self, epoch: Epoch) -> msgspec.Raw:
+        """Return how an epoch was closed: its last header, the finalization, and the next set."""
+        record = self._state.epoch(epoch)
+        assert record is not None  # a later epoch has a final block
+        block = self._chain.block(record.closed_height)
+        closing = self._chain.certificate(record.closed_height)
+        if block is None or closing is None:
+            raise InvariantViolation("closing_certificates", f"nothing closes epoch {epoch}")
+        return msgspec.Raw(encode([block.header, closing, block.next_validators]))

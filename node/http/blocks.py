@@ -261,15 +261,6 @@ async def epochs(node: Node, page: PageRequest) -> Page[Epoch]:
     return Page(items, records.last)
 
 
-@get("/v1/epochs/{epoch}/change", media_type=MSGPACK_TYPE)
-async def epoch_change(node: Node, epoch: int) -> web.Response:
-    """Return how an epoch was closed: its last header, the finalization, and the next set."""
-    change = node.prover.change(epoch)
-    if change is None:
-        raise NotFound(f"epoch {epoch} is not closed")
-    return msgpack_response(change)
-
-
 # --- Proofs ---------------------------------------------------------------------------------------
 
 
@@ -304,11 +295,11 @@ async def transaction_proof(node: Node, id: Digest, until: str = "first") -> web
     if node.chain.transaction(id) is None:
         raise NotFound("this transaction is not final, so there is nothing to prove")
     newest = until == "latest"
-    return await _covered(node, lambda: node.prover.transaction(node.state, id, newest=newest))
+    return await _covered(node, lambda: node.prover.transaction(id, newest=newest))
 
 
 @get("/v1/state/{key}/proof", media_type=MSGPACK_TYPE)
 async def state_proof(node: Node, key: StateKey) -> web.Response:
     """Return the file that proves what the state holds under a key, or that it holds nothing."""
-    found = node.prover.key(node.state, key)
-    return await _covered(node, lambda: node.prover.key_file(node.state, found))
+    found = node.prover.key(key)
+    return await _covered(node, lambda: node.prover.key_file(found))

@@ -31,11 +31,11 @@ def document() -> dict[str, Any]:
     """Return the proofs of a new chain: a transaction, a key that is there, one that is not."""
     with tempfile.TemporaryDirectory() as folder, StoredChain(Path(folder) / "home") as chain:
         chain.run()
-        prover = Prover(chain.chain, chain.chain_id)
-        found = [prover.key(chain.state, key) for key in (Parameters.key(), ABSENT)]
+        prover = Prover(chain.chain, chain.state)
+        found = [prover.key(key) for key in (Parameters.key(), ABSENT)]
         chain.blocks(5)
         identifier = chain.ids[-1]
-        transaction = prover.transaction(chain.state, identifier, newest=True)
+        transaction = prover.transaction(identifier, newest=True)
         validators = msgspec.msgpack.decode(encode(chain.genesis.validators))
         checked = check_proof(transaction or b"", chain.chain_id, validators, {})
         return {
@@ -47,8 +47,8 @@ def document() -> dict[str, Any]:
             "present_key": Parameters.key().hex(),
             "absent_key": ABSENT.hex(),
             "transaction": _hex(transaction),
-            "present": _hex(prover.key_file(chain.state, found[0])),
-            "absent": _hex(prover.key_file(chain.state, found[1])),
+            "present": _hex(prover.key_file(found[0])),
+            "absent": _hex(prover.key_file(found[1])),
         }
 
 

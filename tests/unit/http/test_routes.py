@@ -34,7 +34,7 @@ LISTS: Final = [
     path for path, one in READS.items() if "Page" in json.dumps(one["responses"]["200"])
 ]
 ENDLESS: Final = "/v1/events"
-NOT_THERE: Final = ("/v1/settlements/{id}", "/v1/epochs/{epoch}/change")
+NOT_THERE: Final = ("/v1/settlements/{id}",)
 """What the chain of these tests has none of."""
 
 
@@ -46,7 +46,7 @@ def check(schema: Any, value: Any) -> None:
 
 def filled(served: Served, path: str) -> str:
     """Put something that is there into the places of a path."""
-    places = {"block": "1", "address": served.bob, "kind": "asset", "name": "gov-1", "epoch": "0"}
+    places = {"block": "1", "address": served.bob, "kind": "asset", "name": "gov-1"}
     places |= {"code": "expired", "key": "05", "id": "issuer"}
     if "/assets/" in path or "/history/" in path:
         places["id"] = "issuer%2FMYR"

@@ -41,7 +41,7 @@ class Served(StoredChain):
         self.url = f"http://127.0.0.1:{port}"
         config = NodeConfig(http=HttpConfig(port=port))
         self.home = cast("Any", SimpleNamespace(config=config, path=GENESIS.parent))
-        self.prover = Prover(self.chain, self.chain_id)
+        self.prover = Prover(self.chain, self.state)
         self.metrics = Metrics(cast("Any", self))
         self.progress = self
         self.record()

@@ -245,7 +245,7 @@ def chain() -> StoredChain:
 
 
 def prover_of(chain: StoredChain) -> Prover:
-    return Prover(chain.chain, chain.chain_id)
+    return Prover(chain.chain, chain.state)
 
 
 def check(
@@ -264,7 +264,7 @@ def test_every_transaction_of_every_epoch_is_proved(chain: StoredChain) -> None:
     epochs = set()
     for identifier in chain.ids:
         for newest in (False, True):
-            proven = check(chain, prover.transaction(chain.state, identifier, newest=newest))
+            proven = check(chain, prover.transaction(identifier, newest=newest))
             assert proven["id"] == identifier
             epochs.add(proven["set_changes"])
             if newest:
@@ -274,17 +274,14 @@ def test_every_transaction_of_every_epoch_is_proved(chain: StoredChain) -> None:
 
 def test_proofs_that_end_with_the_latest_header_pass_every_checkpoint(chain: StoredChain) -> None:
     """Also of a prover that had begun before the set changed."""
-    chain.blocks(3)
+    chain.blocks(6)
     prover = prover_of(chain)
-    assert prover.change(0) is None
+    assert check(chain, prover.key_file(prover.key(KEYS[0])))["set_changes"] == 0
     chain.run()
-    proof = prover.transaction(chain.state, chain.ids[0], newest=True)
+    proof = prover.transaction(chain.ids[0], newest=True)
     passed = [text.split(":") for text in check(chain, proof)["checkpoints"]]
     assert [epoch for epoch, _ in passed] == ["0", "1", "2", "3"]
     check(chain, proof, {int(epoch): bytes.fromhex(digest) for epoch, digest in passed})
-    closed = [prover.change(epoch) for epoch in range(-1, 4)]
-    assert [change is not None for change in closed] == [False, True, True, True, False]
-    assert all(change in (proof or b"") for change in closed if change is not None)
 
 
 KEYS = [
@@ -305,19 +302,19 @@ def test_a_key_is_proved_once_a_later_header_covers_the_state(
     chain.record()
     prover = prover_of(chain)
     record, height = chain.state.record(key), chain.state.height
-    found = prover.key(chain.state, key)
-    assert prover.key_file(chain.state, found) is None
+    found = prover.key(key)
+    assert prover.key_file(found) is None
     chain.blocks(5)
-    proven = check(chain, prover.key_file(chain.state, found))
+    proven = check(chain, prover.key_file(found))
     assert (proven["key"], proven["height"]) == (key, height)
     assert proven["value"] == (None if record is None else encode(record))
 
 
 def test_a_key_proof_outlives_a_set_change(chain: StoredChain) -> None:
     chain.blocks(3)
-    found = prover_of(chain).key(chain.state, ValidatorsRecord.key())
+    found = prover_of(chain).key(ValidatorsRecord.key())
     chain.run()
-    proven = check(chain, prover_of(chain).key_file(chain.state, found))
+    proven = check(chain, prover_of(chain).key_file(found))
     assert (proven["height"], proven["set_changes"]) == (0, 3)
 
 
@@ -325,12 +322,12 @@ def test_the_newest_transaction_is_not_provable_yet(chain: StoredChain) -> None:
     chain.blocks(3)
     chain.record()
     prover = prover_of(chain)
-    assert prover.transaction(chain.state, chain.ids[0]) is None
+    assert prover.transaction(chain.ids[0]) is None
     chain.blocks(1)
-    assert prover.transaction(chain.state, chain.ids[0]) is None
+    assert prover.transaction(chain.ids[0]) is None
     chain.blocks(3)
-    assert prover.transaction(chain.state, chain.ids[0]) is not None
-    assert prover.transaction(chain.state, Digest(bytes(32))) is None
+    assert prover.transaction(chain.ids[0]) is not None
+    assert prover.transaction(Digest(bytes(32))) is None
 
 
 def test_a_closing_finalization_that_is_gone_is_a_broken_invariant(chain: StoredChain) -> None:
@@ -339,7 +336,7 @@ def test_a_closing_finalization_that_is_gone_is_a_broken_invariant(chain: Stored
     with written(chain.store) as batch:
         batch.delete(CERTIFICATES.prefix + encode_height(chain.base.height))
     with pytest.raises(InvariantViolation, match="closing_certificates"):
-        prover.change(0)
+        prover.transaction(chain.ids[0], newest=True)
 
 
 def test_what_has_not_changed_is_proved_at_once() -> None:
@@ -349,12 +346,12 @@ def test_what_has_not_changed_is_proved_at_once() -> None:
     """
     chain = StoredChain(lag=0)
     prover = prover_of(chain)
-    assert prover.key(chain.state, KEYS[0]).height == 0
+    assert prover.key(KEYS[0]).height == 0
     for _, block, outcome, _ in StoredChain(lag=0).run().steps[1:]:
         chain.add(block)
         for key in KEYS:
-            found = prover.key(chain.state, key)
-            data = prover.key_file(chain.state, found)
+            found = prover.key(key)
+            data = prover.key_file(found)
             if block.transactions or block.next_validators:
                 assert (found.height, data) == (outcome.height, None)
             else:
