@@ -144,12 +144,10 @@ def init(
 
 @localnet.command()
 @network_argument
-@click.option("--no-wait", is_flag=True, help="Do not wait until the nodes are ready.")
-def start(session: Session, network: Network, no_wait: bool) -> None:
+def start(session: Session, network: Network) -> None:
     """Start every node that is not running, and wait until all are ready."""
     _start([node for node in network.nodes if not processes.process_of(node)])
-    if not no_wait:
-        _wait_ready(session, network.nodes)
+    _wait_ready(session, network.nodes)
     _show(session, network)
 
 
@@ -274,8 +272,7 @@ def node_start(session: Session, name: str, network: Network, no_wait: bool) -> 
 
 @one_node.command("add")
 @node_argument
-@click.option("--no-start", is_flag=True, help="Do not start it.")
-def node_add(session: Session, name: str, network: Network, no_start: bool) -> None:
+def node_add(session: Session, name: str, network: Network) -> None:
     r"""Add a node with keys of its own, and start it; for development only.
 
     It observes until the validators let it join (mbi network). In production an
@@ -287,11 +284,9 @@ def node_add(session: Session, name: str, network: Network, no_start: bool) -> N
     """
     with session.output.busy("making keys and a database"):
         network, node = add_node(network, name)
-    if not no_start:
-        _start([node])
-        _wait_ready(session, [node])
-    session.output.document(processes.report_all([node])[0])
-    session.output.text(f"node {name} observes: {'not started' if no_start else node.http}")
+    _start([node])
+    _wait_ready(session, [node])
+    session.output.answer(processes.report_all([node])[0], f"node {name} observes: {node.http}")
     join = command("network", "propose", "change.json", "--join", node.home)
     session.output.note(f"to make it a validator, propose it: {join}")
 

@@ -115,9 +115,7 @@ def dev_genesis(nodes: Sequence[NodeEntry], source: KeySource) -> Genesis:
     """Return the genesis of a local network."""
     validators = {node.name: node for node in nodes if node.role == "validator"}
     members = list(dict.fromkeys((*validators, *NAMES)))
-    policy = AssetPolicy(
-        holder_authorisation=False, transfer_max=None, day_max=None, memo_required=False
-    )
+    policy = AssetPolicy()
     land = AssetClass.LAND, 0, source.address(admin_label("gov-2")), policy, Amount(0)
     issuer = source.address(admin_label(ISSUER))
     myr = Asset(

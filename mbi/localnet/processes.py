@@ -42,19 +42,17 @@ State = Literal["running", "paused", "crashed", "stopped"]
 
 
 def child_environment(*, exit_with_parent: bool) -> dict[str, str]:
-    """Return our environment without settings of single nodes and without the system's CAs.
+    """Return our environment without settings of single nodes.
 
     ``MBI_HTTP__PORT`` in the user's shell is meant for one node; here it would give all nodes one
-    port. Nodes trust the network's own authority only, and loading the system's certificates takes
-    a fifth of a second of every start.
+    port.
     """
     kept = {
         key: value
         for key, value in os.environ.items()
         if not (key.startswith("MBI_") and "__" in key)
     }
-    own = {EXIT_WITH_PARENT: str(int(exit_with_parent))}
-    return {**kept, **own, "SSL_CERT_FILE": os.devnull, "SSL_CERT_DIR": os.devnull}
+    return kept | {EXIT_WITH_PARENT: str(int(exit_with_parent))}
 
 
 def start_node(
