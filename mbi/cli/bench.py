@@ -22,12 +22,10 @@ import uvloop
 from ledger.accounts import address_of
 from ledger.crypto import SigningKey
 from ledger.values import Digest, format_address
-from mbi.bench.check import check
 from mbi.bench.load import CLOSED_RATE_MAX, WORKLOADS, Plan, Step, Target
-from mbi.bench.result import make_result, report_page
+from mbi.bench.result import check, make_result, report_page
 from mbi.bench.run import Bench
-from mbi.cli.base import KEY_OPTIONS, PATH, MbiGroup, Session
-from mbi.cli.output import Output
+from mbi.cli.base import KEY_OPTIONS, PATH, MbiGroup, Output, Session
 from mbi.client import Client, parse_node_url
 from mbi.errors import ExitCode, UsageError
 from mbi.localnet.builder import build_network

@@ -25,8 +25,7 @@ from ledger.instrument import LicencesField, Record
 from ledger.organisations import Organisation
 from ledger.validators import Chamber, Validator
 from ledger.values import PUBLIC_KEY_BYTES, Height, PublicKey, TimeMs, format_address
-from mbi.cli.base import PATH, MbiGroup, Session
-from mbi.cli.output import print_line
+from mbi.cli.base import PATH, MbiGroup, Session, print_line
 from mbi.errors import UsageError
 from mbi.localnet.genesis import genesis_hash
 from mbi.localnet.network import advice, quorum_text

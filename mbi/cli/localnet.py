@@ -18,8 +18,7 @@ from typing import Any, Final, Literal
 import click
 
 from ledger.values import units_text
-from mbi.cli.base import PATH, MbiCommand, MbiGroup, Session
-from mbi.cli.output import Output
+from mbi.cli.base import PATH, MbiCommand, MbiGroup, Output, Session
 from mbi.errors import OperationFailed, UsageError, command
 from mbi.localnet import processes
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network

@@ -14,8 +14,7 @@ from typing import Final, NamedTuple
 import click
 from click.shell_completion import get_completion_class
 
-from mbi.cli.base import MbiCommand, Session
-from mbi.cli.output import print_line
+from mbi.cli.base import MbiCommand, Session, print_line
 from mbi.errors import ExitCode, OutcomeUnknown, Unreachable, UsageError
 
 WAIT_S: Final = 60.0

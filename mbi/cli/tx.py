@@ -38,8 +38,7 @@ from ledger.values import (
     parse_address,
     time_text,
 )
-from mbi.cli.base import KEY_OPTIONS, PATH, MbiCommand, MbiGroup, Session, asset_id
-from mbi.cli.output import print_line
+from mbi.cli.base import KEY_OPTIONS, PATH, MbiCommand, MbiGroup, Session, asset_id, print_line
 from mbi.client import Json, SubmitAnswer
 from mbi.errors import MbiError, OperationFailed, UsageError, command
 from mbi.wallet import Wallet, add_signatures, minor_units, signed_transaction

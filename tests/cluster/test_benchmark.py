@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from mbi.bench.check import Integrity
+from mbi.bench.result import Integrity
 from mbi.errors import ExitCode
 from tests.cluster.cluster import free_port
 from tests.cluster.programs import COMMAND_S, MBI, run

@@ -16,10 +16,8 @@ from hypothesis import strategies as st
 from ledger.accounts import address_of
 from ledger.crypto import SigningKey
 from ledger.values import Digest, format_address
-from mbi.bench import check as checks
-from mbi.bench.check import Integrity, check
 from mbi.bench.load import WORKLOADS, Load, Plan, Step, Target
-from mbi.bench.result import make_result, report_page
+from mbi.bench.result import Integrity, check, make_result, report_page
 from mbi.bench.run import Bench, Connection
 from mbi.errors import Unreachable, UsageError
 from tests.unit.mbi.commands import complaint
@@ -159,7 +157,7 @@ def test_what_is_refused_and_final_is_a_violation_and_what_waits_is_none(
     assert "final although they were refused" in found.problems[0]
     found = verdict(honest(), honest(), waiting=7)
     assert (found.verdict, found.unfinished[0][:26]) == ("incomplete", "7 transactions still waite")
-    monkeypatch.setattr(checks, "CATCH_UP_S", 0.0)
+    monkeypatch.setattr("mbi.bench.result.CATCH_UP_S", 0.0)
     behind = honest()
     behind.status["height"] = 1
     found = verdict(honest(), behind)
