@@ -87,7 +87,7 @@ class Network:
     def __init__(
         self,
         identity: Identity,
-        genesis_hash: Digest,
+        chain_id: Digest,
         host: str,
         port: int,
         handler: Handler,
@@ -110,7 +110,7 @@ class Network:
         self._measure = measure
         self.identity = identity
         self.node_id = identity.node_id
-        self._genesis_hash = genesis_hash
+        self._chain_id = chain_id
         self._host = host
         self.port = port
         """Where this node listens, once :meth:`bind` has taken a free port for 0."""
@@ -259,8 +259,8 @@ class Network:
 
     def hello(self) -> Hello:
         """Return how this node introduces itself."""
-        own_id, genesis = PublicKey(self.node_id), self._genesis_hash
-        return Hello(PROTOCOL_VERSION, PROTOCOL_VERSION, genesis, own_id, self.height, AGENT)
+        own_id = PublicKey(self.node_id)
+        return Hello(PROTOCOL_VERSION, PROTOCOL_VERSION, self._chain_id, own_id, self.height, AGENT)
 
     def admit(self, channel: Channel, node_id: PeerId) -> Peer:
         """Return the peer whose key TLS has proven, and make the channel its own.

@@ -264,11 +264,11 @@ class Connection:
     def _check(self, hello: Hello) -> None:
         """Raise ChannelError unless this is a hello of the certified peer on our network."""
         own = self._own
-        if hello.genesis_hash != own.genesis_hash:
+        if hello.chain_id != own.chain_id:
             raise ChannelError(
                 "wrong_genesis",
-                f"another network: genesis {own.genesis_hash.hex()[:16]} here, "
-                f"{hello.genesis_hash.hex()[:16]} there",
+                f"another network: genesis {own.chain_id.hex()[:16]} here, "
+                f"{hello.chain_id.hex()[:16]} there",
             )
         if PeerId(hello.node_id) != self._peer_id:
             raise ChannelError(
