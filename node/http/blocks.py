@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Annotated
+from typing import Annotated, Literal
 
 from aiohttp import web
 
@@ -287,7 +287,9 @@ async def _covered(node: Node, make: Callable[[], bytes | None]) -> web.Response
 
 
 @get("/v1/transactions/{id}/proof", media_type=MSGPACK_TYPE)
-async def transaction_proof(node: Node, id: Digest, until: str = "first") -> web.Response:
+async def transaction_proof(
+    node: Node, id: Digest, until: Literal["first", "latest"] = "first"
+) -> web.Response:
     """Return the file that proves a transaction's outcome, for `mbi audit check`.
 
     With `until=latest` it passes through every checkpoint up to now.

@@ -108,10 +108,10 @@ class AccountDetail(Answer):
     """Not in the balances: it goes to somebody else, or comes back. The first hundred."""
 
 
-def _balances(node: Node, address: Address, after: bytes | None, limit: int) -> list[Balance]:
+def _balances(node: Node, address: Address, page: PageRequest, limit: int) -> list[Balance]:
     found = []
     prefix = Holding.prefix + address
-    for key in islice(node.state.keys(prefix, after), limit):
+    for key in islice(node.state.keys(prefix, page.after, descending=page.order == "desc"), limit):
         asset, holding = node.state.asset(key[len(prefix) :].decode()), node.state.record(key)
         if asset is None or not isinstance(holding, Holding):
             raise InvariantViolation("holding", f"{key.hex()} is no holding of an asset")
@@ -153,7 +153,7 @@ async def account(node: Node, address: Address) -> AccountDetail:
         organisation_name=name_of_organisation(node, found.organisation),
         height=node.progress.height,
         account=found,
-        balances=tuple(_balances(node, address, None, PAGE_ITEMS_MAX)),
+        balances=tuple(_balances(node, address, PageRequest(), PAGE_ITEMS_MAX)),
         aside=tuple(_aside(node, address)),
     )
 
@@ -166,7 +166,7 @@ async def account_balances(
     await _settled(node)
     if height is not None and height > node.progress.height:
         raise NotFound(f"the latest block has height {node.progress.height}")
-    found = _balances(node, address, page.after, page.limit + 1)
+    found = _balances(node, address, page, page.limit + 1)
     last = found[page.limit - 1].asset.encode() if len(found) > page.limit else None
     if height is not None:
         since = await _changes_since(node, address, Height(height + 1))

@@ -59,6 +59,13 @@ def test_statement_has_the_balance_after_each_transaction(served: Served) -> Non
     ]
 
 
+def test_balances_are_listed_in_either_order(served: Served) -> None:
+    path = f"/v1/accounts/{format_address(served.alice.sender)}/balances?"
+    ascending = everything(served, path)
+    assert len(ascending) > 1
+    assert everything(served, path + "order=desc&") == ascending[::-1]
+
+
 def test_what_is_too_long_ago_is_not_guessed(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:

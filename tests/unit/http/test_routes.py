@@ -144,6 +144,7 @@ def test_pages_of_a_list_are_the_list(served: Served, path: str) -> None:
         ("/v1/blocks/" + "9" * 5000, "invalid_parameter", "a height"),
         ("/v1/accounts/mbi1alice", "invalid_parameter", "address"),
         ("/v1/transactions/" + "A" * 64, "invalid_parameter", "lower-case hex"),
+        (f"/v1/transactions/{64 * 'a'}/proof?until=last", "invalid_parameter", "first or latest"),
         ("/v1/blocks/999999", "not_found", "latest has height"),
         ("/v1/nothing", "not_found", "/openapi.json"),
         ("/explorer/%2e%2e/server.py", "not_found", "no file"),
