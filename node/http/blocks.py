@@ -190,6 +190,15 @@ def _certificate(node: Node, height: Height) -> Certificate | None:
     )
 
 
+@get("/v1/blocks/{block}/certificate")
+async def block_certificate(node: Node, block: BlockReference) -> Certificate:
+    """Return the signatures that make a block final."""
+    found = _certificate(node, _executed(node, block).height)
+    if found is None:
+        raise NotFound("nobody signs the genesis; for any other block, ask again in a moment")
+    return found
+
+
 @get("/v1/blocks/{block}/transactions")
 async def block_transactions(
     node: Node, block: BlockReference, page: PageRequest

@@ -302,6 +302,12 @@ def _quorum(members: ValidatorSet, present: set[int]) -> Quorum:
     )
 
 
+@get("/v1/validators")
+async def validators(node: Node) -> dict[str, tuple[Member, ...]]:
+    """List the validators of the present set."""
+    return {"items": _members(node)}
+
+
 @get("/v1/validators/{name}")
 async def validator(node: Node, name: str) -> Member:
     """Return one validator of the present set, by its name."""

@@ -146,6 +146,7 @@ def test_pages_of_a_list_are_the_list(served: Served, path: str) -> None:
         ("/v1/transactions/" + "A" * 64, "invalid_parameter", "lower-case hex"),
         (f"/v1/transactions/{64 * 'a'}/proof?until=last", "invalid_parameter", "first or latest"),
         ("/v1/blocks/999999", "not_found", "latest has height"),
+        ("/v1/blocks/0/certificate", "not_found", "nobody signs the genesis"),
         ("/v1/nothing", "not_found", "/openapi.json"),
         ("/explorer/%2e%2e/server.py", "not_found", "no file"),
         ("/explorer/%00.js", "not_found", "no file"),
@@ -159,6 +160,12 @@ def test_refusal_says_what_to_do(served: Served, path: str, code: str, said: str
     assert said in problem["detail"]
     assert answer.content_type == "application/problem+json"
     check(DOCUMENT["components"]["schemas"]["ProblemDocument"], problem)
+
+
+def test_certificate_and_validators_have_routes_of_their_own(served: Served) -> None:
+    get = served.api.get
+    assert get("/v1/blocks/1/certificate") == get("/v1/blocks/1")["certificate"]
+    assert [one["name"] for one in get("/v1/validators")["items"]] == ["gov-1"]
 
 
 def test_cursor_belongs_to_its_list(served: Served) -> None:
