@@ -154,7 +154,7 @@ def test_stream_gives_way_after_each_block(
 async def test_feed_counts_bytes(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     """By number, a block of large transactions was made in one turn, and gigabytes were kept."""
     for name in ("SLICE_BYTES", "KEPT_BYTES_MAX"):
-        monkeypatch.setattr(events, name, 100, raising=False)
+        monkeypatch.setattr(events, name, 100)
     with StoredChain() as chain:
         chain.block(*(chain.anchor() for _ in range(5)))
         node: Any = SimpleNamespace(state=chain.state, chain=chain.chain, chain_id=chain.chain_id)
@@ -162,9 +162,9 @@ async def test_feed_counts_bytes(served: Served, monkeypatch: pytest.MonkeyPatch
         making, turns = asyncio.create_task(feed.items(1)), 0
         while not making.done():
             turns += await asyncio.sleep(0, 1)
-        await feed.items(0)
+        assert await feed.items(0) is await feed.items(0), "the latest is kept"
+        assert await feed.items(1) is not making.result(), "it had to make room"
     assert turns > 5
-    assert list(feed._made) == [0]
 
 
 def test_stream_without_cursor_begins_with_the_next_block(served: Served) -> None:
