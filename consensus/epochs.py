@@ -65,7 +65,7 @@ answers a request, and nobody asks for those of the next epoch; 32 pages would b
 
 
 @dataclass(slots=True)
-class _Channel:
+class _PeerEpochs:
     """A connected peer, as far as it concerns more than one epoch."""
 
     claim: Epoch
@@ -111,7 +111,7 @@ class Replica:
         self._nonce = restored.nonce
         self._is_in_doubt = restored.quarantined
         """Own votes may have been forgotten when the present engine began."""
-        self._channels: Final[dict[PeerId, _Channel]] = {}
+        self._channels: Final[dict[PeerId, _PeerEpochs]] = {}
         self._work: WorkChanged | None = None
         self._closings: Final[dict[Epoch, Certificate]] = {}
         for closing in restored.closings:
@@ -132,7 +132,7 @@ class Replica:
         if isinstance(event, WorkChanged):
             self._work = event
         elif isinstance(event, PeerConnected):
-            self._channels[event.peer] = _Channel(self.epoch)
+            self._channels[event.peer] = _PeerEpochs(self.epoch)
         elif isinstance(event, PeerDisconnected):
             self._channels.pop(event.peer, None)
         elif isinstance(event, EpochOpened):

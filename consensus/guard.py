@@ -20,7 +20,7 @@ from typing import Final
 
 from ledger.validators import (
     NULL_VALUE,
-    Round,
+    RoundNumber,
     Sign,
     ValidatorSet,
     Value,
@@ -44,7 +44,7 @@ class Guard:
         epoch: Epoch,
         me: int | None,
         sign: Sign | None,
-        floor: Round,
+        floor: RoundNumber,
         votes: Iterable[Vote],
     ) -> None:
         self._chain_id: Final = chain_id
@@ -66,7 +66,7 @@ class Guard:
             not self.silent
             and self.me is not None
             and self._sign is not None
-            and Round(self._epoch, view) > self.floor
+            and RoundNumber(self._epoch, view) > self.floor
         )
 
     @property
@@ -112,13 +112,13 @@ class Guard:
         """Views with own votes, oldest first."""
         return sorted(self._votes)
 
-    def raise_floor(self, floor: Round) -> None:
+    def raise_floor(self, floor: RoundNumber) -> None:
         """Never sign at or below ``floor`` again."""
         self.floor = max(self.floor, floor)
 
     def forget(self, view: View) -> None:
         """Drop votes at or below ``view``, which the floor protects from now on (rule P5)."""
-        self.raise_floor(Round(self._epoch, view))
+        self.raise_floor(RoundNumber(self._epoch, view))
         for old in [v for v in self._votes if v <= view]:
             del self._votes[old]
 

@@ -24,7 +24,7 @@ NO_VIEW: Final = View(0)
 
 
 @dataclass(slots=True)
-class _Peer:
+class _PeerState:
     """A connected peer."""
 
     index: int | None
@@ -54,7 +54,7 @@ class PeerBook:
     def __init__(self, validators: ValidatorSet, me: int | None) -> None:
         self._validators = validators
         self._me = me
-        self._peers: dict[PeerId, _Peer] = {}
+        self._peers: dict[PeerId, _PeerState] = {}
         self._answers: dict[PeerId, _Answers] = {}
         self._heard_ms: dict[int, int] = {}
 
@@ -90,7 +90,7 @@ class PeerBook:
 
     def connect(self, peer: PeerId, now_ms: int) -> None:
         """Record an open channel; what the peer had shown before may be lost to it."""
-        self._peers[peer] = _Peer(self._validators.index_of_node(peer))
+        self._peers[peer] = _PeerState(self._validators.index_of_node(peer))
         self.hear(peer, now_ms)
 
     def disconnect(self, peer: PeerId) -> None:

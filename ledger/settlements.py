@@ -79,7 +79,7 @@ class Leg(Wire, frozen=True):
 WitnessesField = Annotated[tuple[Address, ...], Meta(max_length=WITNESSES_MAX)]
 
 
-class Outcome(IntEnum):
+class SettlementOutcome(IntEnum):
     """What became of a settlement."""
 
     OPEN = 1
@@ -93,7 +93,7 @@ class Settlement(Record, frozen=True):
     prefix = b"\x08"
     named_by = (("id", Digest),)
 
-    outcome: Outcome
+    outcome: SettlementOutcome
     legs: Annotated[tuple[Leg, ...], Meta(max_length=LEGS_MAX)]
     waiting: Annotated[tuple[Address, ...], Meta(max_length=LEGS_MAX + WITNESSES_MAX)]
     """Who has yet to affirm: givers, whose legs are not aside, and witnesses."""
@@ -169,7 +169,7 @@ class SettlementEnded(Event, frozen=True, tag=22):
     """All that waited has been delivered, or given back."""
 
     settlement: Digest
-    outcome: Outcome
+    outcome: SettlementOutcome
 
 
 class ProposeSettlement(Operation, frozen=True, tag=10):
@@ -203,7 +203,13 @@ class ProposeSettlement(Operation, frozen=True, tag=10):
         for leg in self.legs:
             ledger.existing_asset(leg.asset)
         terms = Settlement(
-            Outcome.OPEN, self.legs, waiting, self.witnesses, self.lock, self.until_ms, False
+            SettlementOutcome.OPEN,
+            self.legs,
+            waiting,
+            self.witnesses,
+            self.lock,
+            self.until_ms,
+            False,
         )
         add_settlement(name, terms, ledger)
         proposed = (
@@ -257,7 +263,7 @@ class CancelSettlement(Operation, frozen=True, tag=12):
         parties |= {*terms.witnesses}
         if ledger.time_ms <= terms.until_ms and actor.address not in parties:
             raise NotParty(f"bound until {time_text(terms.until_ms)}")
-        return end_settlement(self.settlement, terms, Outcome.CANCELLED, ledger)
+        return end_settlement(self.settlement, terms, SettlementOutcome.CANCELLED, ledger)
 
 
 def settlement_id(proposer: Address, terms: Operation) -> Digest:
@@ -276,7 +282,7 @@ def add_settlement(name: Digest, terms: Settlement, ledger: Draft) -> None:
 def open_settlement(name: Digest, ledger: Draft) -> Settlement:
     """Return a settlement that is neither delivered nor cancelled; raises SettlementClosed."""
     terms: Settlement | None = ledger.record(Settlement.key(name))
-    if terms is None or terms.outcome is not Outcome.OPEN:
+    if terms is None or terms.outcome is not SettlementOutcome.OPEN:
         raise SettlementClosed(f"settlement {name.hex()} is not open")
     return terms
 
@@ -299,17 +305,17 @@ def _affirm(name: Digest, terms: Settlement, who: Address, ledger: Draft) -> tup
         title = ledger.existing_asset(leg.asset)
         if not {*terms.witnesses, leg.receiver}.issuperset(bound_to(ledger, title, leg.giver)):
             raise ConsentMissing(f"{title.id} is bound to others than receiver and witnesses")
-    return (*events, *end_settlement(name, terms, Outcome.DELIVERED, ledger))
+    return (*events, *end_settlement(name, terms, SettlementOutcome.DELIVERED, ledger))
 
 
 def end_settlement(
-    name: Digest, terms: Settlement, outcome: Outcome, ledger: Draft
+    name: Digest, terms: Settlement, outcome: SettlementOutcome, ledger: Draft
 ) -> tuple[Event, ...]:
     """Move all that is aside to its receivers, or back to its givers."""
     events: list[Event] = [SettlementEnded(name, outcome)]
     for leg in terms.legs:
         if leg.giver not in terms.waiting:
-            to = leg.receiver if outcome is Outcome.DELIVERED else leg.giver
+            to = leg.receiver if outcome is SettlementOutcome.DELIVERED else leg.giver
             credit(ledger, to, leg.asset, leg.amount)
             events.append(Delivered(name, leg.giver, to, leg.asset, leg.amount))
     ledger.put(
@@ -389,7 +395,7 @@ class OrderHold(Operation, frozen=True, tag=20):
         name = settlement_id(actor.address, self)
         legs = (Leg(self.owner, self.beneficiary, self.asset, amount),)
         terms = (legs, (self.second,), (actor.address,), None, self.until_ms, True)
-        add_settlement(name, Settlement(Outcome.OPEN, *terms), ledger)
+        add_settlement(name, Settlement(SettlementOutcome.OPEN, *terms), ledger)
         ordered = HoldOrdered(name, self.owner, actor.address, self.second, self.document)
         return ordered, SetAside(name, self.owner, self.asset, amount)
 

@@ -30,11 +30,11 @@ Name = Annotated[str, Meta(min_length=1, max_length=64)]
 Text = Annotated[str, Meta(min_length=1, max_length=256)]
 
 
-class Table(Struct, frozen=True, forbid_unknown_fields=True):
+class Section(Struct, frozen=True, forbid_unknown_fields=True):
     """A table of the file."""
 
 
-class PeerEntry(Table, frozen=True):
+class PeerEntry(Section, frozen=True):
     """Another node of the network that this node may talk to."""
 
     name: Name
@@ -51,7 +51,7 @@ class PeerEntry(Table, frozen=True):
                 raise ValueError(f"{self.address!r} must look like host:port")
 
 
-class HttpConfig(Table, frozen=True):
+class HttpConfig(Section, frozen=True):
     """Where the HTTP API listens."""
 
     host: Text = "127.0.0.1"
@@ -64,7 +64,7 @@ class HttpConfig(Table, frozen=True):
     """What this node's pages call accounts, by address. Nothing on the chain."""
 
 
-class P2pConfig(Table, frozen=True):
+class P2pConfig(Section, frozen=True):
     """Where other nodes reach this node, and which they are."""
 
     host: Text = "127.0.0.1"
@@ -80,7 +80,7 @@ class P2pConfig(Table, frozen=True):
             names[peer.node_id] = peer.name
 
 
-class ConsensusConfig(Table, frozen=True):
+class ConsensusConfig(Section, frozen=True):
     """Local timing; never influences safety."""
 
     min_block_interval_ms: Annotated[int, Meta(ge=0, le=10_000)] = 50
@@ -89,14 +89,14 @@ class ConsensusConfig(Table, frozen=True):
     """An idle network makes one empty block after this time as a sign of life."""
 
 
-class LogConfig(Table, frozen=True):
+class LogConfig(Section, frozen=True):
     """What is logged and how."""
 
     level: Literal["debug", "info", "warning", "error"] = "info"
     format: Literal["json", "console"] = "json"
 
 
-class KeysConfig(Table, frozen=True):
+class KeysConfig(Section, frozen=True):
     """Files beside the keys, relative to the home."""
 
     passphrase_file: Text | None = None
@@ -105,13 +105,13 @@ class KeysConfig(Table, frozen=True):
     """Dev networks only: with the hex seed of the faucet account's key."""
 
 
-class NameConfig(Table, frozen=True):
+class NameConfig(Section, frozen=True):
     """How this node calls itself in its answers and logs."""
 
     name: Name = "node"
 
 
-class NodeConfig(Table, frozen=True):
+class NodeConfig(Section, frozen=True):
     """All settings of one node."""
 
     node: NameConfig = NameConfig()

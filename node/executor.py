@@ -19,7 +19,7 @@ from consensus.messages import Certificate
 from ledger.errors import InvariantViolation
 from ledger.execution import BlockExecution, BlockOutcome
 from ledger.transaction import DecodedTransaction
-from ledger.validators import Round
+from ledger.validators import RoundNumber
 from node.blocks import PoolBlock
 from node.clock import Stage
 from storage.kv import Batch
@@ -106,7 +106,7 @@ class Executor:
         batch = home.store.batch()
         with self._node.costs.measure("write"):
             home.chain.add_finalized(batch, block.block_hash, block.whole, outcome, certificate)
-            home.votes.prune(batch, Round(header.epoch, header.view))
+            home.votes.prune(batch, RoundNumber(header.epoch, header.view))
         return batch
 
 

@@ -97,7 +97,7 @@ def read_genesis(home: Path) -> Genesis:
         raise HomeError(f"{path}: {error}") from error
 
 
-class Records:
+class Database:
     """A chain in a database, and the state of its head: what a node goes on from."""
 
     def __init__(self, store: KeyValueStore, identity: Digest) -> None:
@@ -157,7 +157,7 @@ class Seat(NamedTuple):
     """Signs its votes."""
 
 
-class OpenHome(Records):
+class OpenHome(Database):
     """Everything a node starts from."""
 
     def __init__(self, path: Path, config: NodeConfig) -> None:
@@ -264,7 +264,7 @@ def successor_of(home: Path, validators: tuple[Validator, ...]) -> Genesis:
     identity = chain_id(genesis)
     with closing(LevelDBStore.open(home / DATA)) as store:
         read_identity(store, identity)
-        found = Records(store, identity)
+        found = Database(store, identity)
         records = ((key, found.state.record(key)) for key in found.state.keys(b""))
         owned = ((key, record) for key, record in records if record is not None)
         return successor(genesis, owned, found.chain.head().header.time_ms, validators)

@@ -52,7 +52,7 @@ class BlockTimes:
 
 
 @dataclass(slots=True)
-class Step:
+class Sample:
     """What became final here in one step, for the plots that people see."""
 
     time_ms: TimeMs
@@ -75,7 +75,7 @@ class Progress:
         """Monotonic time at which :attr:`height` grew for the last time."""
         self._chain = chain
         self._times: OrderedDict[Height, BlockTimes] = OrderedDict()
-        self._steps: deque[Step] = deque(maxlen=POINTS_MAX)
+        self._steps: deque[Sample] = deque(maxlen=POINTS_MAX)
         self._advanced = asyncio.Event()
         """Set, and replaced, when a block is executed."""
         self._settled: WeakValueDictionary[Digest, asyncio.Event] = WeakValueDictionary()
@@ -129,13 +129,13 @@ class Progress:
                 if event is not None:
                     event.set()
 
-    def steps(self, now_ms: TimeMs) -> Sequence[Step]:
+    def steps(self, now_ms: TimeMs) -> Sequence[Sample]:
         """Return the last steps up to now, also those without a block, oldest first."""
         present = TimeMs(now_ms - now_ms % STEP_MS)
         oldest = present - STEP_MS * (POINTS_MAX - 1)
         time_ms = max(self._steps[-1].time_ms + STEP_MS, oldest) if self._steps else present
         for begin_ms in range(time_ms, present + 1, STEP_MS):
-            self._steps.append(Step(TimeMs(begin_ms)))
+            self._steps.append(Sample(TimeMs(begin_ms)))
         return self._steps
 
     async def wait_above(self, height: Height) -> Height:

@@ -167,7 +167,7 @@ class Traffic:
         return max(self.messages.wait_s(now_s), self.bytes.wait_s(now_s))
 
 
-Event = bytes | Message | ChannelError
+ChannelEvent = bytes | Message | ChannelError
 """Bytes to send; a message, of which the peer's hello is the first; a MessageError that refuses one
 message; or any other error, the last event: the connection is over."""
 
@@ -191,9 +191,9 @@ class Connection:
         self._ping_number = 0
         self._ping_sent_s: float | None = None
 
-    def receive(self, data: bytes, now_s: float) -> list[Event]:
+    def receive(self, data: bytes, now_s: float) -> list[ChannelEvent]:
         """Take bytes from the peer, or none to go on after a pause."""
-        events: list[Event] = []
+        events: list[ChannelEvent] = []
         if data:
             self._quiet_heartbeats = 0
             self._parser.feed(data)
@@ -209,7 +209,7 @@ class Connection:
             events += farewell(error)
         return events
 
-    def heartbeat(self, now_s: float, height: int) -> list[Event]:
+    def heartbeat(self, now_s: float, height: int) -> list[ChannelEvent]:
         """Notice silence and send a Ping; to be called every ``heartbeat_s`` while it is up."""
         if self._traffic.pause_s(now_s) > 0:
             self._quiet_heartbeats = 0  # the silence is our own doing
@@ -221,7 +221,7 @@ class Connection:
         self._ping_sent_s = now_s
         return [frame_of(Ping(self._ping_number, height))]
 
-    def _take(self, payload: bytes, now_s: float) -> Event | None:
+    def _take(self, payload: bytes, now_s: float) -> ChannelEvent | None:
         """Take one payload; an error that is raised ends the connection."""
         traffic = self._traffic
         traffic.bytes.take(len(payload), now_s)
@@ -285,7 +285,7 @@ class Connection:
             )
 
 
-def farewell(error: ChannelError) -> list[Event]:
+def farewell(error: ChannelError) -> list[ChannelEvent]:
     """End a conversation, telling the peer why unless it is the one who left."""
     if isinstance(error, PeerLeft):
         return [error]

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final, cast
 from p2p.errors import ChannelError, MessageError
 from p2p.identity import node_id_of
 from p2p.messages import Hello, Priority
-from p2p.protocol import Connection, Event, Limits, Traffic, farewell, frame_of
+from p2p.protocol import ChannelEvent, Connection, Limits, Traffic, farewell, frame_of
 
 if TYPE_CHECKING:
     from p2p.network import Network
@@ -219,7 +219,7 @@ class Channel(asyncio.Protocol):
             self._transport.resume_reading()
             self._converse(b"")
 
-    def _act(self, events: list[Event]) -> None:
+    def _act(self, events: list[ChannelEvent]) -> None:
         for event in events:
             if self.is_closed:
                 return

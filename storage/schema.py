@@ -44,7 +44,7 @@ from consensus.messages import Certificate, Proposal
 from ledger.block import BLOCK_TRANSACTIONS_MAX, Block, Header
 from ledger.state import StateRecord
 from ledger.transaction import Receipt
-from ledger.validators import Round, Validator, Vote, VoteKind
+from ledger.validators import RoundNumber, Validator, Vote, VoteKind
 from ledger.values import ADDRESS_BYTES, UINT64_MAX, Address, Digest, Epoch, Height, View, Wire
 from storage.errors import StoreCorrupt
 from storage.kv import prefix_end
@@ -58,7 +58,7 @@ SCHEMA_VERSION: Final = 5
 """Layout of keys and values; a database with another one is refused."""
 
 IDENTITY_KEY: Final = b"m/identity"
-"""Which chain this is and which database: ``storage.signer.Identity``."""
+"""Which chain this is and which database: ``storage.signer.DatabaseIdentity``."""
 QUARANTINE_KEY: Final = b"m/quarantine"
 """Why this node must not vote yet, as text; absent if it may."""
 HEAD_KEY: Final = b"m/head"
@@ -214,12 +214,12 @@ def decode_location(data: bytes) -> Location:
     return Location(Height(height), index)
 
 
-def encode_round(at: Round, kind: VoteKind | None = None) -> bytes:
+def encode_round(at: RoundNumber, kind: VoteKind | None = None) -> bytes:
     """Return 16 bytes in the order of rounds, and one for a kind of vote."""
     return _ROUND.pack(*at) + (b"" if kind is None else bytes((kind,)))
 
 
-def decode_round(data: bytes) -> Round:
+def decode_round(data: bytes) -> RoundNumber:
     """Read what :func:`encode_round` wrote without a kind."""
     epoch, view = _ROUND.unpack(data)
-    return Round(Epoch(epoch), View(view))
+    return RoundNumber(Epoch(epoch), View(view))

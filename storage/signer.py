@@ -26,7 +26,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from consensus.ports import NO_FLOOR, Restored
-from ledger.validators import Round, VoteKind
+from ledger.validators import RoundNumber, VoteKind
 from ledger.values import Digest, View
 from storage.chain import ChainStore
 from storage.errors import OpenError, StoreCorrupt, WriteError, recovery_command
@@ -126,7 +126,7 @@ class VoteStore:
             nonce=nonce,
         )
 
-    def prune(self, batch: Batch, head: Round) -> None:
+    def prune(self, batch: Batch, head: RoundNumber) -> None:
         """Forget what the block finalised and executed in ``head`` has settled.
 
         Belongs into the batch that puts that block on disk, or into a later one.
@@ -135,13 +135,13 @@ class VoteStore:
         oldest = View(max(head.view - CERTIFICATE_VIEWS_KEPT, 0))
         for table, keys in self._prunable.items():
             kept = View(oldest if table is VIEW_CERTIFICATES else head.view + 1)
-            stop = encode_round(Round(head.epoch, kept))
+            stop = encode_round(RoundNumber(head.epoch, kept))
             for _ in range(PRUNED_MAX):
                 if not keys or keys[0] >= stop:
                     break
                 batch.delete(table.prefix + heappop(keys))
 
-    def _raise_floor(self, batch: Batch, floor: Round) -> None:
+    def _raise_floor(self, batch: Batch, floor: RoundNumber) -> None:
         # Compared with the last batch that was filled, which need not be on disk yet: batches are
         # written in order, so a later one must never carry a lower floor.
         self.sign_floor = max(floor, self.sign_floor)
@@ -150,7 +150,7 @@ class VoteStore:
     def _put(
         self, batch: Batch, table: Table[Any], record: Any, kind: VoteKind | None = None
     ) -> None:
-        key = encode_round(Round(record.epoch, record.view), kind)
+        key = encode_round(RoundNumber(record.epoch, record.view), kind)
         table.put(batch, key, record)
         heappush(self._prunable[table], key)
 
@@ -158,7 +158,7 @@ class VoteStore:
 # --- which database signs here --------------------------------------------------------------------
 
 
-class Identity(Struct, array_like=True, frozen=True):
+class DatabaseIdentity(Struct, array_like=True, frozen=True):
     """First record of a database. ``schema`` stays the first field in every version."""
 
     schema: int
@@ -180,10 +180,12 @@ class _SchemaOnly(Struct, array_like=True, frozen=True):
     schema: int
 
 
-class Session:
+class SignerSession:
     """One run of a node on a database; the only one that counts signing writes."""
 
-    def __init__(self, marker_path: Path, identity: Identity, quarantine: str | None) -> None:
+    def __init__(
+        self, marker_path: Path, identity: DatabaseIdentity, quarantine: str | None
+    ) -> None:
         self._marker_path = marker_path
         self._identity = identity
         self.quarantine = quarantine
@@ -233,7 +235,9 @@ def create_database(
     note(marker_path, identity, is_first=True)
 
 
-def open_database(path: Path, marker_path: Path, chain_id: Digest) -> tuple[LevelDBStore, Session]:
+def open_database(
+    path: Path, marker_path: Path, chain_id: Digest
+) -> tuple[LevelDBStore, SignerSession]:
     """Open the database of a node that starts; errors as those of the two steps."""
     store = LevelDBStore.open(path)
     try:
@@ -245,10 +249,12 @@ def open_database(path: Path, marker_path: Path, chain_id: Digest) -> tuple[Leve
 
 def initialise(
     store: KeyValueStore, chain_id: Digest, genesis: Header, outcome: BlockOutcome, *, rejoin: bool
-) -> Identity:
+) -> DatabaseIdentity:
     """Write the first batch of a new store: its identity together with the genesis block."""
     batch = store.batch()
-    identity = _count(batch, Identity(SCHEMA_VERSION, chain_id, secrets.token_bytes(16), 0), 0)
+    identity = _count(
+        batch, DatabaseIdentity(SCHEMA_VERSION, chain_id, secrets.token_bytes(16), 0), 0
+    )
     if rejoin:
         batch.put(QUARANTINE_KEY, REJOINED.encode())
     ChainStore(store, chain_id).add_genesis(batch, genesis, outcome)
@@ -256,7 +262,7 @@ def initialise(
     return identity
 
 
-def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> Session:
+def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> SignerSession:
     """Check that the database belongs here, count this start, and say whether the node may vote.
 
     The quarantine is recorded before the start is counted, so that it outlives any crash; the sign
@@ -282,10 +288,10 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
     store.write(batch)
     note(marker_path, identity, is_first=True)
     recorded = store.get(QUARANTINE_KEY)
-    return Session(marker_path, identity, None if recorded is None else recorded.decode())
+    return SignerSession(marker_path, identity, None if recorded is None else recorded.decode())
 
 
-def read_identity(store: KeyValueStore, chain_id: Digest) -> Identity:
+def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:
     """Return the identity of a database of this chain; see :func:`begin_session` for errors."""
     data = store.get(IDENTITY_KEY)
     if data is None or store.get(HEAD_KEY) is None:
@@ -300,7 +306,7 @@ def read_identity(store: KeyValueStore, chain_id: Digest) -> Identity:
                 "only. Start the version that wrote it, or give the node a new database that it "
                 "fills from its peers: mbi node init (--rejoin for a validator)",
             )
-        identity = msgspec.msgpack.decode(data, type=Identity)
+        identity = msgspec.msgpack.decode(data, type=DatabaseIdentity)
     except msgspec.MsgspecError as error:
         raise StoreCorrupt(store.path, "the identity record", str(error)) from error
     if identity.chain_id != chain_id:
@@ -312,7 +318,7 @@ def read_identity(store: KeyValueStore, chain_id: Digest) -> Identity:
     return identity
 
 
-def _count(batch: Batch, identity: Identity, signing_writes: int) -> Identity:
+def _count(batch: Batch, identity: DatabaseIdentity, signing_writes: int) -> DatabaseIdentity:
     counted = msgspec.structs.replace(identity, signing_writes=signing_writes)
     batch.put(IDENTITY_KEY, encode(counted))
     return counted
@@ -337,7 +343,7 @@ def read_marker(path: Path) -> Marker | None:
         ) from error
 
 
-def note(path: Path, identity: Identity, *, is_first: bool = False) -> None:
+def note(path: Path, identity: DatabaseIdentity, *, is_first: bool = False) -> None:
     """Write what a database has counted into its marker; it is on disk when this returns.
 
     So is, with ``is_first``, everything that was made beside it, the database among it.
@@ -363,7 +369,7 @@ def note(path: Path, identity: Identity, *, is_first: bool = False) -> None:
         raise WriteError(path, str(error)) from error
 
 
-def reason_for_quarantine(identity: Identity, marker: Marker | None) -> str | None:
+def reason_for_quarantine(identity: DatabaseIdentity, marker: Marker | None) -> str | None:
     """Compare a database with its marker; return why it must not vote yet, None if it may."""
     count = identity.signing_writes
     if marker is None:

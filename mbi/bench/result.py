@@ -66,7 +66,7 @@ class Integrity:
         return "violated" if self.problems else "incomplete" if self.unfinished else "passed"
 
 
-Block = tuple[str, str, list[bytes]]
+BlockSummary = tuple[str, str, list[bytes]]
 """Hash, state root, and transactions."""
 
 
@@ -109,7 +109,7 @@ def _common_height(urls: tuple[str, ...]) -> int:
         time.sleep(POLL_S)
 
 
-def _chain(url: str, first: int, last: int) -> list[Block]:
+def _chain(url: str, first: int, last: int) -> list[BlockSummary]:
     """Return the blocks of the run as a node has them, from the last to the first."""
     client, chain = Client(url), []
     for block in client.items("/v1/blocks", order="desc"):

@@ -45,7 +45,7 @@ HTTP_ACCEPTED: Final = 202
 _HEADER: Final = re.compile(rb"\r\n(content-length|retry-after|connection): *(\w+)")
 
 
-class Answer(NamedTuple):
+class HttpResponse(NamedTuple):
     """What a node says."""
 
     status: int
@@ -57,7 +57,7 @@ class Answer(NamedTuple):
 class Listener(asyncio.Protocol):
     """Puts answers together from what comes over one socket."""
 
-    answer: asyncio.Future[Answer] | None = None
+    answer: asyncio.Future[HttpResponse] | None = None
     is_last = False
     """The server takes no more requests on it."""
     _data = b""
@@ -71,7 +71,7 @@ class Listener(asyncio.Protocol):
         if is_whole and self.answer is not None and not self.answer.done():
             self._data, self.is_last = b"", headers.get(b"connection") == b"close"
             retry_after_s = int(headers.get(b"retry-after", 0))
-            self.answer.set_result(Answer(int(head[9:12]), body, retry_after_s))
+            self.answer.set_result(HttpResponse(int(head[9:12]), body, retry_after_s))
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Tell whoever waits."""
@@ -79,7 +79,7 @@ class Listener(asyncio.Protocol):
             self.answer.set_exception(ConnectionError(exc or "closed, or silent for too long"))
 
 
-class Connection:
+class HttpConnection:
     """The least HTTP that a load generator needs: one request at a time to one node.
 
     An ordinary client library costs more processor time per request than the node that is measured,
@@ -90,7 +90,7 @@ class Connection:
         self._place = urlsplit(url)
         self._transport: asyncio.Transport | None = None
 
-    async def ask(self, path: str, body: bytes = b"") -> Answer:
+    async def ask(self, path: str, body: bytes = b"") -> HttpResponse:
         """POST a body, or GET without one; raises :class:`Unreachable` if no answer comes."""
         place, loop = self._place, asyncio.get_running_loop()
         head = (
@@ -234,8 +234,8 @@ class Bench:
         urls, size = self.target.urls, self.plan.request_size
         path = "/v1/transactions/batch" if size > 1 else "/v1/transactions"
         with (
-            closing(Connection(urls[turn])) as connection,
-            closing(Connection(urls[(turn + 1) % len(urls)])) as spare,
+            closing(HttpConnection(urls[turn])) as connection,
+            closing(HttpConnection(urls[(turn + 1) % len(urls)])) as spare,
         ):
             for index in requests:
                 numbers = range(index * size, min((index + 1) * size, len(self.load.ids)))
@@ -267,7 +267,7 @@ class Bench:
             await self._room.wait()
         return None
 
-    def _note(self, numbers: range, answer: Answer) -> None:
+    def _note(self, numbers: range, answer: HttpResponse) -> None:
         """Take the answer to a request."""
         before = len(self.refused)
         if answer.status not in (HTTP_OK, HTTP_ACCEPTED):
@@ -283,7 +283,7 @@ class Bench:
     async def _watch(self, numbers: dict[bytes, int]) -> None:
         """Follow the chain on the first node, for ever."""
         height = self.first_height
-        with closing(Connection(self.target.urls[0])) as connection:
+        with closing(HttpConnection(self.target.urls[0])) as connection:
             while True:
                 try:
                     answer = await connection.ask(f"/v1/blocks/{height}/ids?timeout=10")

@@ -49,7 +49,7 @@ node_key = "<64 hex digits>\""""
 _file = click.argument("file", type=PATH)
 
 
-class Member(Struct, forbid_unknown_fields=True):
+class MemberFile(Struct, forbid_unknown_fields=True):
     """A member file; what its tables need is checked with the whole genesis."""
 
     organisation: dict[str, Any]
@@ -151,7 +151,7 @@ def _join(members: tuple[Path, ...]) -> tuple[dict[bytes, Record], tuple[Validat
     records: dict[bytes, Record] = {}
     validators: list[Validator] = []
     for path in members:
-        member = checked(read_toml(path), Member, str(path))
+        member = checked(read_toml(path), MemberFile, str(path))
         fields = {"weight": 1, "licences": [], "powers": [], **member.organisation}
         where = f"{path}: organisation"
         admin_key = parse_hex(fields.pop("admin_key", None), f"{where}.admin_key", PUBLIC_KEY_BYTES)

@@ -26,7 +26,7 @@ from mbi.localnet.genesis import DEV_ASSET_DECIMALS
 from mbi.localnet.network import (
     NETWORK_FILE,
     PORT_DEFAULT,
-    Network,
+    LocalNetwork,
     NodeEntry,
     advice,
     demand_free,
@@ -143,7 +143,7 @@ def init(
 
 @localnet.command()
 @network_argument
-def start(session: Session, network: Network) -> None:
+def start(session: Session, network: LocalNetwork) -> None:
     """Start every node that is not running, and wait until all are ready."""
     _start([node for node in network.nodes if not processes.process_of(node)])
     _wait_ready(session, network.nodes)
@@ -152,7 +152,7 @@ def start(session: Session, network: Network) -> None:
 
 @localnet.command()
 @network_argument
-def stop(session: Session, network: Network) -> None:
+def stop(session: Session, network: LocalNetwork) -> None:
     """Stop every node."""
     running = [node.name for node in network.nodes if processes.process_of(node)]
     killed = _stop(session, network.nodes)
@@ -162,7 +162,7 @@ def stop(session: Session, network: Network) -> None:
 @localnet.command()
 @network_argument
 @click.option("--watch", is_flag=True, help="Show it again every second until Ctrl-C.")
-def status(session: Session, network: Network, watch: bool) -> None:
+def status(session: Session, network: LocalNetwork, watch: bool) -> None:
     """Show every node: state, process and height."""
     while watch:
         click.clear()
@@ -175,7 +175,7 @@ def status(session: Session, network: Network, watch: bool) -> None:
 @node_argument
 @click.option("-f", "--follow", is_flag=True, help="Go on until Ctrl-C.")
 @click.option("--lines", default=LOG_LINES, help="How many of the last lines.")
-def logs(session: Session, name: str, network: Network, follow: bool, lines: int) -> None:
+def logs(session: Session, name: str, network: LocalNetwork, follow: bool, lines: int) -> None:
     r"""Print the log of a node.
 
     \b
@@ -199,7 +199,7 @@ def logs(session: Session, name: str, network: Network, follow: bool, lines: int
 @localnet.command()
 @network_argument
 @click.option("--yes", is_flag=True, help="Do not ask.")
-def reset(session: Session, network: Network, yes: bool) -> None:
+def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
     """Stop the network and delete its chain; genesis, keys and ports stay."""
     if not yes and not session.output.is_json:
         click.confirm(f"Delete the chain of {network.directory}?", abort=True, err=True)
@@ -218,21 +218,21 @@ def one_node() -> None:
 
 @one_node.command("stop")
 @node_argument
-def node_stop(session: Session, name: str, network: Network) -> None:
+def node_stop(session: Session, name: str, network: LocalNetwork) -> None:
     """Stop one node."""
     _halt(session, network.node(name), "stopped")
 
 
 @one_node.command("kill")
 @node_argument
-def node_kill(session: Session, name: str, network: Network) -> None:
+def node_kill(session: Session, name: str, network: LocalNetwork) -> None:
     """Kill one node without warning (SIGKILL)."""
     _halt(session, network.node(name), "killed")
 
 
 @one_node.command("pause")
 @node_argument
-def node_pause(session: Session, name: str, network: Network) -> None:
+def node_pause(session: Session, name: str, network: LocalNetwork) -> None:
     """Freeze one node (SIGSTOP); `node start` lets it go on."""
     _halt(session, network.node(name), "paused")
 
@@ -254,7 +254,7 @@ def _halt(session: Session, node: NodeEntry, state: Literal["stopped", "killed",
 @one_node.command("start")
 @node_argument
 @click.option("--no-wait", is_flag=True, help="Do not wait until it is ready.")
-def node_start(session: Session, name: str, network: Network, no_wait: bool) -> None:
+def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool) -> None:
     """Start one node, or let a paused one go on, and wait until it is ready."""
     node = network.node(name)
     process, state = processes.process_of(node), processes.state_of(node)
@@ -271,7 +271,7 @@ def node_start(session: Session, name: str, network: Network, no_wait: bool) -> 
 
 @one_node.command("add")
 @node_argument
-def node_add(session: Session, name: str, network: Network) -> None:
+def node_add(session: Session, name: str, network: LocalNetwork) -> None:
     r"""Add a node with keys of its own, and start it; for development only.
 
     It observes until the validators let it join (mbi network). In production an
@@ -308,7 +308,9 @@ def _stop(session: Session, nodes: Sequence[NodeEntry]) -> list[str]:
     return killed
 
 
-def _show(session: Session, network: Network, tell: Callable[[Any], None] | None = None) -> None:
+def _show(
+    session: Session, network: LocalNetwork, tell: Callable[[Any], None] | None = None
+) -> None:
     reports = processes.report_all(network.nodes)
     directory = str(network.directory)
     document = {"chain_id": network.chain_id, "directory": directory, "nodes": reports}
@@ -387,7 +389,7 @@ def _end_by_signal() -> None:
 
 
 def _report_deaths(
-    output: Output, network: Network, children: dict[str, subprocess.Popen[bytes]]
+    output: Output, network: LocalNetwork, children: dict[str, subprocess.Popen[bytes]]
 ) -> None:
     """Tell about nodes that end, until we are interrupted; the others go on."""
     while True:
@@ -400,7 +402,7 @@ def _report_deaths(
         time.sleep(FOLLOW_S)
 
 
-def _banner(output: Output, network: Network) -> None:
+def _banner(output: Output, network: LocalNetwork) -> None:
     size = [node.chamber for node in network.nodes].count
     quorum = quorum_text(size("government"), size("commercial"))
     output.text("MBI development network is ready", "bold green")

@@ -31,7 +31,7 @@ from ledger.validators import Chamber, Validator, ValidatorSet
 from ledger.values import DAY_MS, WEIGHT_MAX, PublicKey, TimeMs, Wire, parse_address, time_text
 from mbi.cli.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session, read_file
 from mbi.cli.node import node_key
-from mbi.cli.tx import Draft, send, sending_options
+from mbi.cli.tx import UnsignedTransaction, send, sending_options
 from mbi.client import Client, Json
 from mbi.errors import UsageError, command
 from node.config import NodeConfig, load_config
@@ -146,7 +146,7 @@ def submit(session: Session, /, file: Path, **sending: Any) -> None:
     if not found.signatures:
         raise UsageError(f"nobody has signed {file} yet; each validator does: mbi network approve")
     operation = ChangeNetwork(None, found.number, found.until_ms, found.change, found.signatures)
-    send(session, Draft((operation,)), **sending, is_checked=True)
+    send(session, UnsignedTransaction((operation,)), **sending, is_checked=True)
 
 
 # --- What is wanted -------------------------------------------------------------------------------

@@ -61,7 +61,7 @@ _LEFT_OUT: Final = {
 S = TypeVar("S", bound=Wire)
 
 
-class Draft(Wire, frozen=True):
+class UnsignedTransaction(Wire, frozen=True):
     """What is to be signed."""
 
     operations: Annotated[tuple[AnyOperation, ...], Meta(min_length=1, max_length=OPERATIONS_MAX)]
@@ -249,7 +249,7 @@ def _send_one(session: Session, operation: Operation, **sending: Any) -> None:
       mbi tx op transfer --from alice --to bob --asset issuer/MYR --amount 100 --wait
       mbi tx op set_status --from issuer --account mbi1... --status suspended
     """
-    send(session, Draft((operation,)), **sending)
+    send(session, UnsignedTransaction((operation,)), **sending)
 
 
 def _build_one(
@@ -269,19 +269,21 @@ def _build_one(
     """
     account = parse_address(session.address(sender)) if sender else None
     _note_settlement(session, operation, account)
-    draft = Draft((operation,), memo, account)
+    draft = UnsignedTransaction((operation,), memo, account)
     if add_to is None:
         _write(session, to_json(draft), out)
         return
     with add_to.open("rb") as file:
         earlier = _load(file)
-    if not isinstance(earlier, Draft):
+    if not isinstance(earlier, UnsignedTransaction):
         raise UsageError(f"{add_to} is signed already; nothing can be added")
     if len(earlier.operations) == OPERATIONS_MAX:
         raise UsageError(f"{add_to} is full with {OPERATIONS_MAX} operations; begin another draft")
     if account not in (None, earlier.sender):
         raise UsageError(f"{add_to} has another sender; name who acts here with --source")
-    draft = Draft((*earlier.operations, operation), memo or earlier.memo, earlier.sender)
+    draft = UnsignedTransaction(
+        (*earlier.operations, operation), memo or earlier.memo, earlier.sender
+    )
     add_to.write_text(json.dumps(to_json(draft), indent=2, ensure_ascii=False) + "\n")
     session.output.answer({"file": str(add_to)}, f"added to {add_to}")
 
@@ -321,7 +323,7 @@ def sign(
     """
     found, identity = _load(file), _chain(session, chain_id)
     keys = [session.keys.open(name) for name in signers]
-    if isinstance(found, Draft):
+    if isinstance(found, UnsignedTransaction):
         others = [PublicKey(parse_hex(text, "--cosigner", PUBLIC_KEY_BYTES)) for text in cosigners]
         wallet = Wallet(identity, keys, found.sender)
         signed = wallet.sign(found.operations, found.memo or "", cosigners=others)
@@ -344,7 +346,7 @@ def submit(session: Session, /, file: BinaryIO, **sending: Any) -> None:
       mbi tx submit draft.json --from alice
     """
     found = _load(file)
-    if isinstance(found, Draft):
+    if isinstance(found, UnsignedTransaction):
         send(session, found, **sending)
     elif sending["signers"]:
         raise UsageError(f"{file.name} is signed already; add signatures with: mbi tx sign")
@@ -391,20 +393,20 @@ def wait_final(session: Session, transaction_id: str) -> None:
     _show(session, session.client().wait_final(transaction_id, limit_s, _telling(session)))
 
 
-def _load(file: BinaryIO) -> Draft | bytes:
+def _load(file: BinaryIO) -> UnsignedTransaction | bytes:
     """Return the draft or the signed bytes in a file."""
     try:
         document = load_json(file.read(FILE_BYTES_MAX + 1), FILE_BYTES_MAX)
         if isinstance(document, dict) and document.keys() == {"tx"}:
             return bytes.fromhex(document["tx"])
-        return from_json(Draft, document)
+        return from_json(UnsignedTransaction, document)
     except (LedgerError, TypeError, ValueError) as error:
         raise UsageError(f"{file.name}: {error}") from error
 
 
 def _load_signed(file: BinaryIO) -> bytes:
     wire = _load(file)
-    if isinstance(wire, Draft):
+    if isinstance(wire, UnsignedTransaction):
         sign_it = f"{command('tx', 'sign', file.name)} --from KEY"
         raise UsageError(f"{file.name} is a draft; sign it first: {sign_it}")
     return wire
@@ -426,7 +428,7 @@ def _write(session: Session, document: Json, out: Path | None) -> None:
 
 def send(
     session: Session,
-    draft: Draft,
+    draft: UnsignedTransaction,
     *,
     signers: tuple[str, ...],
     memo: str | None,

@@ -42,7 +42,7 @@ from mbi.localnet.network import (
     NETWORK_FILE,
     PORT_STEP,
     FundedAccount,
-    Network,
+    LocalNetwork,
     NodeEntry,
     load_network,
     place,
@@ -61,7 +61,7 @@ CLOCK_TOLERANCE: Final = timedelta(days=1)
 """A certificate is valid from the day before, so a skewed clock does not refuse a new one."""
 
 
-def build_network(directory: Path, nodes: Sequence[NodeEntry], seed: str | None) -> Network:
+def build_network(directory: Path, nodes: Sequence[NodeEntry], seed: str | None) -> LocalNetwork:
     """Write a new network into ``directory`` and create the nodes' databases.
 
     Raises :class:`UsageError` if the directory is not empty: keys and chains are never overwritten.
@@ -75,7 +75,7 @@ def build_network(directory: Path, nodes: Sequence[NodeEntry], seed: str | None)
         )
     source = KeySource(seed)
     genesis = dev_genesis(nodes, source)
-    network = Network(
+    network = LocalNetwork(
         chain_id=chain_id(genesis).hex(),
         genesis_hash=genesis_hash(genesis).hex(),
         accounts=tuple(
@@ -120,7 +120,9 @@ def build_network(directory: Path, nodes: Sequence[NodeEntry], seed: str | None)
     return network
 
 
-def keep_or_build_network(directory: Path, nodes: Sequence[NodeEntry], seed: str | None) -> Network:
+def keep_or_build_network(
+    directory: Path, nodes: Sequence[NodeEntry], seed: str | None
+) -> LocalNetwork:
     """Return the network in ``directory`` if it has these nodes; build it if there is none.
 
     For a service that runs before each start of the nodes. Raises :class:`UsageError` if the
@@ -138,7 +140,7 @@ def keep_or_build_network(directory: Path, nodes: Sequence[NodeEntry], seed: str
     return network
 
 
-def reset_network(network: Network) -> None:
+def reset_network(network: LocalNetwork) -> None:
     """Delete every chain and log, and create empty databases; the nodes must be stopped."""
     for node in network.nodes:
         shutil.rmtree(node.home_path / "data", ignore_errors=True)
@@ -147,7 +149,7 @@ def reset_network(network: Network) -> None:
         init_home(node.home_path, rejoin=False)
 
 
-def add_node(network: Network, name: str) -> tuple[Network, NodeEntry]:
+def add_node(network: LocalNetwork, name: str) -> tuple[LocalNetwork, NodeEntry]:
     """Lay out one more node, make its database, and tell the others; return the larger network.
 
     It has a consensus key, and observes until a validator set names it. It is not started.
@@ -198,7 +200,7 @@ def make_certificate(authority_seed: bytes, node: str = "", node_seed: bytes = b
     )
 
 
-def _save(network: Network) -> None:
+def _save(network: LocalNetwork) -> None:
     content = json.dumps(network.to_json({}), indent=2) + "\n"
     replace_private_file(network.directory / NETWORK_FILE, content.encode())
 
@@ -207,7 +209,7 @@ def _home(directory: Path, name: str) -> str:
     return str((directory / "nodes" / name).resolve())
 
 
-def _further_node(network: Network, name: str) -> NodeEntry:
+def _further_node(network: LocalNetwork, name: str) -> NodeEntry:
     if not _NAME.fullmatch(name):
         raise UsageError(
             f"node name {name[:80]!r}: expected a lower-case letter, then up to 31 lower-case "
@@ -227,7 +229,7 @@ def _node_id(node: NodeEntry) -> str:
     return SigningKey.from_seed(seed).public_key.hex()
 
 
-def _write_home(network: Network, node: NodeEntry, node_seed: bytes) -> None:
+def _write_home(network: LocalNetwork, node: NodeEntry, node_seed: bytes) -> None:
     """Write the genesis, and what the node's channels need."""
     keys, authority = node.home_path / "keys", network.directory / "ca"
     keys.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -27,7 +27,7 @@ from msgspec import Struct
 
 from mbi.errors import UsageError, command
 
-Chamber = Literal["government", "commercial"]
+ChamberName = Literal["government", "commercial"]
 
 LOOPBACK: Final = "127.0.0.1"
 """Networks on one machine listen here only."""
@@ -48,7 +48,7 @@ class NodeEntry(Struct, frozen=True):
 
     name: str
     role: Literal["validator", "observer"]
-    chamber: Chamber | None
+    chamber: ChamberName | None
     """None for an observer."""
     http: str
     """Base URL of the HTTP API."""
@@ -103,7 +103,7 @@ class FundedAccount(Struct, frozen=True):
         return f"FundedAccount({self.name}, {self.address}, {self.asset} {self.balance})"
 
 
-class Network(Struct, frozen=True):
+class LocalNetwork(Struct, frozen=True):
     """A local network as it lies on disk."""
 
     chain_id: str
@@ -157,7 +157,7 @@ def plan(
     _demand("--government", government, least, most)
     # There is room for further nodes.
     _demand("--port", port, PORT_MIN, PORT_MAX - PORT_STEP * (validators + observers + KIND_MAX))
-    seats: list[tuple[str, Chamber | None]] = []
+    seats: list[tuple[str, ChamberName | None]] = []
     for number in range(1, KIND_MAX + 1):
         if number <= government:
             seats.append((f"gov-{number}", "government"))
@@ -172,7 +172,7 @@ def plan(
     )
 
 
-def place(name: str, chamber: Chamber | None, host: str, port: int) -> NodeEntry:
+def place(name: str, chamber: ChamberName | None, host: str, port: int) -> NodeEntry:
     """Return a node that listens on a port for other nodes, and on the next for HTTP."""
     role: Literal["validator", "observer"] = "validator" if chamber else "observer"
     return NodeEntry(name, role, chamber, f"http://{host}:{port + 1}", f"{host}:{port}")
@@ -239,11 +239,11 @@ def demand_free(nodes: Iterable[NodeEntry]) -> None:
         )
 
 
-def load_network(directory: Path) -> Network:
+def load_network(directory: Path) -> LocalNetwork:
     """Read ``network.json``; raises :class:`UsageError` saying how to make one."""
     path = directory / NETWORK_FILE
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Network)
+        return msgspec.json.decode(path.read_bytes(), type=LocalNetwork)
     except FileNotFoundError as error:
         raise UsageError(
             f"{directory} holds no local network; make one with: "

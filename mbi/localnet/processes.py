@@ -38,7 +38,7 @@ PROGRAM: Final = (sys.executable, "-m", "node")
 EXIT_WITH_PARENT: Final = "MBI_EXIT_WITH_PARENT"
 """Set to 1, a node ends when the process that started it is gone: no orphans."""
 
-State = Literal["running", "paused", "crashed", "stopped"]
+ProcessState = Literal["running", "paused", "crashed", "stopped"]
 
 
 def child_environment(*, exit_with_parent: bool) -> dict[str, str]:
@@ -112,7 +112,7 @@ def process_of(node: NodeEntry) -> psutil.Process | None:
         return None
 
 
-def state_of(node: NodeEntry) -> State:
+def state_of(node: NodeEntry) -> ProcessState:
     """Look at the pid file and the process."""
     process = process_of(node)
     if process is None:

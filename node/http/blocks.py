@@ -28,11 +28,11 @@ from node.http.transactions import (
 )
 from node.http.web import (
     MSGPACK_TYPE,
-    Answer,
+    Document,
     Page,
     PageRequest,
+    Parser,
     Seconds,
-    Text,
     get,
     position,
     read_position,
@@ -50,11 +50,11 @@ def _block_reference(text: str) -> int | Digest | None:
 
 
 BlockReference = Annotated[
-    int | Digest | None, Text(_block_reference, "A height, the hash of a block, or latest.")
+    int | Digest | None, Parser(_block_reference, "A height, the hash of a block, or latest.")
 ]
 
 
-class Block(Answer):
+class Block(Document):
     """A final block, executed by this node."""
 
     height: Height
@@ -73,7 +73,7 @@ class Block(Answer):
     """Of the state after this block; a later header certifies it."""
 
 
-class Signer(Answer):
+class Signer(Document):
     """A validator, and its signature if it is in the certificate."""
 
     name: str
@@ -85,7 +85,7 @@ class Signer(Answer):
     signature: str | None
 
 
-class Certificate(Answer):
+class Certificate(Document):
     """Proof that a block is final: signatures of a quorum of the epoch's validators."""
 
     height: Height
@@ -217,7 +217,7 @@ async def block_transactions(
     return Page(items, position(seen) if seen < count else None)
 
 
-class BlockIds(Answer):
+class BlockIds(Document):
     """What became final in a block."""
 
     height: Height
@@ -244,7 +244,7 @@ async def block_ids(
     return BlockIds(height=found.height, time_ms=time_ms, ids=tuple(ids))
 
 
-class Epoch(Answer):
+class Epoch(Document):
     """A set of validators, and when it began to vote."""
 
     epoch: int
@@ -280,7 +280,7 @@ def _state_key(text: str) -> bytes:
 
 
 StateKey = Annotated[
-    bytes, Text(_state_key, "Key of the state in hex: a byte for the kind, an id.")
+    bytes, Parser(_state_key, "Key of the state in hex: a byte for the kind, an id.")
 ]
 
 

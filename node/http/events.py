@@ -22,7 +22,7 @@ from node.http.blocks import Block, block_of
 from node.http.problems import DATA_HEADERS, InvalidCursor, TooManyStreams
 from node.http.status import Consensus, consensus
 from node.http.transactions import Transaction, final_transactions
-from node.http.web import Text, get, writer_of
+from node.http.web import Parser, get, writer_of
 from node.node import Node
 
 STREAMS_MAX: Final = 200
@@ -62,7 +62,7 @@ class Position(NamedTuple):
         return "-".join(str(part) for part in self if part != BEFORE)
 
 
-class Item(NamedTuple):
+class FeedItem(NamedTuple):
     """One thing that happened."""
 
     position: Position
@@ -86,8 +86,8 @@ def _topics(text: str) -> frozenset[str]:
     return topics
 
 
-Cursor = Annotated[Position, Text(_position, "Resume after this place, on any node.")]
-Topics = Annotated[frozenset[str], Text(_topics, f"Separated by commas: {TOPICS}.")]
+Cursor = Annotated[Position, Parser(_position, "Resume after this place, on any node.")]
+Topics = Annotated[frozenset[str], Parser(_topics, f"Separated by commas: {TOPICS}.")]
 
 
 @get("/v1/events", media_type="text/event-stream")
@@ -170,11 +170,11 @@ class Feed:
     def __init__(self, node: Node) -> None:
         self.streams: set[asyncio.Task[Any]] = set()
         self._node = node
-        self._made: OrderedDict[int, list[Item]] = OrderedDict()
+        self._made: OrderedDict[int, list[FeedItem]] = OrderedDict()
         self._bytes = 0
         self._making = asyncio.Lock()
 
-    async def items(self, height: int) -> list[Item]:
+    async def items(self, height: int) -> list[FeedItem]:
         """Return what happened in a block: the block, then each transaction and its events."""
         async with self._making:
             found = self._made.get(height)
@@ -185,7 +185,7 @@ class Feed:
                     self._bytes -= _size(self._made.popitem(last=False)[1])
         return found
 
-    async def _make(self, height: Height) -> list[Item]:
+    async def _make(self, height: Height) -> list[FeedItem]:
         node = self._node
         made, size = [block_item(node, height)], 0
         count = node.chain.require_executed(height).header.transaction_count
@@ -199,17 +199,17 @@ class Feed:
         return made
 
 
-def _size(items: list[Item]) -> int:
+def _size(items: list[FeedItem]) -> int:
     return sum(len(item.text) for item in items)
 
 
-def block_item(node: Node, height: Height) -> Item:
+def block_item(node: Node, height: Height) -> FeedItem:
     """Return a block as an item."""
     shown = writer_of(Block)(block_of(node, node.chain.require_executed(height)))
     return _item(Position(height), "block", {"blocks"}, shown)
 
 
-def _transaction_items(place: Position, found: Transaction) -> Iterator[Item]:
+def _transaction_items(place: Position, found: Transaction) -> Iterator[FeedItem]:
     """Yield a transaction, then its events."""
     shown = writer_of(Transaction)(found)
     id = shown["id"]
@@ -221,7 +221,7 @@ def _transaction_items(place: Position, found: Transaction) -> Iterator[Item]:
         yield _item(place._replace(event=number), name, topics, {"transaction": id, **fields})
 
 
-def _item(position: Position, kind: str, topics: set[str], value: dict[str, Any]) -> Item:
+def _item(position: Position, kind: str, topics: set[str], value: dict[str, Any]) -> FeedItem:
     data = encode(value)
     text = b"id: %s\nevent: %s\ndata: %s\n\n" % (str(position).encode(), kind.encode(), data)
-    return Item(position, frozenset(topics), text)
+    return FeedItem(position, frozenset(topics), text)

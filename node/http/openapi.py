@@ -31,12 +31,12 @@ from node.http.web import (
     PAGE_PARAMETERS,
     ROUTES,
     VERSION,
-    Answer,
+    Document,
     Named,
     Page,
+    Parser,
     Reply,
     Route,
-    Text,
     get,
     reader_of,
 )
@@ -103,7 +103,7 @@ class Schemas:
         """Return the schema of a type's JSON form."""
         origin, parts = get_origin(annotation), get_args(annotation)
         if origin is Annotated:
-            is_text = isinstance(parts[1], Text) and parts[0] is not float
+            is_text = isinstance(parts[1], Parser) and parts[0] is not float
             return self.of(str if is_text else parts[0])
         if annotation in _PLAIN:
             return _PLAIN[annotation][1]
@@ -141,7 +141,7 @@ class Schemas:
             properties[field] = self.of(kind) | _described(field_text(structure, field))
         # An answer always has all of its fields; who asks may leave some out.
         required = list(properties)
-        if not issubclass(structure, Answer | Wire):
+        if not issubclass(structure, Document | Wire):
             required = [one.name for one in fields(structure) if one.required]
         schema = {"type": "object", "description": description_of(structure)}
         return self._named(name, {**schema, "properties": properties, "required": required})
@@ -250,7 +250,7 @@ async def openapi(node: Node) -> web.Response:
 # --- The wire form --------------------------------------------------------------------------------
 
 
-class Field(Answer):
+class Field(Document):
     """One element of an array."""
 
     name: str
@@ -262,7 +262,7 @@ class Field(Answer):
     description: str
 
 
-class Kind(Answer):
+class Kind(Document):
     """One operation, event or record."""
 
     tag: int
@@ -271,7 +271,7 @@ class Kind(Answer):
     fields: tuple[Field, ...]
 
 
-class WireSchema(Answer):
+class WireSchema(Document):
     """Everything that transactions, receipts and the state are made of, by name."""
 
     operations: dict[str, Kind]

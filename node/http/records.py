@@ -47,7 +47,7 @@ from node.http.transactions import (
 )
 from node.http.web import (
     PAGE_ITEMS_MAX,
-    Answer,
+    Document,
     Named,
     Page,
     PageRequest,
@@ -68,7 +68,7 @@ FOUND_MAX: Final = 8
 # --- Accounts -------------------------------------------------------------------------------------
 
 
-class Balance(Answer):
+class Balance(Document):
     """What an account holds of one asset."""
 
     asset: str
@@ -81,7 +81,7 @@ class Balance(Answer):
     """The issuer lets the account hold it now, where that is asked for."""
 
 
-class Aside(Answer):
+class Aside(Document):
     """Value of an account that waits in a settlement or court order."""
 
     settlement: Digest
@@ -92,7 +92,7 @@ class Aside(Answer):
     until_ms: TimeMs
 
 
-class AccountDetail(Answer):
+class AccountDetail(Document):
     """An account and what it holds."""
 
     address: Address
@@ -325,7 +325,7 @@ async def holders(node: Node, id: str, page: PageRequest) -> Page[Holder]:
     return Page(items, None)
 
 
-class AssetDetail(Answer):
+class AssetDetail(Document):
     """An asset or a title, with who is named in it."""
 
     asset: Asset
@@ -386,7 +386,7 @@ async def organisation_accounts(node: Node, id: str, page: PageRequest) -> Page[
     return Page([one for one in found.items if one.organisation == id], found.last)
 
 
-class SettlementDetail(Answer):
+class SettlementDetail(Document):
     """A settlement, with who takes part."""
 
     settlement: Named[Settlement]
@@ -431,7 +431,7 @@ async def orders(node: Node, page: PageRequest) -> Page[Ordering]:
 # --- Search ---------------------------------------------------------------------------------------
 
 
-class Found(Answer):
+class Found(Document):
     """Something whose name, id or number begins with what was searched for."""
 
     kind: str

@@ -14,14 +14,14 @@ from node import mempool as limits
 from node.clock import now_ms
 from node.http.problems import DATA_HEADERS, NotFound, NotReady
 from node.http.transactions import name_of_organisation
-from node.http.web import VERSION, Answer, get
+from node.http.web import VERSION, Document, get
 from node.node import Node
 from node.progress import STEP_MS, Check, reason_of
 
 # --- This node ------------------------------------------------------------------------------------
 
 
-class Status(Answer):
+class Status(Document):
     """Who this node is and where it stands."""
 
     name: str
@@ -76,7 +76,7 @@ async def genesis(node: Node) -> dict[str, Any]:
     return web.FileResponse(node.home.path / "genesis.json", headers=DATA_HEADERS)  # type: ignore[return-value]
 
 
-class Ready(Answer):
+class Ready(Document):
     """Every condition, all of them kept."""
 
     ready: bool
@@ -106,7 +106,7 @@ async def metrics(node: Node) -> web.Response:
     return web.Response(body=node.metrics.exposition(), headers=headers)
 
 
-class Mempool(Answer):
+class Mempool(Document):
     """What waits for a block on this node."""
 
     transactions: int
@@ -136,7 +136,7 @@ async def mempool(node: Node) -> Mempool:
     )
 
 
-class Peer(Answer):
+class Peer(Document):
     """Another node, and why it cannot be reached."""
 
     name: str
@@ -175,7 +175,7 @@ async def peers(node: Node) -> dict[str, list[Peer]]:
 # --- Who runs the network -------------------------------------------------------------------------
 
 
-class Member(Answer):
+class Member(Document):
     """A validator, and what this node has seen of it since it started."""
 
     index: int
@@ -196,7 +196,7 @@ class Member(Answer):
     """Views that it should have led, and that were skipped."""
 
 
-class Rule(Answer):
+class Rule(Document):
     """One part of the quorum rule."""
 
     present: int
@@ -204,7 +204,7 @@ class Rule(Answer):
     needed: int
 
 
-class Quorum(Answer):
+class Quorum(Document):
     """More than two thirds of all, and at least half of each chamber."""
 
     all: Rule
@@ -212,7 +212,7 @@ class Quorum(Answer):
     commercial: Rule
 
 
-class Consensus(Answer):
+class Consensus(Document):
     """How the network is, as this node sees it."""
 
     state: Literal["finalising", "ready", "catching_up", "halted", "clock_wrong"]
@@ -323,7 +323,7 @@ async def parameters(node: Node) -> Parameters:
     return node.state.parameters
 
 
-class Equivocation(Answer):
+class Equivocation(Document):
     """Two votes of one validator that an honest one never signs together."""
 
     validator: Validator
@@ -343,7 +343,7 @@ async def evidence(node: Node) -> dict[str, list[Equivocation]]:
 # --- Figures over time ----------------------------------------------------------------------------
 
 
-class Point(Answer):
+class Point(Document):
     """What became final in five seconds."""
 
     time_ms: TimeMs
@@ -355,7 +355,7 @@ class Point(Answer):
     """Mean time from a transaction's arrival at this node to its execution."""
 
 
-class Statistics(Answer):
+class Statistics(Document):
     """Five minutes of figures, as this node saw them."""
 
     pending: int

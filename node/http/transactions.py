@@ -58,8 +58,8 @@ from node.http.web import (
     JSON_TYPE,
     MSGPACK_TYPE,
     PAGE_ITEMS,
-    Answer,
     Body,
+    Document,
     Page,
     PageRequest,
     Reply,
@@ -89,16 +89,16 @@ SCAN_BLOCKS_MAX: Final = 256
 PAGE_BYTES: Final = 64 * 1024
 """Operations and events, as on the wire, after which a page ends early: up to 0.1 s of work."""
 
-Status = Literal["pending", "finalized", "failed", "rejected", "expired", "unknown"]
+TransactionStatus = Literal["pending", "finalized", "failed", "rejected", "expired", "unknown"]
 """failed: final, but without effect. expired: a final block is past its end, so it is dead."""
 
 
-class Outcome(Answer):
+class Outcome(Document):
     """What this node knows of a transaction."""
 
     id: Digest | None
     """None if the bytes are no transaction."""
-    status: Status
+    status: TransactionStatus
     code: str | None = None
     """Why it failed or was rejected; explained at /problems/CODE."""
     detail: str | None = None
@@ -111,7 +111,7 @@ class Outcome(Answer):
     """Set if it was refused for now: send the same bytes again then."""
 
 
-class BalanceChange(Answer):
+class BalanceChange(Document):
     """What a transaction did to one holding."""
 
     account: Address
@@ -120,7 +120,7 @@ class BalanceChange(Answer):
     """Minor units with their sign, as a decimal string."""
 
 
-class Party(Answer):
+class Party(Document):
     """An account that a transaction names."""
 
     organisation: str
@@ -151,7 +151,7 @@ class Transaction(Outcome):
     """Places after the point in amounts of the assets that it names."""
 
 
-class Times(Answer):
+class Times(Document):
     """When this node saw each stage."""
 
     received_ms: TimeMs | None = None
@@ -413,7 +413,7 @@ async def submit_batch(node: Node, body: list[bytes]) -> Reply[dict[str, list[Ou
     return Reply({"items": items}, 200, **headers)
 
 
-class Simulation(Answer):
+class Simulation(Document):
     """What execution would answer now."""
 
     height: Height
@@ -505,7 +505,7 @@ class GiftRequest(Struct):
     """The first asset of the network if not given."""
 
 
-class Gift(Answer):
+class Gift(Document):
     """What the faucet gave."""
 
     address: Address
@@ -548,7 +548,7 @@ async def faucet(node: Node, body: GiftRequest) -> Gift:
     return Gift(address=address, asset=asset, amount=body.amount, outcome=outcome)
 
 
-class Known(Answer):
+class Known(Document):
     """An account whose key everybody may use."""
 
     name: str

@@ -67,13 +67,13 @@ PAGE_PARAMETERS: Final = {
 """What every list takes."""
 
 T = TypeVar("T")
-Handler = Callable[..., Awaitable[Any]]
-H = TypeVar("H", bound=Handler)
+RouteFunction = Callable[..., Awaitable[Any]]
+H = TypeVar("H", bound=RouteFunction)
 NODE: Final = web.AppKey[Any]("node")
 """The running node, in the application that serves it."""
 
 
-class Answer(Struct, kw_only=True):
+class Document(Struct, kw_only=True):
     """Base of what only the interface knows; a docstring under each field describes it."""
 
     @classmethod
@@ -126,7 +126,7 @@ class Reply(web.Response, Generic[T]):
         super().__init__(body=body, status=status, content_type=JSON_TYPE, headers=headers)
 
 
-class Text(NamedTuple):
+class Parser(NamedTuple):
     """Reads a parameter; beside the type in ``Annotated`` if that is no plain value."""
 
     parse: Callable[[str], Any]
@@ -164,20 +164,20 @@ def _plain(text: str) -> str:
     return text
 
 
-def reader_of(annotation: Any) -> Text:
+def reader_of(annotation: Any) -> Parser:
     """Return what reads the text of a parameter of this type."""
     if get_origin(annotation) is Annotated:
         kind, extra = get_args(annotation)
-        return extra if isinstance(extra, Text) else reader_of(kind)
+        return extra if isinstance(extra, Parser) else reader_of(kind)
     if get_origin(annotation) is Literal:
-        return Text(partial(_one_of, get_args(annotation)))
+        return Parser(partial(_one_of, get_args(annotation)))
     if annotation is Address:
-        return Text(parse_address)
+        return Parser(parse_address)
     if annotation is Digest:
-        return Text(lambda text: parse_hex(text, "a hash", DIGEST_BYTES))
+        return Parser(lambda text: parse_hex(text, "a hash", DIGEST_BYTES))
     if annotation is str:
-        return Text(_plain)
-    return Text(lambda text: parse_decimal(text, "a number", 0, AMOUNT_MAX))  # heights, times
+        return Parser(_plain)
+    return Parser(lambda text: parse_decimal(text, "a number", 0, AMOUNT_MAX))  # heights, times
 
 
 def _seconds(text: str) -> float:
@@ -186,7 +186,7 @@ def _seconds(text: str) -> float:
     return float(text)
 
 
-Seconds = Annotated[float, Text(_seconds, "Seconds.")]
+Seconds = Annotated[float, Parser(_seconds, "Seconds.")]
 
 
 def position(*numbers: int) -> bytes:
@@ -265,7 +265,9 @@ def writer_of(annotation: Any) -> Callable[[Any], Any]:
 class Route:
     """One function that answers requests, with what its signature says."""
 
-    def __init__(self, path: str, function: Handler, body: Body | None, media_type: str) -> None:
+    def __init__(
+        self, path: str, function: RouteFunction, body: Body | None, media_type: str
+    ) -> None:
         self.method = "GET" if body is None else "POST"
         self.path, self.function, self.body = path, function, body
         self.media_type = media_type

@@ -26,7 +26,7 @@ from ledger.values import Digest
 from mbi.client import Client
 from mbi.localnet.builder import build_network
 from mbi.localnet.genesis import DEV_ASSET
-from mbi.localnet.network import LOOPBACK, PORT_STEP, Network, NodeEntry, plan, taken_ports
+from mbi.localnet.network import LOOPBACK, PORT_STEP, LocalNetwork, NodeEntry, plan, taken_ports
 from mbi.localnet.processes import last_words, start_node, state_of, wait_ready
 from mbi.wallet import Wallet, operation
 from tests.cluster.api import Api
@@ -216,7 +216,7 @@ def paused(*nodes: Node) -> Iterator[None]:
 class Cluster:
     """All nodes of one network."""
 
-    def __init__(self, network: Network) -> None:
+    def __init__(self, network: LocalNetwork) -> None:
         self.network = network
         self.secrets = SecretsWatch(network.directory)
         self.began = 0

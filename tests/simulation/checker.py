@@ -43,7 +43,7 @@ from consensus.ports import Restored, Timer
 from ledger.block import Header, block_hash
 from ledger.execution import BlockOutcome
 from ledger.merkle import history_leaf
-from ledger.validators import Chamber, Round, ValidatorSet, Value, Vote, VoteKind
+from ledger.validators import Chamber, RoundNumber, ValidatorSet, Value, Vote, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, View, encode
 from mbi.cli import check_proof
 from mbi.cli.check_proof import Refused, check_changes, check_final, root_of
@@ -271,7 +271,7 @@ class Checker:
         """I4: the vote, or the proposal with it, its block and its certificate are synced."""
         if node.key is None or self.voter(vote) != node.key.public_key:
             raise Violation("I4", f"node {node.index} sends a vote of {vote.voter}")
-        durable, at = node.disk.durable, Round(vote.epoch, vote.view)
+        durable, at = node.disk.durable, RoundNumber(vote.epoch, vote.view)
         floor = durable.get(SIGN_FLOOR_KEY)
         if floor is not None and decode_round(floor) >= at:
             return  # settled: the votes up to the floor may be forgotten (P5)

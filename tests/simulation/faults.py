@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ledger.validators import Round
+from ledger.validators import RoundNumber
 from ledger.values import Epoch, View
 from storage.schema import QUARANTINE_KEY, SIGN_FLOOR_KEY, decode_round
 from tests.simulation.hardware import Image
@@ -115,8 +115,10 @@ class Faults:
         """Say whether a node is in quarantine, or the network not yet above its signing floor."""
         node = self.world.nodes[index]
         floor = node.disk.live.get(SIGN_FLOOR_KEY)
-        rounds = [Round(p.replica.epoch, p.replica.view) for p in self.world.running().values()]
-        highest = max(rounds, default=Round(Epoch(0), View(0)))
+        rounds = [
+            RoundNumber(p.replica.epoch, p.replica.view) for p in self.world.running().values()
+        ]
+        highest = max(rounds, default=RoundNumber(Epoch(0), View(0)))
         return is_quarantined(node) or (floor is not None and decode_round(floor) >= highest)
 
     def _freeze(self, node: Node) -> None:

@@ -25,7 +25,7 @@ from node.blocks import Blocks, PoolBlock
 from node.driver import Driver
 from node.epochs import Epochs
 from node.executor import Executor
-from node.home import Records, Seat
+from node.home import Database, Seat
 from node.mempool import Mempool
 from node.node import Node
 from node.pacing import Pacing
@@ -59,7 +59,7 @@ class Missing:
         return (yield self)
 
 
-class Home(Records):
+class Home(Database):
     """What a node reads from its disk."""
 
     session = SimpleNamespace(count_votes=lambda batch: None)

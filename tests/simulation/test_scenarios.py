@@ -13,7 +13,7 @@ from consensus.messages import SKIPS_MAX, CertificateMessage, Proposal
 from consensus.rules import EXECUTION_LAG_MAX, is_boundary
 from ledger.block import Block
 from ledger.network import SetValidators
-from ledger.validators import Round, Vote, VoteKind
+from ledger.validators import RoundNumber, Vote, VoteKind
 from ledger.values import Digest, Epoch, StrictDecoder, View, encode
 from p2p.messages import BLOCK_WIRE_BYTES_MAX, BlockAnswer, Message
 from storage.schema import VOTES, encode_round
@@ -121,7 +121,7 @@ def test_crash_of_all_nodes_after_a_synced_nullification_leaves_the_view() -> No
     story.wait(4_000)
     for index in others:
         node = story.world.nodes[index]
-        at = Round(Epoch(0), view)
+        at = RoundNumber(Epoch(0), view)
         assert VOTES.prefix + encode_round(at, VoteKind.NULLIFY) in node.disk.durable
         story.world.crash(node, "after its nullification")
     story.drop(None)

@@ -37,7 +37,7 @@ from consensus.ports import (
     Verified,
 )
 from ledger.errors import InvariantViolation
-from ledger.validators import Round, Value, VoteKind
+from ledger.validators import RoundNumber, Value, VoteKind
 from ledger.values import Epoch, Height, View
 from tests.unit.consensus.kit import EPOCH, Block, Driven, Net, validators
 
@@ -141,7 +141,7 @@ def test_after_a_restart_nothing_at_or_below_the_head_is_signed(net: Net) -> Non
     blocks = net.chain(3)
     node = Driven(net, net.leader(4), restored=Restored(finalized=blocks[2].header))
     assert node.view == 4
-    assert node.core.guard.floor == Round(EPOCH, View(3))
+    assert node.core.guard.floor == RoundNumber(EPOCH, View(3))
 
 
 def test_a_restart_on_an_idle_chain_wants_no_block(net: Net) -> None:
@@ -424,7 +424,7 @@ def test_what_is_held_back_is_bounded(change: Change) -> None:
 def test_a_sign_floor_of_the_new_epoch_holds(change: Change) -> None:
     node = change.node
     change.finish()
-    change.switch(sign_floor=Round(Epoch(1), View(1)))
+    change.switch(sign_floor=RoundNumber(Epoch(1), View(1)))
     node.propose(change.after.block(1))
     assert node.votes_cast() == []
 

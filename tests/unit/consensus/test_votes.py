@@ -15,7 +15,7 @@ from consensus.ports import Penalise, ReportEvidence
 from ledger.errors import InvalidEvidence
 from ledger.validators import (
     NULL_VALUE,
-    Round,
+    RoundNumber,
     Value,
     Vote,
     VoteKind,
@@ -41,7 +41,7 @@ CASTS = [
 
 def make_guard(votes: Iterable[Vote] = (), floor: int = 0) -> Guard:
     key = NET.validators[ME].consensus_key
-    round_ = Round(EPOCH, View(floor))
+    round_ = RoundNumber(EPOCH, View(floor))
     return Guard(CHAIN_ID, EPOCH, ME, lambda m: sign(key, m), round_, votes)
 
 
@@ -74,7 +74,7 @@ def test_cast_allows_exactly_what_keeps_the_promise() -> None:
 def test_nothing_is_signed_at_or_below_the_floor(epoch: int, signed: list[int]) -> None:
     """It never sinks, and that of a later epoch covers all views."""
     guard = make_guard(floor=5)
-    guard.raise_floor(Round(Epoch(epoch), View(3)))
+    guard.raise_floor(RoundNumber(Epoch(epoch), View(3)))
     assert [v for v in (4, 5, 6) if guard.cast(VoteKind.NULLIFY, View(v), NULL_VALUE)] == signed
 
 
@@ -90,7 +90,7 @@ def test_forgotten_votes_leave_a_floor_behind() -> None:
 def test_a_silent_guard_and_an_observer_sign_nothing() -> None:
     guard = make_guard()
     guard.silent = True
-    observer = Guard(CHAIN_ID, EPOCH, None, None, Round(EPOCH, View(0)), ())
+    observer = Guard(CHAIN_ID, EPOCH, None, None, RoundNumber(EPOCH, View(0)), ())
     for mute in (guard, observer):
         for kind, value in CASTS:
             assert mute.cast(kind, View(1), value) is None

@@ -16,7 +16,7 @@ import uvloop
 
 from ledger.crypto import SigningKey
 from mbi.localnet.builder import build_network
-from mbi.localnet.network import Network, plan
+from mbi.localnet.network import LocalNetwork, plan
 from mbi.wallet import Wallet
 from node.config import load_config
 from node.home import OpenHome
@@ -35,7 +35,7 @@ class Served:
     """A running node, and an account to send from."""
 
     node: Node
-    network: Network
+    network: LocalNetwork
     api: Api
     alice: Wallet
     bob: str
@@ -99,7 +99,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
         thread.join()
 
 
-def _ready(node: Node, network: Network, api: Api) -> Served:
+def _ready(node: Node, network: LocalNetwork, api: Api) -> Served:
     keys = {one.name: SigningKey(bytes.fromhex(one.private_key)) for one in network.accounts}
     bob = next(one.address for one in network.accounts if one.name == "bob")
     served = Served(node, network, api, Wallet(node.chain_id, [keys["alice"]]), bob)

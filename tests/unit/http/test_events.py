@@ -132,7 +132,7 @@ def test_stream_gives_way_after_each_block(
     read: list[int] = []
     make = events.block_item
 
-    def counted(node: Any, height: Any) -> events.Item:
+    def counted(node: Any, height: Any) -> events.FeedItem:
         read.append(height)
         return make(node, height)
 

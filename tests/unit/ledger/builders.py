@@ -50,7 +50,7 @@ from ledger.values import (
     encode,
 )
 from mbi.cli.check_proof import check_claim
-from node.home import Records
+from node.home import Database
 from storage.kv import Batch, KeyValueStore, MemoryStore
 from storage.signer import initialise
 
@@ -209,7 +209,7 @@ class Chain:
 
     def restart(self) -> None:
         """Go on from the store alone; raises unless it gives the roots of the head."""
-        self.records = Records(self.store, self.chain_id)
+        self.records = Database(self.store, self.chain_id)
         self.chain, self.state = self.records.chain, self.records.state
 
     @property

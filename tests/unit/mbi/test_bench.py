@@ -18,7 +18,7 @@ from ledger.crypto import SigningKey
 from ledger.values import Digest, format_address
 from mbi.bench.load import WORKLOADS, Load, Plan, Step, Target
 from mbi.bench.result import Integrity, check, make_result, report_page
-from mbi.bench.run import Bench, Connection
+from mbi.bench.run import Bench, HttpConnection
 from mbi.errors import Unreachable, UsageError
 from tests.unit.mbi.commands import complaint
 from tests.unit.mbi.fake_node import HALF, FakeNode, raw, serving
@@ -196,7 +196,7 @@ async def test_an_answer_that_breaks_off_is_an_error_and_the_next_request_connec
     node = honest()
     node.documents["/v1/blocks/1/ids"] = HALF
     with serving(node) as running:
-        connection = Connection(running.url)
+        connection = HttpConnection(running.url)
         with pytest.raises(Unreachable, match="did not answer /v1/blocks/1/ids"):
             await connection.ask("/v1/blocks/1/ids")
         assert (await connection.ask("/v1/blocks/2/ids")).status == 200

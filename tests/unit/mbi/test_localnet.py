@@ -21,7 +21,7 @@ from mbi.errors import UsageError
 from mbi.localnet import builder
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, make_certificate
 from mbi.localnet.genesis import TITLE, KeySource, dev_genesis
-from mbi.localnet.network import Network, NodeEntry, advice, load_network, plan, quorum_text
+from mbi.localnet.network import LocalNetwork, NodeEntry, advice, load_network, plan, quorum_text
 from node.keyfiles import read_key
 
 
@@ -108,12 +108,14 @@ def test_only_a_stated_seed_gives_the_same_network_again(tmp_path: Path) -> None
 
 
 @pytest.fixture(scope="module")
-def network(tmp_path_factory: pytest.TempPathFactory) -> Network:
+def network(tmp_path_factory: pytest.TempPathFactory) -> LocalNetwork:
     """A network that no test changes."""
     return build_network(tmp_path_factory.mktemp("n") / "n", plan(2, 1), "x")
 
 
-def test_network_is_loaded_as_it_was_built_and_its_secrets_are_private(network: Network) -> None:
+def test_network_is_loaded_as_it_was_built_and_its_secrets_are_private(
+    network: LocalNetwork,
+) -> None:
     assert load_network(network.directory) == network
     found = [path for kind in ("pem", "seed") for path in network.directory.rglob(f"*.{kind}")]
     modes = {stat.S_IMODE(path.stat().st_mode) for path in found}
@@ -124,7 +126,7 @@ def test_network_is_loaded_as_it_was_built_and_its_secrets_are_private(network: 
 
 
 def test_every_node_lists_all_others_listens_on_loopback_and_has_its_own_keys(
-    network: Network,
+    network: LocalNetwork,
 ) -> None:
     genesis = parse_genesis((network.directory / "genesis.json").read_bytes())
     consensus = {member.name: member.consensus_key for member in genesis.validators}
@@ -140,7 +142,7 @@ def test_every_node_lists_all_others_listens_on_loopback_and_has_its_own_keys(
         assert parse_genesis((node.home_path / "genesis.json").read_bytes()) == genesis
 
 
-def test_funded_accounts_are_in_genesis_and_their_keys_fit(network: Network) -> None:
+def test_funded_accounts_are_in_genesis_and_their_keys_fit(network: LocalNetwork) -> None:
     genesis = parse_genesis((network.directory / "genesis.json").read_bytes())
     for account in network.accounts:
         held = genesis.records[Holding.key(parse_address(account.address), account.asset)]

@@ -16,7 +16,7 @@ from ledger.records import AnchorRecord
 from ledger.validators import Validator, ValidatorSet
 from node.config import load_config
 from node.errors import HomeError
-from node.home import DATA, NEXT_VALIDATOR_KEY, VALIDATOR_KEY, OpenHome, Records, init_home
+from node.home import DATA, NEXT_VALIDATOR_KEY, VALIDATOR_KEY, Database, OpenHome, init_home
 from node.keyfiles import write_key
 from tests.unit.ledger.builders import Chain
 from tests.unit.node.context import make_homes
@@ -91,4 +91,4 @@ def test_a_start_remembers_a_nonce_as_long_as_the_rule_does(later_ms: int) -> No
     sent = chain.transaction("alice", AnchorRecord(None, "A", chain.chain_id), until_ms=until_ms)
     chain.execute(sent, time_ms=time_ms)
     chain.execute(time_ms=until_ms + later_ms)
-    assert (sent.pair in Records(chain.store, chain.chain_id).used) == (later_ms < NONCE_PERIOD_MS)
+    assert (sent.pair in Database(chain.store, chain.chain_id).used) == (later_ms < NONCE_PERIOD_MS)

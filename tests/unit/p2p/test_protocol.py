@@ -13,7 +13,7 @@ from consensus.ports import PeerId
 from ledger.values import Digest, PublicKey
 from p2p.errors import ChannelError, MessageError
 from p2p.messages import Goodbye, Hello, Message, Ping, Pong, TransactionBatch, decode_message
-from p2p.protocol import Connection, Event, Limits, Traffic, encode_frame, frame_of
+from p2p.protocol import ChannelEvent, Connection, Limits, Traffic, encode_frame, frame_of
 
 GENESIS = Digest(b"\x11" * 32)
 OWN, PEER = PublicKey(b"o" * 32), PublicKey(b"p" * 32)
@@ -44,11 +44,11 @@ def frames(*messages: Message) -> bytes:
     return b"".join(map(frame_of, messages))
 
 
-def sent(events: list[Event]) -> list[Message]:
+def sent(events: list[ChannelEvent]) -> list[Message]:
     return [decode_message(event[4:]) for event in events if isinstance(event, bytes)]
 
 
-def end(events: list[Event]) -> str:
+def end(events: list[ChannelEvent]) -> str:
     """Return why the conversation ended; the peer was told the same."""
     error, farewell = events[-1], sent(events)[-1]
     assert isinstance(error, ChannelError)
@@ -204,9 +204,9 @@ def cut(stream: bytes, places: list[int]) -> list[bytes]:
     return [stream[a:b] for a, b in pairwise(edges)]
 
 
-def converse(chunks: list[bytes]) -> list[Event]:
+def converse(chunks: list[bytes]) -> list[ChannelEvent]:
     connection = make_connection(UNLIMITED)
-    events: list[Event] = []
+    events: list[ChannelEvent] = []
     for number, chunk in enumerate(chunks):
         events += connection.receive(chunk, number * 1.0)
         if events and is_end(events[-1]):
@@ -214,7 +214,7 @@ def converse(chunks: list[bytes]) -> list[Event]:
     return events
 
 
-def is_end(event: Event) -> bool:
+def is_end(event: ChannelEvent) -> bool:
     return isinstance(event, ChannelError) and not isinstance(event, MessageError)
 
 

@@ -11,9 +11,9 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.ports import Persist, Store
-from ledger.validators import NULL_VALUE, Round, Vote, VoteKind
+from ledger.validators import NULL_VALUE, RoundNumber, Vote, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, View
-from node.home import Records
+from node.home import Database
 from storage.chain import ChainStore, Evidence, StateStore
 from storage.errors import StoreCorrupt, WriteError
 from storage.kv import KeyValueStore, MemoryStore
@@ -43,7 +43,7 @@ from tests.unit.storage.builders import (
 
 def check_whole(store: KeyValueStore, world: Busy) -> int:
     """A restart finds the head with all that belongs to it, nothing later; return its height."""
-    chains = Records(store, world.chain_id).chain  # compares the state with the roots of the head
+    chains = Database(store, world.chain_id).chain  # compares the state with the roots of the head
     head = chains.head().height
     for digest, block, outcome, certificate in world.steps[: head + 1]:
         height, receipts = outcome.height, outcome.receipts
@@ -273,7 +273,7 @@ class Validator(Busy):
             self.vote(view, VoteKind.FINALIZE, digest)
             with written(self.store) as batch:
                 self.chain.add_finalized(batch, *step)
-                self.records.votes.prune(batch, Round(Epoch(0), view))
+                self.records.votes.prune(batch, RoundNumber(Epoch(0), view))
             self.state.stored(step.outcome.height)
             self.acknowledged = step.outcome.height
 
@@ -285,9 +285,9 @@ class Validator(Busy):
 
 def check_after_crash(store: KeyValueStore, before: Validator) -> None:
     """What was acknowledged is whole; a vote that left is remembered, or below the sign floor."""
-    restored = Records(store, before.chain_id).votes.restore(nonce=bytes(16))
+    restored = Database(store, before.chain_id).votes.restore(nonce=bytes(16))
     for vote in before.sent:
-        assert Round(vote.epoch, vote.view) <= restored.sign_floor or vote in restored.votes
+        assert RoundNumber(vote.epoch, vote.view) <= restored.sign_floor or vote in restored.votes
     headers = {step.digest: step.block.header for step in before.steps}
     for vote in restored.votes:
         if vote.value != NULL_VALUE:

@@ -16,9 +16,9 @@ import pytest
 
 from consensus.ports import Persist, Restored, Store
 from ledger.block import Block
-from ledger.validators import Round, VoteKind
+from ledger.validators import RoundNumber, VoteKind
 from ledger.values import Digest, Epoch, View
-from node.home import Records
+from node.home import Database
 from storage import signer
 from storage.kv import KeyValueStore, MemoryStore
 from storage.leveldb import LevelDBStore
@@ -26,8 +26,8 @@ from storage.schema import IDENTITY_KEY, SCHEMA_VERSION, VOTES, encode_round
 from storage.signer import (
     CERTIFICATE_VIEWS_KEPT,
     PRUNED_MAX,
-    Identity,
-    Session,
+    DatabaseIdentity,
+    SignerSession,
     begin_session,
     create_database,
     initialise,
@@ -44,8 +44,8 @@ WORLD = Chain()
 CHAIN, FIRST = WORLD.chain_id, (WORLD.base, WORLD.steps[0].outcome)
 
 
-def at(view: int, *, epoch: int = 0) -> Round:
-    return Round(Epoch(epoch), View(view))
+def at(view: int, *, epoch: int = 0) -> RoundNumber:
+    return RoundNumber(Epoch(epoch), View(view))
 
 
 def no_block(digest: Digest) -> Block:
@@ -55,13 +55,13 @@ def no_block(digest: Digest) -> Block:
 class Node(Busy):
     """A chain as consensus sees it."""
 
-    def prune(self, head: Round) -> None:
+    def prune(self, head: RoundNumber) -> None:
         with written(self.store) as batch:
             self.records.votes.prune(batch, head)
 
     def restored(self) -> Restored:
         """Return what a process that starts now remembers."""
-        return Records(self.store, self.chain_id).votes.restore(nonce=NONCE)
+        return Database(self.store, self.chain_id).votes.restore(nonce=NONCE)
 
 
 def test_everything_persisted_is_restored_after_a_restart() -> None:
@@ -208,10 +208,10 @@ class Home:
 
     def end_quarantine(self) -> None:
         with closing(LevelDBStore.open(self.data)) as store, written(store) as batch:
-            Records(store, CHAIN).votes.persist(batch, Persist(sign_floor=at(5)), no_block)
+            Database(store, CHAIN).votes.persist(batch, Persist(sign_floor=at(5)), no_block)
 
 
-def vote(store: KeyValueStore, session: Session) -> None:
+def vote(store: KeyValueStore, session: SignerSession) -> None:
     """Do what a node does before a vote leaves."""
     with written(store) as batch:
         note = session.count_votes(batch)
@@ -449,7 +449,7 @@ def test_a_file_that_is_no_marker_is_refused(home: Home) -> None:
     with refused("marker_invalid", r"signer\.json"):
         read_marker(home.marker)
     with refused("write_failed", r"signer\.json"):
-        note(home.marker, Identity(SCHEMA_VERSION, CHAIN, bytes(16), 1))
+        note(home.marker, DatabaseIdentity(SCHEMA_VERSION, CHAIN, bytes(16), 1))
 
 
 def test_a_start_waits_until_its_count_is_on_disk(
