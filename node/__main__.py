@@ -17,7 +17,6 @@ from node.keyfiles import KeyFileError
 from p2p.errors import IdentityError
 from storage.errors import OpenError, StorageError
 
-EXIT_FAILED: Final = 1
 EXIT_CONFIGURATION: Final = 2
 
 
@@ -30,7 +29,7 @@ def main() -> int:
     # aiohttp reads the system's list of certificate authorities when it is imported, a fifth of the
     # time that a node takes to start. A node trusts no authority but that of its network.
     os.environ["SSL_CERT_FILE"] = os.devnull
-    from node.process import run_process
+    from node.process import EXIT_FAILED, run_process
 
     try:
         return run_process(home, os.environ)

@@ -239,7 +239,7 @@ class OpenHome(Database):
         if name is None or self.genesis.faucet is None:
             return None
         seed = (self.path / name).read_text(encoding="ascii").strip()
-        return SigningKey.from_seed(bytes.fromhex(seed))
+        return SigningKey(bytes.fromhex(seed))
 
 
 def read_validator_keys(home: Path, config: NodeConfig, genesis: Genesis) -> tuple[SigningKey, ...]:
@@ -247,7 +247,7 @@ def read_validator_keys(home: Path, config: NodeConfig, genesis: Genesis) -> tup
     file = config.keys.passphrase_file
     passphrase = None if file is None else read_passphrase_file(home / file)
     return tuple(
-        SigningKey.from_seed(read_key(path, passphrase, demand_encryption=not genesis.dev))
+        SigningKey(read_key(path, passphrase, demand_encryption=not genesis.dev))
         for path in (home / VALIDATOR_KEY, home / NEXT_VALIDATOR_KEY)
         if path.exists()
     )

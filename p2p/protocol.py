@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from consensus.ports import PeerId
+from ledger.values import encode
 from p2p.errors import ChannelError, MessageError, PeerLeft
 from p2p.messages import (
     REQUEST_ID_MAX,
@@ -29,7 +30,6 @@ from p2p.messages import (
     Priority,
     Request,
     decode_message,
-    encode_message,
     goodbye,
 )
 
@@ -294,7 +294,7 @@ def farewell(error: ChannelError) -> list[ChannelEvent]:
 
 def frame_of(message: Message) -> bytes:
     """Return a message as it is sent."""
-    return encode_frame(encode_message(message))
+    return encode_frame(encode(message))
 
 
 def encode_frame(payload: bytes) -> bytes:

@@ -175,7 +175,7 @@ def prepare(target: Target, plan: Plan) -> Load:
 
 def _fund_accounts(target: Target, count: int, funds: int) -> list[SigningKey]:
     """Register accounts with their funds; raises :class:`OperationFailed`."""
-    keys = [SigningKey.from_seed(secrets.token_bytes(32)) for _ in range(count)]
+    keys = [SigningKey(secrets.token_bytes(32)) for _ in range(count)]
     client, wallet = Client(target.urls[0]), Wallet(target.chain_id, [target.funder])
 
     def fund(part: Sequence[SigningKey]) -> None:

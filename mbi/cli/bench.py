@@ -173,7 +173,7 @@ def _own_network(output: Output, validators: int, port: int, asset: str) -> Iter
     with tempfile.TemporaryDirectory(prefix="mbi-bench-", ignore_cleanup_errors=True) as scratch:
         network = build_network(Path(scratch), nodes, None)
         seed = next(item.private_key for item in network.accounts if item.name == ISSUER)
-        funder = SigningKey.from_seed(bytes.fromhex(seed))
+        funder = SigningKey(bytes.fromhex(seed))
         with running(network.nodes, READY_TIMEOUT_S, output.note) as children:
             target = _network_of(tuple(node.http for node in network.nodes), funder, asset)
             yield replace(target, nodes=network.nodes, children=children)

@@ -64,7 +64,7 @@ class KeyStore:
 
     def open(self, name: str) -> SigningKey:
         """Return the key, asking for its passphrase if it is encrypted."""
-        return SigningKey.from_seed(self.open_seed(name))
+        return SigningKey(self.open_seed(name))
 
     def open_seed(self, name: str) -> bytes:
         """Return the secret seed of a key; raises a ``KeyFileError``, which lists known names."""
@@ -215,7 +215,7 @@ def new_account(session: Session, name: str, organisation: str | None) -> None:
     path = session.keys.path(name)
     is_there = path.exists()
     seed = session.keys.open_seed(name) if is_there else secrets.token_bytes(32)
-    key = SigningKey.from_seed(seed)
+    key = SigningKey(seed)
     facts = _facts(name, path, key)
     if organisation is None:
         _ask_faucet(session, facts["public_key"])
@@ -269,7 +269,7 @@ def _ask_faucet(session: Session, public_key: str) -> None:
 
 def _add(session: Session, name: str, seed: bytes, unencrypted: bool) -> None:
     path = session.keys.add(name, seed, is_encrypted=not unencrypted)
-    session.output.answer(_facts(name, path, SigningKey.from_seed(seed)))
+    session.output.answer(_facts(name, path, SigningKey(seed)))
 
 
 def _facts(name: str, path: Path, key: SigningKey) -> dict[str, str]:

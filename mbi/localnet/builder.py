@@ -226,7 +226,7 @@ def _further_node(network: LocalNetwork, name: str) -> NodeEntry:
 
 def _node_id(node: NodeEntry) -> str:
     seed = read_key(node.home_path / "keys" / "node.pem", None)
-    return SigningKey.from_seed(seed).public_key.hex()
+    return SigningKey(seed).public_key.hex()
 
 
 def _write_home(network: LocalNetwork, node: NodeEntry, node_seed: bytes) -> None:

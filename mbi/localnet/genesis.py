@@ -98,7 +98,7 @@ class KeySource:
 
     def key(self, label: str) -> SigningKey:
         """Return the signing key with this label."""
-        return SigningKey.from_seed(self.seed(label))
+        return SigningKey(self.seed(label))
 
     def address(self, label: str) -> Address:
         """Return the address of the account of the key with this label."""

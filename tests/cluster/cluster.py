@@ -309,7 +309,7 @@ class Cluster:
     def wallet(self, name: str = "alice") -> Wallet:
         """Return the wallet of a funded account."""
         account = next(item for item in self.network.accounts if item.name == name)
-        return Wallet(self.chain_id, [SigningKey.from_seed(bytes.fromhex(account.private_key))])
+        return Wallet(self.chain_id, [SigningKey(bytes.fromhex(account.private_key))])
 
     def address(self, name: str) -> str:
         """Return the text of a funded account's address."""

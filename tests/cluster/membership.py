@@ -46,7 +46,7 @@ class Membership:
             for node in self._cluster.running
             for name in ("validator.pem", "validator-next.pem")
         ]
-        keys = [SigningKey.from_seed(read_key(path, None)) for path in paths if path.exists()]
+        keys = [SigningKey(read_key(path, None)) for path in paths if path.exists()]
         approvals = [approve(self._cluster.chain_id, number, until_ms, change, key) for key in keys]
         ordered = sorted(approvals, key=lambda each: each.consensus_key)
         return ChangeNetwork(None, number, until_ms, change, tuple(ordered))

@@ -60,7 +60,7 @@ def test_nobody_is_charged_for_what_ends_on_its_way(cluster: Cluster) -> None:
 def test_a_stranger_cannot_set_the_status_of_a_transaction(cluster: Cluster) -> None:
     """An id covers what is signed: anybody can post it with another signature."""
     signed = cluster.wallet().transfer(DEV_ASSET, cluster.address("bob"), 1)
-    stranger = SigningKey.from_seed(b"stranger".ljust(32))
+    stranger = SigningKey(b"stranger".ljust(32))
     forged = signed.wire[:-SIGNATURE_BYTES] + stranger.sign(b"")
     for node in cluster.nodes:
         assert node.api.submit(forged).document["code"] == "invalid_signature"

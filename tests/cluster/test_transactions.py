@@ -188,7 +188,7 @@ def test_failing_transactions_are_recorded_whoever_leads(cluster: Cluster) -> No
 
 def test_inadmissible_transaction_is_refused_with_its_code(cluster: Cluster) -> None:
     """A stable code on every node, addresses and times as people read them, nothing pending."""
-    alice, stranger = cluster.wallet(), Wallet(cluster.chain_id, [SigningKey.from_seed(bytes(32))])
+    alice, stranger = cluster.wallet(), Wallet(cluster.chain_id, [SigningKey(bytes(32))])
     pay, (identifier, good) = [cluster.payment()], cluster.transfer()
     # S + L verifies under careless rules and would be a second identity of the same bytes.
     malleated = int.from_bytes(good[-32:], "little") + GROUP_ORDER

@@ -19,7 +19,7 @@ def finalise(network: ComposeNetwork) -> str:
     """Post a transfer to the published port and return its id when the observer has it final."""
     document = network.network_file()
     sender, receiver = document["accounts"][:2]
-    key = SigningKey.from_seed(bytes.fromhex(sender["private_key"]))
+    key = SigningKey(bytes.fromhex(sender["private_key"]))
     wallet = Wallet(Digest(bytes.fromhex(document["chain_id"])), [key])
     wire = wallet.transfer(sender["asset"], receiver["address"], 1).wire
     answer = Client(f"http://127.0.0.1:{network.port}").submit_and_wait(wire, FINAL_S)

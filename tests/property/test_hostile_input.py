@@ -15,13 +15,13 @@ from ledger.forms import load_json, operation_from_json, operation_to_json
 from ledger.transaction import decode_transaction
 from ledger.values import UINT64_MAX, encode
 from p2p.errors import MessageError
-from p2p.messages import decode_message, encode_message
+from p2p.messages import decode_message
 from tests.unit.ledger.builders import Chain
 from tests.unit.p2p.test_messages import EXAMPLES, PROPOSAL
 from tests.vectors.build import OPERATIONS
 
 CHAIN = Chain()
-MESSAGES = [encode_message(message) for message in (*EXAMPLES, PROPOSAL)]
+MESSAGES = [encode(message) for message in (*EXAMPLES, PROPOSAL)]
 WIRES = [CHAIN.wire("alice", operation) for operation in OPERATIONS]
 FORMS = [json.dumps(operation_to_json(operation)).encode() for operation in OPERATIONS]
 
@@ -54,7 +54,7 @@ def hostile(draw: st.DrawFn, examples: list[bytes], codec: Any) -> list[bytes]:
 def test_nothing_breaks_the_decoder_of_messages(payloads: list[bytes]) -> None:
     for payload in payloads:
         with suppress(MessageError):
-            assert encode_message(decode_message(payload)) == payload
+            assert encode(decode_message(payload)) == payload
 
 
 @given(hostile(WIRES, msgpack))

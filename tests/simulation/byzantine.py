@@ -29,7 +29,6 @@ from p2p.messages import (
     Message,
     TransactionBatch,
     Transactions,
-    encode_message,
 )
 from tests.simulation.process import Node
 from tests.simulation.puppets import Equivocator, Flooder, Forger, Puppet
@@ -81,7 +80,7 @@ class Liar(EngineActor):
             return message
         self.world.count("distorted message")
         if self.random.random() < 0.3:
-            data = bytearray(encode_message(message))
+            data = bytearray(encode(message))
             for _ in range(self.random.randint(1, 3)):
                 data[self.random.randrange(len(data))] = self.random.randrange(256)
             self.world.net.send_packet(self.node.index, target, bytes(data))

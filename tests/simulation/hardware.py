@@ -20,8 +20,9 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from ledger.values import encode
 from p2p.errors import P2PError
-from p2p.messages import Message, decode_message, encode_message
+from p2p.messages import Message, decode_message
 from storage.errors import StoreCorrupt
 from storage.kv import Batch, MemoryBatch
 from tests.simulation.checker import Violation
@@ -163,7 +164,7 @@ class Network:
         """Send one message to several nodes, encoding it once."""
         if self._timeline.is_traced:
             self._timeline.record(f"{source} sends {describe(message)} to {targets}")
-        packet = encode_message(message)
+        packet = encode(message)
         for target in targets:
             self.send_packet(source, target, packet)
 

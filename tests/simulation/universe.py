@@ -166,7 +166,7 @@ class Universe:
 @cache
 def real_key(name: str) -> SigningKey:
     """Return the Ed25519 key of a name."""
-    return SigningKey.from_seed(sha256(f"secret of {name}".encode()).digest())
+    return SigningKey(sha256(f"secret of {name}".encode()).digest())
 
 
 class StubKey:

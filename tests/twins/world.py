@@ -23,7 +23,7 @@ from consensus import ports
 from consensus.messages import certificate_hash
 from consensus.ports import Effect, Input, TimerKind, Timing, Verdict
 from ledger.block import block_hash
-from ledger.validators import Chamber, ValidatorSet, are_conflicting
+from ledger.validators import Chamber, ValidatorSet, are_conflicting, mask_of
 from ledger.values import Digest, Height, TimeMs
 from tests.unit.consensus.kit import CHAIN_ID, Driven, Net
 
@@ -160,7 +160,7 @@ class World:
         chambers = [member.chamber for member in net.validators]
         twin = chambers.index(Chamber(config.twin_chamber))
         self.honest = tuple(i for i in range(net.n) if i != twin)
-        self.can_recover = net.validators.is_quorum(self.honest)
+        self.can_recover = net.validators.has_quorum(mask_of(self.honest))
         """Whether the honest are a quorum, so that they must finalise when all is healed."""
         with patch.object(engine_module, "leader_order", lambda *_: self.schedule):
             self.nodes = [Instance(net, me, twin, 0) for me in range(net.n)]

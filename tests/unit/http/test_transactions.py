@@ -141,7 +141,7 @@ def test_batch_is_counted_before_it_is_read(served: Served, body: bytes) -> None
 
 def test_faucet_makes_the_account_of_a_new_key(served: Served) -> None:
     """One request and a program has money to try things out with; the next one only pays."""
-    key = SigningKey.from_seed(b"a newcomer".ljust(32)).public_key.hex()
+    key = SigningKey(b"a newcomer".ljust(32)).public_key.hex()
     gifts = [served.post("/dev/faucet", {"public_key": key, "amount": "700"}) for _ in range(2)]
     assert [gift.document["outcome"]["status"] for gift in gifts] == ["finalized"] * 2
     account = served.api.get(f"/v1/accounts/{gifts[0].document['address']}")

@@ -65,7 +65,7 @@ OPEN_POLICY: Final = AssetPolicy(
 @cache
 def make_key(name: str) -> SigningKey:
     """Return the key that belongs to a name."""
-    return SigningKey.from_seed(sha256(b"test key " + name.encode()))
+    return SigningKey(sha256(b"test key " + name.encode()))
 
 
 def address(name: str) -> Address:

@@ -87,7 +87,7 @@ def test_bytes_of_any_length_are_refused_quietly(public_key: bytes, signature: b
 
 @given(seed=st.binary(min_size=32, max_size=32), message=st.binary(max_size=300))
 def test_two_libraries_agree_on_honest_signatures(seed: bytes, message: bytes) -> None:
-    ours = SigningKey.from_seed(seed)
+    ours = SigningKey(seed)
     theirs = Ed25519PrivateKey.from_private_bytes(seed)
     signature = ours.sign(message)
     assert theirs.public_key().public_bytes_raw() == ours.public_key
@@ -163,7 +163,7 @@ def test_the_self_test_stops_a_node_with_another_rule(monkeypatch: pytest.Monkey
 def test_a_signing_key_never_shows_its_secret() -> None:
     """Not in its representation, and it cannot be pickled."""
     seed = b"canary-canary-canary-canary-0123"
-    key = SigningKey.from_seed(seed)
+    key = SigningKey(seed)
     shown = repr(key) + str(key) + f"{key}"
     assert seed.hex() not in shown
     assert "canary" not in shown

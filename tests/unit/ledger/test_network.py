@@ -325,7 +325,7 @@ def test_quorum_is_the_rule_for_every_subset_of_every_set_up_to_ten(government: 
         for size in range(len(members) + 1):
             for chosen in combinations(range(len(members)), size):
                 is_quorum = plain_quorum(members, chosen)
-                assert members.is_quorum((*chosen, *chosen)) == is_quorum
+                assert members.has_quorum(mask_of((*chosen, *chosen))) == is_quorum
                 assert (members.missing_for_quorum(mask_of(chosen)).members == 0) == is_quorum
                 assert tuple(members_of(mask_of(chosen))) == chosen
 

@@ -25,7 +25,7 @@ from tests.unit.mbi.fake_node import HALF, FakeNode, raw, serving
 
 ASSET = "issuer/MYR"
 IDS = [bytes([number]) * 32 for number in range(4)]
-KEYS = [SigningKey.from_seed(bytes([number]) * 32) for number in range(1, 5)]
+KEYS = [SigningKey(bytes([number]) * 32) for number in range(1, 5)]
 ACCOUNTS = [f"/v1/accounts/{format_address(address_of(key.public_key))}" for key in KEYS]
 FUNDS = 20
 

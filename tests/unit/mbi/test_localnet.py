@@ -32,7 +32,7 @@ def settings(node: NodeEntry) -> dict[str, Any]:
 
 def public_key(path: Path) -> PublicKey:
     """Return the public part of a key file."""
-    return SigningKey.from_seed(read_key(path, None)).public_key
+    return SigningKey(read_key(path, None)).public_key
 
 
 def listed(node: NodeEntry) -> dict[str, str]:

@@ -21,7 +21,7 @@ from tests.unit.mbi.commands import Outcome, complaint, mbi
 from tests.unit.mbi.fake_node import CHAIN_ID, SIMULATE, SUBMIT, FakeNode
 
 ADMIN, NEW_ADMIN = (format_address(address(name)) for name in ("alice", "bob"))
-NODE_KEY = SigningKey.from_seed(b"n" * 32).public_key.hex()
+NODE_KEY = SigningKey(b"n" * 32).public_key.hex()
 JOIN = "--join home --organisation treasury"
 FILE = Path("change.json")
 
@@ -32,8 +32,8 @@ def member(name: str) -> dict[str, Any]:
         "name": name,
         "organisation": name,
         "chamber": "government" if name.startswith("gov") else "commercial",
-        "consensus_key": SigningKey.from_seed(name.encode().ljust(32)).public_key.hex(),
-        "node_key": SigningKey.from_seed(name.encode().rjust(32)).public_key.hex(),
+        "consensus_key": SigningKey(name.encode().ljust(32)).public_key.hex(),
+        "node_key": SigningKey(name.encode().rjust(32)).public_key.hex(),
     }
 
 
@@ -86,7 +86,7 @@ def test_a_member_gets_the_next_key_of_its_home(node: FakeNode) -> None:
     write_key(Path("home/keys/validator-next.pem"), b"x" * 32, None)
     assert "gov-2 gets new keys" in propose(JOIN).out
     keys = [item["consensus_key"] for item in change()["validators"] if item["name"] == "gov-2"]
-    assert keys == [SigningKey.from_seed(b"x" * 32).public_key.hex()]
+    assert keys == [SigningKey(b"x" * 32).public_key.hex()]
 
 
 def test_what_is_not_named_stays_and_nothing_is_signed_unseen() -> None:

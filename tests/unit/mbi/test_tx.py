@@ -28,7 +28,7 @@ from tests.vectors import build
 pytestmark = pytest.mark.usefixtures("keys", "node")
 
 CHAIN = Digest(bytes.fromhex(CHAIN_ID))
-ALICE, BOB = SigningKey.from_seed(b"a" * 32), SigningKey.from_seed(b"b" * 32)
+ALICE, BOB = SigningKey(b"a" * 32), SigningKey(b"b" * 32)
 ADDRESS = format_address(address_of(BOB.public_key))
 BURN = operation("burn", {"asset": "issuer/MYR", "amount": "5"})
 PAY = f"tx send --from alice --to {ADDRESS} --asset issuer/MYR --amount 100"
@@ -64,7 +64,7 @@ def test_signers_add_signatures_one_after_the_other() -> None:
     assert all(verify_many(both.signature_items()))
     assert add_signatures(CHAIN, both.wire, [ALICE]) == both.wire
     with pytest.raises(UsageError, match="no signer of this transaction"):
-        add_signatures(CHAIN, both.wire, [SigningKey.from_seed(b"c" * 32)])
+        add_signatures(CHAIN, both.wire, [SigningKey(b"c" * 32)])
 
 
 def test_what_cannot_be_signed_is_refused_and_no_key_shown() -> None:

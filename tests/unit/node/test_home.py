@@ -21,7 +21,7 @@ from node.keyfiles import write_key
 from tests.unit.ledger.builders import Chain
 from tests.unit.node.context import make_homes
 
-NEW = SigningKey.from_seed(sha256(b"new"))
+NEW = SigningKey(sha256(b"new"))
 
 
 def opened(path: Path) -> OpenHome:

@@ -87,7 +87,7 @@ def test_what_was_handed_over_is_written_though_nobody_waits_for_it(world: World
     assert world.log == ["first", "second"]
 
 
-KEY = SigningKey.from_seed(bytes(32))
+KEY = SigningKey(bytes(32))
 GOOD: SignatureItem = (KEY.public_key, b"message", KEY.sign(b"message"))
 BAD: SignatureItem = (KEY.public_key, b"another message", GOOD[2])
 

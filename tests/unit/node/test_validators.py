@@ -17,7 +17,7 @@ from ledger.network import SetParameters
 from ledger.values import Epoch, Height, encode
 from node.epochs import Epochs, Participation, check_members, decode_members
 from node.evidence import EvidenceDesk
-from p2p.messages import EvidenceMessage, Priority, decode_message, encode_message
+from p2p.messages import EvidenceMessage, Priority, decode_message
 from p2p.network import Network
 from storage.chain import Evidence
 from tests.unit.ledger.builders import make_header
@@ -159,7 +159,7 @@ def test_what_proves_nothing_costs_its_sender(node: Any) -> None:
 def test_an_epoch_that_has_not_begun_here_is_no_fault_of_the_peer(node: Any, epoch: int) -> None:
     """It may be ahead. Any number decodes; a small message must not end the process."""
     first, second = (replace(vote, epoch=Epoch(epoch)) for vote in VOTES)
-    decoded = decode_message(encode_message(EvidenceMessage(first, second)))
+    decoded = decode_message(encode(EvidenceMessage(first, second)))
     assert isinstance(decoded, EvidenceMessage)
     node.evidence.receive(PEER, decoded)
     assert list(node.chain.evidence()) == []

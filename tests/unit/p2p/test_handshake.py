@@ -15,8 +15,9 @@ from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_pri
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from ledger.values import encode
 from p2p.errors import IdentityError
-from p2p.messages import Hello, encode_message
+from p2p.messages import Hello
 from p2p.peers import PeerConfig
 from p2p.protocol import encode_frame
 from tests.unit.p2p.certificates import DAY, Authority, Files
@@ -150,7 +151,7 @@ async def test_a_peer_that_never_completes_its_hello_is_closed_at_the_deadline(l
     node = lab.start(lab.issue("one"), [listed(two)])
     peer = await lab.connect(node, two)
     received = asyncio.create_task(peer.farewell())
-    hello = encode_frame(encode_message(hello_of(two)))
+    hello = encode_frame(encode(hello_of(two)))
     for byte in hello[:-1]:
         if received.done():
             break

@@ -27,7 +27,7 @@ from consensus.messages import (
 from ledger.block import TRANSACTION_BYTES_MAX, Block
 from ledger.transaction import Transaction
 from ledger.validators import NULL_VALUE, Value, Vote, VoteKind
-from ledger.values import Digest, Epoch, Height, PublicKey, Signature, View
+from ledger.values import Digest, Epoch, Height, PublicKey, Signature, View, encode
 from p2p import messages, protocol
 from p2p.errors import POINTS, MessageError
 from p2p.messages import (
@@ -51,7 +51,6 @@ from p2p.messages import (
     TransactionBatch,
     Transactions,
     decode_message,
-    encode_message,
     goodbye,
 )
 from p2p.protocol import FRAME_BYTES_MAX, HELLO_BYTES_MAX, QUEUE_BOUNDS, Limits
@@ -98,7 +97,7 @@ def refusal(payload: bytes) -> str:
 @pytest.mark.parametrize("message", [*EXAMPLES, PROPOSAL], ids=lambda m: type(m).__name__)
 def test_every_message_survives_the_wire_and_damage_raises_nothing_else(message: Message) -> None:
     """Another library writes the same bytes; whatever is accepted is its message's one encoding."""
-    payload = encode_message(message)
+    payload = encode(message)
     fields = msgpack.unpackb(payload)
     assert (decode_message(payload), msgpack.packb(fields)) == (message, payload)
     damaged = [payload[:length] for length in range(len(payload))]
@@ -108,7 +107,7 @@ def test_every_message_survives_the_wire_and_damage_raises_nothing_else(message:
         damaged.append(msgpack.packb([*fields[:at], value, *fields[at + 1 :]]))
     for data in damaged:
         with suppress(MessageError):
-            assert encode_message(decode_message(data)) == data
+            assert encode(decode_message(data)) == data
 
 
 HOSTILE = [
@@ -142,7 +141,7 @@ def test_the_examples_show_every_message_but_the_proposal() -> None:
 
 
 def test_encodings_are_frozen() -> None:
-    encodings = b"".join(encode_message(message) for message in EXAMPLES)
+    encodings = b"".join(encode(message) for message in EXAMPLES)
     assert sha256(encodings).hexdigest()[:8] == ENCODINGS_HASH
 
 
@@ -214,7 +213,7 @@ def test_a_message_outside_the_limits_is_refused(message: object) -> None:
 )
 def test_a_number_that_no_vote_can_sign_is_refused_where_it_is_decoded(vote: Vote) -> None:
     """Whoever lays such a number out in bytes would fail; nobody gets to see it."""
-    assert refusal(encode_message(vote)) == "malformed_message"
+    assert refusal(encode(vote)) == "malformed_message"
 
 
 def parts(kind: inspect.Type, place: str, seen: set[type]) -> Iterator[tuple[str, inspect.Type]]:
@@ -257,18 +256,18 @@ def test_what_must_fit_into_a_frame_fits() -> None:
         VoteKind.FINALIZE, Epoch(0), View(2**40), NULL_VALUE, bytes(16), bytes(64 * 128)
     )
     answer = ChainAnswer(1, (bytes(BLOCK_WIRE_BYTES_MAX),), largest, 2**40)
-    assert len(encode_message(answer)) <= FRAME_BYTES_MAX
+    assert len(encode(answer)) <= FRAME_BYTES_MAX
     page = CertificateMessage((largest,) * 64)
-    assert len(encode_message(page)) <= FRAME_BYTES_MAX
+    assert len(encode(page)) <= FRAME_BYTES_MAX
     hello = Hello(65_535, 65_535, DIGEST, KEY, 2**63, "x" * AGENT_CHARACTERS_MAX)
-    assert len(encode_message(hello)) <= HELLO_BYTES_MAX
+    assert len(encode(hello)) <= HELLO_BYTES_MAX
 
 
 @pytest.mark.parametrize("detail", ["", "x" * 1000, "tab\tnul\0 ünï‮code"])
 def test_any_text_makes_a_valid_goodbye(detail: str) -> None:
     """What a peer wrote into an error cannot break the log of another."""
     message = goodbye("slow_peer", detail)
-    assert decode_message(encode_message(message)) == message
+    assert decode_message(encode(message)) == message
 
 
 # --- docs/protocol.md states the messages, limits and prices that the code has --------------------
