@@ -32,7 +32,7 @@ from prometheus_client.exposition import generate_latest
 from prometheus_client.registry import Collector
 
 from ledger.transaction import OK_CODE, Receipt
-from ledger.validators import Chamber, ValidatorSet, mask_of
+from ledger.validators import Chamber, ValidatorSet, chamber_quorum_size, mask_of, quorum_size
 from node.clock import now_ms
 from node.home import DATA
 
@@ -218,6 +218,6 @@ def spare_validators(validators: ValidatorSet, connected: Iterable[int]) -> int:
     present = mask_of(connected)
     seats = [mask for chamber in Chamber if (mask := validators.chamber_mask(chamber))]
     return min(
-        present.bit_count() - (2 * validators.size // 3 + 1),
-        *((present & mask).bit_count() - (mask.bit_count() + 1) // 2 for mask in seats),
+        present.bit_count() - quorum_size(validators.size),
+        *((present & mask).bit_count() - chamber_quorum_size(mask.bit_count()) for mask in seats),
     )

@@ -25,6 +25,7 @@ from typing import Any, Final, Literal
 import msgspec
 from msgspec import Struct
 
+from ledger.validators import chamber_quorum_size, quorum_size
 from mbi.errors import UsageError, command
 
 ChamberName = Literal["government", "commercial"]
@@ -187,12 +188,11 @@ def quorum_text(governments: int, commercials: int) -> str:
     """Say in one line what a certificate needs, for banners and help."""
     total = governments + commercials
     chambers = [
-        f"{(size + 1) // 2} of {size} {name}"
+        f"{chamber_quorum_size(size)} of {size} {name}"
         for name, size in (("government", governments), ("commercial", commercials))
         if size
     ]
-    needed = total * 2 // 3 + 1
-    return f"{needed} of {total} validators, at least {' and '.join(chambers)}"
+    return f"{quorum_size(total)} of {total} validators, at least {' and '.join(chambers)}"
 
 
 def advice(governments: int, commercials: int) -> str | None:
