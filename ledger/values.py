@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
+from datetime import UTC, datetime, timedelta  # noqa: TID251 - the calendar, not the clock
 from functools import lru_cache
 from typing import Annotated, Final, Generic, NewType, TypeVar
 
@@ -98,9 +99,7 @@ NAME_BYTES_MAX: Final = 128
 
 TIME_TEXT_MS_MAX: Final = 253_402_300_799_999
 """The last millisecond that RFC 3339 can write; a later time is shown as this one."""
-DAYS_TO_1970: Final = 719_468
-"""From 1 March of the year 0."""
-DAYS_IN_400_YEARS: Final = 146_097
+UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 _ORGANISATION = re.compile(ORGANISATION_PATTERN)
 _ASSET = re.compile(f"({ORGANISATION_PATTERN})/({ASSET_CODE_PATTERN})")
@@ -154,22 +153,8 @@ def units_text(amount: int, decimals: int) -> str:
 
 def time_text(time_ms: int) -> str:
     """Return a time as people write it: RFC 3339 in UTC with milliseconds."""
-    days, rest_ms = divmod(min(time_ms, TIME_TEXT_MS_MAX), DAY_MS)
-    # Years begin in March here, so that the day that some of them have more is their last.
-    cycle, day = divmod(days + DAYS_TO_1970, DAYS_IN_400_YEARS)
-    year = (day - day // 1_460 + day // 36_524 - day // 146_096) // 365
-    day -= 365 * year + year // 4 - year // 100
-    month = (5 * day + 2) // 153
-    day -= (153 * month + 2) // 5
-    year += 400 * cycle + month // 10
-    month = (month + 2) % 12
-    seconds, milliseconds = divmod(rest_ms, 1_000)
-    minutes, second = divmod(seconds, 60)
-    hour, minute = divmod(minutes, 60)
-    return (
-        f"{year:04}-{month + 1:02}-{day + 1:02}T{hour:02}:{minute:02}:{second:02}"
-        f".{milliseconds:03}Z"
-    )
+    moment = UNIX_EPOCH + timedelta(milliseconds=min(time_ms, TIME_TEXT_MS_MAX))
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 # --- Fields ---

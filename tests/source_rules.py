@@ -33,7 +33,7 @@ IMPORTABLE = {
 PURE_PACKAGES = frozenset({"ledger", "consensus"})
 
 IMPURE_MODULES = frozenset(
-    {"aiohttp", "asyncio", "concurrent", "datetime", "importlib", "locale", "logging"}
+    {"aiohttp", "asyncio", "concurrent", "importlib", "locale", "logging"}
     | {"multiprocessing", "os", "pathlib", "plyvel", "random", "secrets", "select", "selectors"}
     | {"shutil", "signal", "socket", "ssl", "subprocess", "sys", "tempfile", "threading", "time"}
     | {"urllib", "uuid", "uvloop"}
@@ -43,6 +43,9 @@ IMPURE_MODULES = frozenset(
 
 FORBIDDEN: list[tuple[str, Collection[str], str]] = [
     ("ledger|consensus", IMPURE_MODULES, "a pure package takes the value as an argument"),
+    ("ledger/(?!values.py)|consensus", {"datetime"}, "only time_text needs the calendar"),
+    ("ledger/values.py", {".now()", ".today()", ".utcnow()"}, "reads the clock"),
+    ("ledger/values.py", {".astimezone()", ".fromtimestamp()", ".timestamp()"}, "local time"),
     ("ledger|consensus", {"open()", "input()", "print()", "__import__()"}, "input or output"),
     ("ledger|consensus", {"float()", "hash()", "id()"}, "differs between processes or machines"),
     ("", {"random"}, "predictable: use secrets"),
@@ -121,6 +124,7 @@ def nothing_forbidden_is_used(source: Source) -> Iterator[Finding]:
     """What is shipped imports and calls nothing that `FORBIDDEN` names for its place."""
     calls = [node.func for node in source.nodes if isinstance(node, ast.Call)]
     called = [(name.lineno, f"{name.id}()") for name in calls if isinstance(name, ast.Name)]
+    called += [(f.lineno, f".{f.attr}()") for f in calls if isinstance(f, ast.Attribute)]
     for place, names, reason in FORBIDDEN:
         if source.is_product and re.match(place, source.path):
             for line, name in (*source.imports, *called):

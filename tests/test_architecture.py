@@ -20,6 +20,8 @@ OFFENCES: list[tuple[str, str]] = [
     ("node/runtime.py", "def start():\n    from mbi import client"),
     ("node/runtime.py", "from tests.simulation import World"),
     ("ledger/state.py", "import time"),
+    ("ledger/state.py", "import datetime"),
+    ("ledger/values.py", "moment = datetime.now(UTC)"),
     ("ledger/state.py", "def read():\n    from os import path"),
     ("consensus/engine.py", "import asyncio.locks as locks"),
     ("consensus/engine.py", "from concurrent.futures import Future"),

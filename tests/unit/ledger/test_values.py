@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import time
 import unicodedata
-from datetime import UTC, datetime, timedelta
 
 import pytest
 from hypothesis import given
@@ -28,7 +27,6 @@ from ledger.forms import (
 )
 from ledger.values import (
     AMOUNT_MAX,
-    TIME_TEXT_MS_MAX,
     UINT64_MAX,
     Amount,
     format_address,
@@ -95,12 +93,10 @@ def test_other_organisation_ids_are_refused(text: str) -> None:
         validate_organisation_id(text)
 
 
-@given(st.integers(0, TIME_TEXT_MS_MAX))
-def test_times_are_written_as_the_standard_library_does(time_ms: int) -> None:
-    moment = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=time_ms)
-    expected = moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    assert time_text(time_ms) == expected
-    assert time_text(TIME_TEXT_MS_MAX + 1 + time_ms) == "9999-12-31T23:59:59.999Z"
+def test_times_are_written_in_utc_up_to_the_year_9999() -> None:
+    assert time_text(0) == "1970-01-01T00:00:00.000Z"
+    assert time_text(951_868_799_007) == "2000-02-29T23:59:59.007Z"
+    assert time_text(2**64 - 1) == "9999-12-31T23:59:59.999Z"
 
 
 # --- Addresses and hex ----------------------------------------------------------------------------
