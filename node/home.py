@@ -112,7 +112,7 @@ class Database:
             raise HomeError(
                 f"the records on disk give state root {self.state.root.hex()}, block {head.height} "
                 f"left {head.state_root.hex()}: the data directory is damaged; move it away and "
-                "run `mbi node init --rejoin`"
+                "run `mbi node rejoin`"
             )
         self.used = self._used_nonces()
         """(sender, nonce) pairs of the executed blocks within the validity window."""

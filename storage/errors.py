@@ -60,4 +60,4 @@ class WriteError(StorageError):
 
 def recovery_command(path: Path) -> str:
     """Return the command that replaces a lost database; its home is the parent directory."""
-    return f"mbi node init --home {shlex.quote(str(path.parent))} --rejoin"
+    return f"mbi node rejoin --home {shlex.quote(str(path.parent))}"

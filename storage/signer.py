@@ -304,7 +304,7 @@ def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:
                 "other_schema",
                 f"the database has schema version {schema}, this software reads {SCHEMA_VERSION} "
                 "only. Start the version that wrote it, or give the node a new database that it "
-                "fills from its peers: mbi node init (--rejoin for a validator)",
+                "fills from its peers: mbi node rejoin",
             )
         identity = msgspec.msgpack.decode(data, type=DatabaseIdentity)
     except msgspec.MsgspecError as error:

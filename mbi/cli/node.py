@@ -39,24 +39,26 @@ def start(_: Session, home: Path) -> None:
 
 @node.command()
 @_home
-@click.option("--rejoin", is_flag=True, help="The same as: mbi node rejoin.")
-def init(session: Session, home: Path, rejoin: bool) -> None:
+def init(session: Session, home: Path) -> None:
     """Create the database of a node. Needed once; an existing one is never replaced."""
-    from node.home import init_home
-
-    done = init_home(home, rejoin=rejoin)
-    session.output.answer({"home": str(home), "created": True}, done)
+    _create_database(session, home, rejoin=False)
 
 
 @node.command()
 @_home
-def rejoin(_: Session, home: Path) -> None:
+def rejoin(session: Session, home: Path) -> None:
     """Create a new database for a validator that lost its own.
 
     It waits until it cannot contradict its earlier votes. One validator at a time; the next when
     this one is ready.
     """
-    click.get_current_context().invoke(init, home=home, rejoin=True)
+    _create_database(session, home, rejoin=True)
+
+
+def _create_database(session: Session, home: Path, *, rejoin: bool) -> None:
+    from node.home import init_home
+
+    session.output.answer({"home": str(home), "created": True}, init_home(home, rejoin=rejoin))
 
 
 @node.command()

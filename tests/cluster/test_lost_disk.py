@@ -34,7 +34,7 @@ def is_voting_allowed(node: Node) -> bool:
 def test_wiped_validator_syncs_from_genesis_and_votes_again(
     cluster: Cluster, figures: Figures
 ) -> None:
-    """Under load, refused without --rejoin; with it, verified from genesis to head."""
+    """Under load, refused until it rejoins; then, verified from genesis to head."""
     node, witness = cluster.validators[1], cluster.validators[0]
     with Load(cluster).running() as load:
         load.wait_more(RATE)
@@ -45,11 +45,11 @@ def test_wiped_validator_syncs_from_genesis_and_votes_again(
         assert start.returncode == 2
         last = start.stderr.splitlines()[-1]
         assert last.startswith("store_missing:")
-        assert "--rejoin" in last
+        assert "mbi node rejoin" in last
         assert mbi_json(f"node init --home {node.home}", 2)["error"]["code"] == "marker_exists"
         assert not (node.home / "data").exists()
 
-        mbi(f"node init --rejoin --home {node.home}")
+        mbi(f"node rejoin --home {node.home}")
         began = time.monotonic()
         node.start()
         cluster.wait_at_head(node)

@@ -29,7 +29,7 @@ CASES: Final = {
     'cp "$STRANGER"/keys/validator.pem keys': "home_invalid: .*validator.pem",
     "chmod 644 keys/validator.pem": "key_file_permissions: .*validator.pem",
     "truncate -s 60 keys/validator.pem": "key_file_damaged: .*validator.pem",
-    "rm -r data": "store_missing: .*--rejoin",
+    "rm -r data": "store_missing: .*mbi node rejoin",
     "rm data/CURRENT": "store_missing: .*CURRENT",
 }
 """What an operator does in a home, and the last line of the node that is started then."""
@@ -84,7 +84,7 @@ def test_flipped_bit_is_noticed(stopped: Node, tmp_path: Path, suffix: str) -> N
     assert started.returncode not in (0, None)
     last = started.stderr.splitlines()[-1]
     assert "store_corrupt" in last
-    assert "--rejoin" in last
+    assert "mbi node rejoin" in last
     assert "Traceback" not in started.stderr
     audit = mbi(f"audit verify {home} --json", None)
     assert audit.code != 0

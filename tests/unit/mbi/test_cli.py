@@ -321,7 +321,7 @@ def test_a_network_begins_anew_with_what_a_stopped_node_holds() -> None:
     Path("next.json").rename("new/genesis.json")
     mbi("node init --home new")
     shutil.rmtree("new/data")
-    assert "run `mbi node init" in complaint("node init --home new"), "it may have voted"
+    assert "run `mbi node rejoin" in complaint("node init --home new"), "it may have voted"
     assert "before another validator" in mbi("node rejoin --home new").out
 
 

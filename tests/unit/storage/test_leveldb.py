@@ -91,7 +91,7 @@ def test_a_database_that_is_not_whole_is_refused_and_never_replaced(
         into_tables(path)
         only(path, lost).unlink()
     before = sorted(tmp_path.rglob("*.ldb"))
-    with refused(code, match=f"{reason}.*--rejoin"):
+    with refused(code, match=f"{reason}.*mbi node rejoin"):
         LevelDBStore.open(path)
     assert path.exists() is (lost is not None)
     assert sorted(tmp_path.rglob("*.ldb")) == before
@@ -176,7 +176,7 @@ def test_a_flipped_bit_anywhere_is_never_served(tmp_path: Path, pattern: str) ->
             assert read(copy, reverse=bool(number % 2)) in after, number
         except StoreCorrupt as error:
             refusals.append(str(error))
-    assert all(name in refusal and "--rejoin" in refusal for refusal in refusals)
+    assert all(name in refusal and "mbi node rejoin" in refusal for refusal in refusals)
     # Bits that mean nothing (the filter, padding of the footer) may be flipped freely.
     assert len(refusals) > FLIPS * 0.9
 

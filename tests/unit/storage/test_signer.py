@@ -241,9 +241,9 @@ def test_creating_again_is_refused_while_a_marker_tells_of_votes(home: Home) -> 
     with refused("store_exists"):
         home.create(rejoin=True)
     shutil.rmtree(home.data)
-    with refused("store_missing", "--rejoin"):
+    with refused("store_missing", "mbi node rejoin"):
         home.start()
-    with refused("marker_exists", "--rejoin"):
+    with refused("marker_exists", "mbi node rejoin"):
         home.create()
     assert not home.data.exists()
     home.create(rejoin=True)
