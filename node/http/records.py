@@ -19,9 +19,10 @@ from ledger.accounts import Account
 from ledger.assets import Asset, Holding
 from ledger.block import BLOCK_TRANSACTIONS_MAX
 from ledger.errors import InvariantViolation
-from ledger.instrument import Record
+from ledger.instrument import AssetClass, Record
 from ledger.instruments import COLLECTIONS
-from ledger.organisations import Organisation
+from ledger.organisations import Licence, Organisation
+from ledger.records import Anchor
 from ledger.settlements import HoldOrdered, Settlement
 from ledger.values import (
     AMOUNT_MAX,
@@ -384,6 +385,25 @@ async def organisation_accounts(node: Node, id: str, page: PageRequest) -> Page[
     """List the accounts that a member sponsors; a page may be short, or empty, before the last."""
     found = records_of(node, Account, page)
     return Page([one for one in found.items if one.organisation == id], found.last)
+
+
+@get("/v1/licences/{holder}/{licence_class}")
+async def licence(node: Node, holder: str, licence_class: AssetClass) -> Licence:
+    """Return an organisation's licence of one class, also if it has ended."""
+    found = node.state.record(Licence.key(holder, licence_class))
+    if not isinstance(found, Licence):
+        raise NotFound(f"{holder} has no licence of class {licence_class.name.lower()}")
+    return found
+
+
+@get("/v1/anchors/{address}/{reference:.+}")
+async def anchor(node: Node, address: Address, reference: str) -> Named[Anchor]:
+    """Return what an account recorded under a reference."""
+    key = Anchor.key(address, reference)
+    found = node.state.record(key)
+    if not isinstance(found, Anchor):
+        raise NotFound(f"{format_address(address)} has recorded nothing under {reference}")
+    return Named(key, found)
 
 
 class SettlementDetail(Document):

@@ -17,6 +17,7 @@ import inspect
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Sequence
+from enum import EnumType
 from functools import cache, partial
 from hashlib import sha256
 from importlib import metadata
@@ -171,6 +172,9 @@ def reader_of(annotation: Any) -> Parser:
         return extra if isinstance(extra, Parser) else reader_of(kind)
     if get_origin(annotation) is Literal:
         return Parser(partial(_one_of, get_args(annotation)))
+    if isinstance(annotation, EnumType):
+        names = tuple(name.lower() for name in annotation.__members__)
+        return Parser(lambda text: annotation[_one_of(names, text).upper()])
     if annotation is Address:
         return Parser(parse_address)
     if annotation is Digest:

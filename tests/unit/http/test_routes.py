@@ -34,7 +34,7 @@ LISTS: Final = [
     path for path, one in READS.items() if "Page" in json.dumps(one["responses"]["200"])
 ]
 ENDLESS: Final = "/v1/events"
-NOT_THERE: Final = ("/v1/settlements/{id}",)
+NOT_THERE: Final = ("/v1/settlements/{id}", "/v1/anchors/{address}/{reference}")
 """What the chain of these tests has none of."""
 
 
@@ -47,7 +47,9 @@ def check(schema: Any, value: Any) -> None:
 def filled(served: Served, path: str) -> str:
     """Put something that is there into the places of a path."""
     places = {"block": "1", "address": served.bob, "kind": "asset", "name": "gov-1"}
-    places |= {"code": "expired", "key": "05", "id": "issuer"}
+    places |= {"code": "expired", "key": "05", "id": "issuer", "reference": "none"}
+    if "/licences/" in path:
+        places = served.api.get("/v1/licences")["items"][0]
     if "/assets/" in path or "/history/" in path:
         places["id"] = "issuer%2FMYR"
     if "/transactions/" in path or "/settlements/" in path:
@@ -145,6 +147,8 @@ def test_pages_of_a_list_are_the_list(served: Served, path: str) -> None:
         ("/v1/accounts/mbi1alice", "invalid_parameter", "address"),
         ("/v1/transactions/" + "A" * 64, "invalid_parameter", "lower-case hex"),
         (f"/v1/transactions/{64 * 'a'}/proof?until=last", "invalid_parameter", "first or latest"),
+        ("/v1/licences/issuer/fishing", "invalid_parameter", "deposit"),
+        ("/v1/licences/nobody/deposit", "not_found", "no licence of class deposit"),
         ("/v1/blocks/999999", "not_found", "latest has height"),
         ("/v1/blocks/0/certificate", "not_found", "nobody signs the genesis"),
         ("/v1/nothing", "not_found", "/openapi.json"),
@@ -216,7 +220,11 @@ def test_records_are_listed_with_what_their_keys_name(served: Served) -> None:
             ]
         ).wire
     )
-    assert anchored.items() <= served.api.get("/v1/anchors")["items"][0].items()
+    anchor = served.api.get("/v1/anchors")["items"][0]
+    assert anchored.items() <= anchor.items()
+    assert served.api.get(f"/v1/anchors/{alice}/INV/1") == anchor
+    for one in served.api.get("/v1/licences")["items"]:
+        assert served.api.get(f"/v1/licences/{one['holder']}/{one['licence_class']}") == one
     listed = served.api.get("/v1/settlements")["items"][0]
     assert served.api.get(f"/v1/settlements/{listed['id']}")["settlement"] == listed
 
