@@ -11,8 +11,8 @@ import asyncio
 import gc
 import re
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import asynccontextmanager, closing, suppress
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import closing, suppress
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
@@ -197,28 +197,30 @@ class Bench:
         self.first_height = int(status["height"]) + 1
         before = {node.name: usage_of(node) for node in nodes}
         numbers = {item: number for number, item in enumerate(self.load.ids)}
-        # The connections to a node share its requests.
-        requests = [iter(range(i, len(self.load.bodies), len(urls))) for i in range(len(urls))]
         gc.freeze()  # or the collector walks through the whole load while the clock runs
         self.began_s = time.monotonic()
         asyncio.get_running_loop().call_later(self.plan.duration_s + LOOK_S, self._room.set)
-        async with _beside(self._watch(numbers)), _beside(self._report()):
-            await asyncio.gather(
-                self._kill(before),
-                *(
-                    self._send(turn, requests[turn])
-                    for turn in range(len(urls))
-                    for _ in range(CONNECTIONS_PER_NODE)
-                ),
-            )
-            if self.plan.in_flight is not None and len(self.due_s) == len(self.load.ids):
-                self._tell(
-                    "the signed load ran out: the network is faster than the figure; use --rate"
-                )
-            await self._drain()
+        await _race(self._watch(numbers), self._report(), self._send_all(before))
         for node in nodes:
             if (was := before.get(node.name)) and (now := usage_of(node)):
                 self.used[node.name] = was, now
+
+    async def _send_all(self, before: dict[str, Usage | None]) -> None:
+        """Send the load, and wait for what becomes of it."""
+        urls = self.target.urls
+        # The connections to a node share its requests.
+        requests = [iter(range(i, len(self.load.bodies), len(urls))) for i in range(len(urls))]
+        await asyncio.gather(
+            self._kill(before),
+            *(
+                self._send(turn, requests[turn])
+                for turn in range(len(urls))
+                for _ in range(CONNECTIONS_PER_NODE)
+            ),
+        )
+        if self.plan.in_flight is not None and len(self.due_s) == len(self.load.ids):
+            self._tell("the signed load ran out: the network is faster than the figure; use --rate")
+        await self._drain()
 
     async def _report(self) -> None:
         """Tell how far the load is, for ever."""
@@ -341,12 +343,14 @@ def read_supply(target: Target) -> int:
     return int(found["asset"]["supply"])
 
 
-@asynccontextmanager
-async def _beside(work: Coroutine[Any, Any, None]) -> AsyncIterator[None]:
-    """Run something beside the body, no longer than it."""
-    task = asyncio.create_task(work)
+async def _race(*works: Coroutine[Any, Any, None]) -> None:
+    """Run all until one ends; raise its error as it is, where a task group would wrap it."""
+    tasks = [asyncio.create_task(work) for work in works]
     try:
-        yield
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+    for task in done:
+        task.result()

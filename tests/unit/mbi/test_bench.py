@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 import msgpack
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -202,6 +203,21 @@ async def test_an_answer_that_breaks_off_is_an_error_and_the_next_request_connec
         assert (await connection.ask("/v1/blocks/2/ids")).status == 200
         assert (await connection.ask("/v1/blocks/9/ids")).status == 404
         connection.close()
+
+
+async def test_a_run_ends_with_the_error_of_its_watcher(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It went on blind, and its figures blamed the network."""
+    node = honest()
+    node.documents["/v1/blocks/3/ids"] = raw(200, "application/msgpack", b"no block")
+    node.documents[f"/v1/assets/{ASSET}"] = {"asset": {"supply": "80"}}
+    node.documents["/v1/mempool"] = {"transactions": 0}
+    with serving(node) as running:
+        measured = bench(running.url)
+        measured.final_s.clear()
+        monkeypatch.setattr("mbi.bench.run.prepare", lambda *_: measured.load)
+        monkeypatch.setattr("gc.freeze", lambda: None)
+        with pytest.raises(msgspec.DecodeError):
+            await measured.run()
 
 
 def test_a_report_that_cannot_be_written_is_noticed_before_the_load() -> None:
