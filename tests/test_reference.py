@@ -14,7 +14,7 @@ import node.http.server  # noqa: F401 - registers the routes
 from mbi.cli import cli
 from node.config import NodeConfig
 from node.http.web import ROUTES
-from tests.unit.node.context import metrics_page
+from tests.world.node import metrics_page
 
 DOCS = Path(__file__).parent.parent / "docs"
 ROOT = DOCS.parent

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from storage.errors import StorageError
 from storage.kv import KeyValueStore, MemoryStore, prefix_end
 from storage.leveldb import LevelDBStore
-from tests.unit.ledger.builders import written
+from tests.world.chain import written
 
 
 @pytest.fixture(params=["memory", "leveldb"])

@@ -8,7 +8,7 @@ from ledger.validators import Chamber, ValidatorSet
 from tests.model.campaign import MUTANTS, jobs
 from tests.model.properties import check
 from tests.model.rules import RULES, Committee, Kind
-from tests.unit.consensus.kit import validators
+from tests.world.engine import validators
 
 FINDINGS = 10 + 2 + 6 + 6 + len(MUTANTS) + 3
 """Explorations of the fast configuration; a generator that stops early would pass unnoticed."""

@@ -33,14 +33,8 @@ from ledger.transaction import decode_transaction, sign_transaction
 from ledger.values import Amount
 from storage.chain import ChainStore, StateStore
 from storage.leveldb import LevelDBStore
-from tests.unit.ledger.builders import (
-    GENESIS_TIME_MS,
-    MYR,
-    address,
-    make_genesis,
-    make_header,
-    make_key,
-)
+from tests.world.chain import make_header
+from tests.world.genesis import GENESIS_TIME_MS, MYR, address, make_genesis, make_key
 
 PARTIES: Final = 1_000
 """Senders, and as many receivers."""

@@ -16,9 +16,9 @@ from ledger.transaction import decode_transaction
 from ledger.values import UINT64_MAX, encode
 from p2p.errors import MessageError
 from p2p.messages import decode_message
-from tests.unit.ledger.builders import Chain
 from tests.unit.p2p.test_messages import EXAMPLES, PROPOSAL
 from tests.vectors.build import OPERATIONS
+from tests.world.chain import Chain
 
 CHAIN = Chain()
 MESSAGES = [encode(message) for message in (*EXAMPLES, PROPOSAL)]

@@ -34,7 +34,7 @@ from ledger.values import (
     TextField,
     encode,
 )
-from tests.unit.ledger.builders import make_key
+from tests.world.genesis import make_key
 
 KEYS = [make_key(f"key {number}") for number in range(6)]
 

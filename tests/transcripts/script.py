@@ -33,7 +33,7 @@ from consensus.messages import (
 from consensus.ports import Effect, PeerId, Restored, Verdict
 from ledger.validators import NULL_VALUE, Chamber, Validator, ValidatorSet, Value, Vote, VoteKind
 from ledger.values import Digest, Epoch, Height, PublicKey, Signature, View
-from tests.unit.consensus.kit import Block, Driven, Net
+from tests.world.engine import Block, Driven, Net
 
 HEADING: Final = re.compile(
     r"(?:network of (\d+) government and (\d+) commercial validators, )?"

@@ -25,7 +25,7 @@ from consensus.ports import Effect, Input, TimerKind, Timing, Verdict
 from ledger.block import block_hash
 from ledger.validators import Chamber, ValidatorSet, are_conflicting, mask_of
 from ledger.values import Digest, Height, TimeMs
-from tests.unit.consensus.kit import CHAIN_ID, Driven, Net
+from tests.world.engine import CHAIN_ID, Driven, Net
 
 ROUND_MS: Final = 5_000
 """Virtual time of a round: longer than every timer that fires in it."""

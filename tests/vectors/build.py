@@ -9,8 +9,11 @@ read the JSON files; the tests compare them.
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
+
+from msgspec.structs import replace
 
 from ledger.accounts import (
     AccountStatus,
@@ -21,16 +24,8 @@ from ledger.accounts import (
     SetStatus,
     account_address,
 )
-from ledger.assets import (
-    AssetPolicy,
-    AuthoriseHolder,
-    Burn,
-    CreateAsset,
-    Holding,
-    Mint,
-    Transfer,
-)
-from ledger.block import block_hash, transactions_root
+from ledger.assets import AssetPolicy, AuthoriseHolder, Burn, CreateAsset, Holding, Mint, Transfer
+from ledger.block import Block, block_hash, transactions_root
 from ledger.crypto import SigningKey, check_public_key, verify
 from ledger.errors import LedgerError
 from ledger.forms import operation_to_json, transaction_to_json
@@ -56,22 +51,23 @@ from ledger.records import AnchorRecord
 from ledger.settlements import AffirmSettlement, CancelSettlement, Leg, OrderHold, ProposeSettlement
 from ledger.titles import ChargeTitle, DischargeTitle, EnterCaveat, RegisterTitle, Share
 from ledger.transaction import decode_transaction, sign_transaction
-from ledger.validators import Chamber, ValidatorSet
+from ledger.validators import Chamber, Validator, ValidatorSet
 from ledger.values import Amount, Digest, Height, TimeMs, encode, format_address
-from tests.unit.ledger.builders import (
-    GENESIS_TIME_MS,
-    MYR,
-    Chain,
-    address,
-    key_weight,
-    make_genesis,
-    make_header,
-    make_key,
-)
-from tests.unit.ledger.electorate import Electorate, consensus_key, validator
 from tests.vectors import zip215
 from tests.vectors.refusals import refusals
 from tests.vectors.tables import with_tables
+from tests.world.chain import Chain, make_header
+from tests.world.genesis import (
+    GENESIS_TIME_MS,
+    MYR,
+    address,
+    consensus_key,
+    key_weight,
+    make_genesis,
+    make_key,
+    make_network,
+    validator,
+)
 
 FOLDER = Path(__file__).parent
 PROTOCOL = FOLDER.parent.parent / "docs" / "protocol.md"
@@ -334,7 +330,7 @@ def blocks() -> JsonObject:
     for plan in plans:
         made = [chain.transaction(sender, *operations) for sender, operations in plan]
         header = make_header(chain.state.height + 1, made)
-        outcome = chain.execute(*made)
+        outcome = chain.add(Block(header, b"", [each.wire for each in made], ())).outcome
         executed.append(
             {
                 "header": encode(header).hex(),
@@ -370,9 +366,26 @@ def blocks() -> JsonObject:
     }
 
 
+class Unlinked(Chain):
+    """Its headers hold what execution reads; the links of consensus are zero in these vectors."""
+
+    def next_block(
+        self, wires: Sequence[bytes] = (), next_members: tuple[Validator, ...] = ()
+    ) -> Block:
+        linked = super().next_block(wires, next_members).header
+        header = replace(
+            make_header(linked.height, self.decoded(wires)),
+            epoch=linked.epoch,
+            executed_height=linked.executed_height,
+            proposer=linked.height % len(self.members),
+            next_validator_set_hash=linked.next_validator_set_hash,
+        )
+        return Block(header, b"", list(wires), next_members)
+
+
 def network() -> JsonObject:
     """Two changes of the set, each from its signatures to the boundary block."""
-    chain = Electorate()
+    chain = Unlinked(make_network())
     chain.enact(SetValidators(chain.members_with(validator("com-9"))))
     chain.settle()
     chain.enact(SetValidators(chain.members_with(without=["com-2"])))

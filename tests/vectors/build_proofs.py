@@ -9,7 +9,6 @@ validators. The files lead through three changes of the validator set.
 from __future__ import annotations
 
 import json
-import tempfile
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,7 +20,8 @@ from ledger.organisations import Organisation
 from ledger.values import encode
 from mbi.cli.check_proof import check_proof
 from node.proofs import Prover
-from tests.unit.node.stored_chain import StoredChain
+from tests.world.chain import Chain
+from tests.world.genesis import make_network
 
 FILE: Final = Path(__file__).parent / "proofs.json"
 ABSENT: Final = Organisation.key("nobody")
@@ -29,27 +29,27 @@ ABSENT: Final = Organisation.key("nobody")
 
 def document() -> dict[str, Any]:
     """Return the proofs of a new chain: a transaction, a key that is there, one that is not."""
-    with tempfile.TemporaryDirectory() as folder, StoredChain(Path(folder) / "home") as chain:
-        chain.run()
-        prover = Prover(chain.chain, chain.state)
-        found = [prover.key(key) for key in (Parameters.key(), ABSENT)]
-        chain.blocks(5)
-        identifier = chain.ids[-1]
-        transaction = prover.transaction(identifier, newest=True)
-        validators = msgspec.msgpack.decode(encode(chain.genesis.validators))
-        checked = check_proof(transaction or b"", chain.chain_id, validators, {})
-        return {
-            "chain_id": chain.chain_id.hex(),
-            "genesis_header": encode(genesis_block(chain.genesis)).hex(),
-            "validators": [encode(member).hex() for member in chain.genesis.validators],
-            "checkpoints": checked["checkpoints"],
-            "transaction_id": identifier.hex(),
-            "present_key": Parameters.key().hex(),
-            "absent_key": ABSENT.hex(),
-            "transaction": _hex(transaction),
-            "present": _hex(prover.key_file(found[0])),
-            "absent": _hex(prover.key_file(found[1])),
-        }
+    chain = Chain(make_network())
+    chain.run()
+    prover = Prover(chain.chain, chain.state)
+    found = [prover.key(key) for key in (Parameters.key(), ABSENT)]
+    chain.blocks(5)
+    identifier = chain.ids[-1]
+    transaction = prover.transaction(identifier, newest=True)
+    validators = msgspec.msgpack.decode(encode(chain.genesis.validators))
+    checked = check_proof(transaction or b"", chain.chain_id, validators, {})
+    return {
+        "chain_id": chain.chain_id.hex(),
+        "genesis_header": encode(genesis_block(chain.genesis)).hex(),
+        "validators": [encode(member).hex() for member in chain.genesis.validators],
+        "checkpoints": checked["checkpoints"],
+        "transaction_id": identifier.hex(),
+        "present_key": Parameters.key().hex(),
+        "absent_key": ABSENT.hex(),
+        "transaction": _hex(transaction),
+        "present": _hex(prover.key_file(found[0])),
+        "absent": _hex(prover.key_file(found[1])),
+    }
 
 
 def _hex(data: bytes | None) -> str:

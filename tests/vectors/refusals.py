@@ -14,7 +14,8 @@ from ledger.assets import Transfer
 from ledger.crypto import sha256
 from ledger.transaction import Transaction, decode_transaction
 from ledger.values import Amount, encode
-from tests.unit.ledger.builders import GENESIS_TIME_MS, MYR, Chain, address, key_weight
+from tests.world.chain import Chain
+from tests.world.genesis import GENESIS_TIME_MS, MYR, address, key_weight
 
 CHAIN = Chain()
 BASE = CHAIN.wire(

@@ -39,7 +39,7 @@ from consensus.ports import (
 from ledger.errors import InvariantViolation
 from ledger.validators import RoundNumber, Value, VoteKind
 from ledger.values import Epoch, Height, View
-from tests.unit.consensus.kit import EPOCH, Block, Driven, Net, validators
+from tests.world.engine import EPOCH, Block, Driven, Net, validators
 
 NOTARIZE, NULLIFY, FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
 

@@ -19,7 +19,7 @@ from tests.unit.deploy.monitoring import (
     metrics_exposed,
     metrics_used,
 )
-from tests.unit.node.context import metrics_page
+from tests.world.node import metrics_page
 
 NAMES = [rule["alert"] for rule in alerts()]
 PANELS = [panel for panel in board()["panels"] if panel["type"] != "row"]

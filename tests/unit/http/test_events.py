@@ -16,8 +16,9 @@ import pytest
 from node.http import events
 from node.progress import Progress
 from tests.unit.http.conftest import ANSWER_S, Served
-from tests.unit.node.stored_chain import StoredChain
 from tests.unit.waiting import wait_until
+from tests.world.chain import Chain
+from tests.world.genesis import make_network
 
 Event = dict[str, Any]
 
@@ -144,26 +145,26 @@ def test_stream_gives_way_after_each_block(
         return len(read)
 
     monkeypatch.setattr(events, "block_item", counted)
-    with StoredChain(tmp_path / "home") as chain:
-        chain.blocks(9)
-        progress = Progress(chain.chain)
-        node = SimpleNamespace(state=chain.state, chain=chain.chain, progress=progress)
-        assert asyncio.run(blocks_in_one_turn(node)) == 1
+    chain = Chain(make_network())
+    chain.blocks(9)
+    progress = Progress(chain.chain)
+    node = SimpleNamespace(state=chain.state, chain=chain.chain, progress=progress)
+    assert asyncio.run(blocks_in_one_turn(node)) == 1
 
 
 async def test_feed_counts_bytes(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     """By number, a block of large transactions was made in one turn, and gigabytes were kept."""
     for name in ("SLICE_BYTES", "KEPT_BYTES_MAX"):
         monkeypatch.setattr(events, name, 100)
-    with StoredChain() as chain:
-        chain.block(*(chain.anchor() for _ in range(5)))
-        node: Any = SimpleNamespace(state=chain.state, chain=chain.chain, chain_id=chain.chain_id)
-        node.home, feed = served.node.home, events.Feed(node)
-        making, turns = asyncio.create_task(feed.items(1)), 0
-        while not making.done():
-            turns += await asyncio.sleep(0, 1)
-        assert await feed.items(0) is await feed.items(0), "the latest is kept"
-        assert await feed.items(1) is not making.result(), "it had to make room"
+    chain = Chain(make_network())
+    chain.block(*(chain.anchor() for _ in range(5)))
+    node: Any = SimpleNamespace(state=chain.state, chain=chain.chain, chain_id=chain.chain_id)
+    node.home, feed = served.node.home, events.Feed(node)
+    making, turns = asyncio.create_task(feed.items(1)), 0
+    while not making.done():
+        turns += await asyncio.sleep(0, 1)
+    assert await feed.items(0) is await feed.items(0), "the latest is kept"
+    assert await feed.items(1) is not making.result(), "it had to make room"
     assert turns > 5
 
 

@@ -24,7 +24,8 @@ from node.http.blocks import epochs
 from node.http.problems import problem_kinds
 from node.http.web import PageRequest
 from tests.unit.http.conftest import Served
-from tests.unit.node.stored_chain import StoredChain
+from tests.world.chain import Chain
+from tests.world.genesis import make_network
 
 DOCUMENT: Final = openapi.openapi_document()
 READS: Final = {
@@ -235,15 +236,15 @@ def test_epoch_is_listed_when_the_block_that_opened_it_is_on_disk(tmp_path: Path
     async def listed(node: Any) -> Any:
         return await epochs(node, PageRequest())
 
-    with StoredChain(tmp_path / "home") as chain:
-        chain.request(without=["com-3"])
-        while not chain.due():
-            chain.blocks(1)
-        block = chain.next_block((), chain.due())
-        BlockExecution(chain.state, block.header, block.next_validators).finish()
-        progress = SimpleNamespace(height=chain.chain.head().height)
-        node = SimpleNamespace(state=chain.state, chain=chain.chain, progress=progress)
-        found = asyncio.run(listed(node))
+    chain = Chain(make_network())
+    chain.request(without=["com-3"])
+    while not chain.due():
+        chain.blocks(1)
+    block = chain.next_block((), chain.due())
+    BlockExecution(chain.state, block.header, block.next_validators).finish()
+    progress = SimpleNamespace(height=chain.chain.head().height)
+    node = SimpleNamespace(state=chain.state, chain=chain.chain, progress=progress)
+    found = asyncio.run(listed(node))
     assert [one.epoch for one in found.items] == [0]
 
 

@@ -19,8 +19,8 @@ from node.http import transactions
 from node.http.transactions import BATCH_TRANSACTIONS_MAX, BODY_BYTES_MAX
 from node.mempool import Dropped
 from tests.unit.http.conftest import JSON, Served
-from tests.unit.ledger.builders import register
 from tests.unit.waiting import until, wait_until
+from tests.world.operations import register
 
 MSGPACK = {"Content_Type": "application/msgpack"}
 HEAD = b"POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/msgpack\r\n"

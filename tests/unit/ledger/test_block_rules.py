@@ -13,7 +13,9 @@ from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.network import Parameters
 from ledger.transaction import DecodedTransaction, decode_transaction
 from ledger.values import TimeMs
-from tests.unit.ledger.builders import GENESIS_TIME_MS, Chain, make_header, pay
+from tests.world.chain import Chain, make_header
+from tests.world.genesis import GENESIS_TIME_MS
+from tests.world.operations import pay
 
 CHAIN = Chain()
 

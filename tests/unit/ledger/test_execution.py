@@ -22,19 +22,9 @@ from ledger.transaction import DecodedTransaction
 from ledger.values import Amount, Height, TimeMs, encode
 from mbi.cli.check_proof import Refused
 from storage.chain import StateStore
-from tests.unit.ledger.builders import (
-    GENESIS_TIME_MS,
-    MYR,
-    Chain,
-    address,
-    key_weight,
-    make_genesis,
-    make_header,
-    mint,
-    pay,
-    proven,
-    register,
-)
+from tests.world.chain import Chain, make_header, proven
+from tests.world.genesis import GENESIS_TIME_MS, MYR, address, key_weight, make_genesis
+from tests.world.operations import mint, pay, register
 
 
 @pytest.fixture

@@ -24,19 +24,19 @@ from ledger.network import (
 )
 from ledger.validators import VALIDATORS_MAX, Chamber, ValidatorSet, mask_of, members_of
 from ledger.values import PublicKey, TimeMs
-from tests.unit.consensus.kit import validators
-from tests.unit.ledger.builders import address, make_key
-from tests.unit.ledger.electorate import Electorate, consensus_key, key_of, make_network, validator
+from tests.world.chain import Chain
+from tests.world.engine import validators
+from tests.world.genesis import address, consensus_key, key_of, make_key, make_network, validator
 
 FEWER = replace(DEFAULT_PARAMETERS, block_transactions_max=9)
 
 
 @pytest.fixture
-def chain() -> Electorate:
-    return Electorate()
+def chain() -> Chain:
+    return Chain(make_network())
 
 
-def refusal(chain: Electorate, operation: Operation) -> tuple[str, str]:
+def refusal(chain: Chain, operation: Operation) -> tuple[str, str]:
     """Return code and reason of what an ordinary account sends."""
     transaction = chain.transaction("gov-9 clerk", operation)
     receipt, reason = simulate(chain.state, transaction, TimeMs(chain.next_time_ms))
@@ -46,7 +46,7 @@ def refusal(chain: Electorate, operation: Operation) -> tuple[str, str]:
 # --- What takes effect ----------------------------------------------------------------------------
 
 
-def test_a_set_votes_from_the_next_boundary_block_on(chain: Electorate) -> None:
+def test_a_set_votes_from_the_next_boundary_block_on(chain: Chain) -> None:
     after = chain.members_with(validator("gov-9"), without=["com-3"])
     receipt = chain.enact(SetValidators(after))
     assert receipt.events == (NetworkChanged(1, address("gov-9 clerk")),)
@@ -55,7 +55,7 @@ def test_a_set_votes_from_the_next_boundary_block_on(chain: Electorate) -> None:
     assert (chain.members.members, chain.epoch) == (after, 1)
 
 
-def test_parameters_hold_from_the_next_boundary_block_on(chain: Electorate) -> None:
+def test_parameters_hold_from_the_next_boundary_block_on(chain: Chain) -> None:
     chain.enact(SetParameters(FEWER))
     assert chain.state.parameters == DEFAULT_PARAMETERS
     members = chain.members.hash
@@ -64,7 +64,7 @@ def test_parameters_hold_from_the_next_boundary_block_on(chain: Electorate) -> N
     assert (chain.members.hash, chain.state.validators.epoch) == (members, 1)
 
 
-def test_rights_of_an_organisation_hold_from_the_next_transaction_on(chain: Electorate) -> None:
+def test_rights_of_an_organisation_hold_from_the_next_transaction_on(chain: Chain) -> None:
     """A withdrawn power must not wait for a boundary; and offices get successors."""
     change = SetOrganisation("com-2", 7, (AssetClass.DEPOSIT,), address("com-2 clerk"))
     [event] = chain.enact(change).events
@@ -77,7 +77,7 @@ def test_rights_of_an_organisation_hold_from_the_next_transaction_on(chain: Elec
     assert chain.state.validators.epoch == 0
 
 
-def test_a_validator_gets_new_keys_by_the_word_of_the_new_ones(chain: Electorate) -> None:
+def test_a_validator_gets_new_keys_by_the_word_of_the_new_ones(chain: Chain) -> None:
     after = chain.members_with(validator("com-1", 1), without=["com-1"])
     present = [key_of(member) for member in chain.state.validators.members]
     code, reason = refusal(chain, chain.signed(SetValidators(after), present))
@@ -87,7 +87,7 @@ def test_a_validator_gets_new_keys_by_the_word_of_the_new_ones(chain: Electorate
     assert validator("com-1", 1) in chain.state.validators.members
 
 
-def test_a_set_that_is_scheduled_is_replaced_by_a_later_one(chain: Electorate) -> None:
+def test_a_set_that_is_scheduled_is_replaced_by_a_later_one(chain: Chain) -> None:
     for name in ("gov-8", "gov-9"):
         assert chain.enact(SetValidators(chain.members_with(validator(name)))).code == "ok"
     chain.settle()
@@ -110,7 +110,7 @@ def test_a_set_that_is_scheduled_is_replaced_by_a_later_one(chain: Electorate) -
     ],
 )
 def test_a_quorum_of_the_present_set_must_sign(
-    chain: Electorate, signers: list[str], expected: str
+    chain: Chain, signers: list[str], expected: str
 ) -> None:
     """Of two government and three commercial validators: four, half of each chamber among them."""
     operation = chain.signed(SetParameters(FEWER), [consensus_key(name) for name in signers])
@@ -126,7 +126,7 @@ def test_a_quorum_of_the_present_set_must_sign(
 
 def test_a_quorum_of_the_next_set_must_sign_too() -> None:
     """Two are down: they may leave, but nobody who is needed then may leave before them."""
-    chain = Electorate(make_network(3, 4))
+    chain = Chain(make_network(3, 4))
     awake = [consensus_key(name) for name in ("gov-1", "gov-2", "com-1", "com-2", "com-3")]
     without = chain.members_with(without=["gov-1"])
     code, reason = refusal(chain, chain.signed(SetValidators(without), awake))
@@ -138,7 +138,7 @@ def test_a_quorum_of_the_next_set_must_sign_too() -> None:
 
 
 def test_signatures_of_strangers_and_over_something_else_count_for_nothing(
-    chain: Electorate,
+    chain: Chain,
 ) -> None:
     change = SetParameters(FEWER)
     strangers = [make_key(f"stranger {number}") for number in range(9)]
@@ -151,7 +151,7 @@ def test_signatures_of_strangers_and_over_something_else_count_for_nothing(
     assert "is not over this change" in reason
 
 
-def test_a_key_that_anybody_could_sign_for_cannot_join(chain: Electorate) -> None:
+def test_a_key_that_anybody_could_sign_for_cannot_join(chain: Chain) -> None:
     """A point of small order verifies signatures that nobody made."""
     identity = PublicKey(b"\x01" + bytes(31))
     weak = replace(validator("gov-9"), consensus_key=identity)
@@ -170,7 +170,7 @@ def test_a_key_that_anybody_could_sign_for_cannot_join(chain: Electorate) -> Non
 # --- Each once, and not for ever ------------------------------------------------------------------
 
 
-def test_of_two_changes_that_compete_one_takes_effect(chain: Electorate) -> None:
+def test_of_two_changes_that_compete_one_takes_effect(chain: Chain) -> None:
     """Nobody's signature supports a set that he has not seen."""
     first = chain.signed(SetValidators(chain.members_with(validator("gov-8"))))
     second = chain.signed(SetValidators(chain.members_with(validator("gov-9"))))
@@ -192,14 +192,12 @@ def test_of_two_changes_that_compete_one_takes_effect(chain: Electorate) -> None
         (CHANGE_MS_MAX + 1, "until_out_of_range"),
     ],
 )
-def test_a_signature_is_a_sign_of_life_for_a_week(
-    chain: Electorate, ahead_ms: int, code: str
-) -> None:
+def test_a_signature_is_a_sign_of_life_for_a_week(chain: Chain, ahead_ms: int, code: str) -> None:
     until_ms = chain.next_time_ms + ahead_ms
     assert refusal(chain, chain.signed(SetParameters(FEWER), until_ms=until_ms))[0] == code
 
 
-def test_a_change_stands_alone_in_its_transaction(chain: Electorate) -> None:
+def test_a_change_stands_alone_in_its_transaction(chain: Chain) -> None:
     operation = chain.signed(SetParameters(FEWER))
     chain.no("not_alone", "gov-9 clerk", operation, operation)
 
@@ -223,7 +221,7 @@ def test_a_set_stays_large_enough(
     sizes: tuple[int, int], leaving: list[str], expected: str
 ) -> None:
     """What is below its minimum already may stay there, but not shrink."""
-    chain = Electorate(make_network(*sizes))
+    chain = Chain(make_network(*sizes))
     after = SetValidators(chain.members_with(without=leaving))
     code, reason = refusal(chain, chain.signed(after))
     assert (code, reason) in (("ok", ""), ("set_too_small", expected))
@@ -241,7 +239,7 @@ def test_a_set_stays_large_enough(
     ],
 )
 def test_who_joins_is_new_and_of_a_known_organisation(
-    chain: Electorate, fields: dict[str, Any], code: str
+    chain: Chain, fields: dict[str, Any], code: str
 ) -> None:
     joining = replace(validator("gov-9"), **fields)
     members = (*chain.state.validators.members, joining)
@@ -249,7 +247,7 @@ def test_who_joins_is_new_and_of_a_known_organisation(
     assert refusal(chain, chain.signed(SetValidators(tuple(ordered))))[0] == code
 
 
-def test_an_organisation_is_given_an_account_of_its_own(chain: Electorate) -> None:
+def test_an_organisation_is_given_an_account_of_its_own(chain: Chain) -> None:
     """An active one: only its admin could lift a suspension, and so nobody."""
     chain.send("com-2", SetStatus(None, address("com-2 clerk"), AccountStatus.SUSPENDED))
     for organisation, admin, code in (
@@ -264,7 +262,7 @@ def test_an_organisation_is_given_an_account_of_its_own(chain: Electorate) -> No
 
 
 def test_an_organisation_that_lost_all_its_keys_gets_an_account_of_another_sponsor(
-    chain: Electorate,
+    chain: Chain,
 ) -> None:
     """It changes to the organisation, which nobody could ask to register one."""
     successor = address("com-1 clerk")
@@ -276,7 +274,7 @@ def test_an_organisation_that_lost_all_its_keys_gets_an_account_of_another_spons
     assert account.organisation == "com-2"
 
 
-def test_one_change_has_one_encoding(chain: Electorate) -> None:
+def test_one_change_has_one_encoding(chain: Chain) -> None:
     """Sets, powers and signatures in another order are refused where they are decoded."""
     members = chain.state.validators.members
     signed = chain.signed(SetParameters(FEWER))
@@ -294,7 +292,7 @@ def test_one_change_has_one_encoding(chain: Electorate) -> None:
 # --- Versions -------------------------------------------------------------------------------------
 
 
-def test_a_program_stops_where_rules_begin_that_it_does_not_know(chain: Electorate) -> None:
+def test_a_program_stops_where_rules_begin_that_it_does_not_know(chain: Chain) -> None:
     newer = replace(DEFAULT_PARAMETERS, protocol_version=PROTOCOL_VERSION + 1)
     assert chain.enact(SetParameters(newer)).code == "ok"
     with pytest.raises(InvariantViolation, match="follows version 2 of the protocol"):

@@ -27,7 +27,8 @@ from ledger.transaction import (
     wire_hash,
 )
 from ledger.values import UINT64_MAX, Amount, encode
-from tests.unit.ledger.builders import MYR, Chain, address, make_genesis, make_key
+from tests.world.chain import Chain
+from tests.world.genesis import MYR, address, make_genesis, make_key
 
 CHAIN = Chain()
 PAY = Transfer(None, address("bob"), MYR, Amount(5))

@@ -36,7 +36,8 @@ from ledger.values import (
     validate_organisation_id,
     validate_text,
 )
-from tests.unit.ledger.builders import MYR, Chain, address
+from tests.world.chain import Chain
+from tests.world.genesis import MYR, address
 
 ADDRESS = address("alice")
 TEXT = format_address(ADDRESS)

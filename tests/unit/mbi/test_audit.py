@@ -22,21 +22,20 @@ from node.metrics import Metrics
 from node.node import Node
 from node.proofs import Prover
 from tests.cluster.cluster import free_port
-from tests.unit.ledger.builders import address
-from tests.unit.ledger.electorate import make_network, validator
 from tests.unit.mbi.commands import complaint, mbi, mbi_json
-from tests.unit.node.stored_chain import StoredChain
 from tests.unit.waiting import wait_until
+from tests.world.chain import Chain
+from tests.world.genesis import address, make_network, validator
 
 GENESIS = Path("genesis.json")
 CHECK = f"audit check the.proof --genesis {GENESIS}"
 
 
-class Served(StoredChain):
+class Served(Chain):
     """A chain with a transaction and two set changes, and what its routes ask of a node."""
 
     def __init__(self) -> None:
-        super().__init__(lag=0)
+        super().__init__(make_network(), lag=0)
         port = free_port(1)
         self.url = f"http://127.0.0.1:{port}"
         config = NodeConfig(http=HttpConfig(port=port))

@@ -26,8 +26,8 @@ from mbi.cli import check_proof as checker
 from mbi.cli.check_proof import Refused, check_final, check_proof, hashed
 from node.proofs import sealed
 from tests.source_rules import Source
-from tests.unit.ledger.electorate import consensus_key, names
 from tests.vectors.build_proofs import FILE
+from tests.world.genesis import consensus_key, names
 
 STORED: Final = json.loads(FILE.read_text())
 CHAIN_ID: Final = bytes.fromhex(STORED["chain_id"])

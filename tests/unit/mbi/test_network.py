@@ -16,9 +16,9 @@ from ledger.transaction import decode_transaction
 from ledger.values import Digest, format_address
 from mbi.localnet.builder import make_certificate
 from node.keyfiles import write_key
-from tests.unit.ledger.builders import address, make_genesis
 from tests.unit.mbi.commands import Outcome, complaint, mbi
 from tests.unit.mbi.fake_node import CHAIN_ID, SIMULATE, SUBMIT, FakeNode
+from tests.world.genesis import address, make_genesis
 
 ADMIN, NEW_ADMIN = (format_address(address(name)) for name in ("alice", "bob"))
 NODE_KEY = SigningKey(b"n" * 32).public_key.hex()

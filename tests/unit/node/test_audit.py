@@ -14,16 +14,15 @@ from msgspec.structs import replace
 
 from ledger.accounts import Account, SetKeys
 from ledger.errors import InvariantViolation
-from ledger.genesis import chain_id
+from ledger.genesis import genesis_json
 from ledger.network import ValidatorsRecord
 from ledger.organisations import Organisation
 from ledger.validators import NULL_VALUE, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, encode
 from mbi.cli.check_proof import check_proof
 from node.audit import Mismatch, Replay, Report, audit_home
-from node.home import DATA, read_genesis
+from node.home import DATA
 from node.proofs import Prover
-from storage.chain import ChainStore
 from storage.kv import Batch, KeyValueStore
 from storage.leveldb import LevelDBStore
 from storage.schema import (
@@ -37,16 +36,22 @@ from storage.schema import (
     Table,
     encode_height,
 )
-from tests.unit.ledger.builders import address, key_weight, written
-from tests.unit.node.stored_chain import StoredChain
+from tests.world.chain import Chain, written
+from tests.world.genesis import address, key_weight, make_network
+
+
+def chain_in(home: Path) -> Chain:
+    """Return a chain that is written into a new home."""
+    home.mkdir()
+    (home / "genesis.json").write_bytes(genesis_json(make_network()))
+    return Chain(make_network(), LevelDBStore.create(home / DATA))
 
 
 @pytest.fixture(scope="module")
 def honest(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return the home of a chain with three set changes."""
     home = tmp_path_factory.mktemp("chain") / "home"
-    with StoredChain(home) as chain:
-        chain.run()
+    chain_in(home).run().store.close()
     return home
 
 
@@ -63,13 +68,11 @@ def test_a_chain_through_three_set_changes_is_intact(honest: Path) -> None:
 class Shown:
     """The blocks of the honest chain with their finalizations, to be changed by a test."""
 
-    def __init__(self, home: Path) -> None:
-        self.genesis = read_genesis(home)
-        store = LevelDBStore.open(home / DATA)
-        chain = ChainStore(store, chain_id(self.genesis))
-        self.blocks = list(chain.blocks(1, chain.head().height))
-        self.finalizations = [chain.certificate(block.header.height) for block in self.blocks]
-        store.close()
+    def __init__(self) -> None:
+        chain = Chain(make_network()).run()
+        self.genesis = chain.genesis
+        self.blocks = [step.block for step in chain.steps[1:]]
+        self.finalizations = [step.certificate for step in chain.steps[1:]]
         self.boundaries = [i for i, block in enumerate(self.blocks) if block.next_validators]
         self.busy = [i for i, block in enumerate(self.blocks) if block.transactions]
 
@@ -96,8 +99,8 @@ class Shown:
 
 
 @pytest.fixture
-def shown(honest: Path) -> Shown:
-    return Shown(honest)
+def shown() -> Shown:
+    return Shown()
 
 
 @pytest.mark.parametrize(
@@ -154,13 +157,13 @@ def test_checkpoints_are_respected(shown: Shown) -> None:
 # --- What a quorum should never have finalised ----------------------------------------------------
 
 
-def a_transaction_twice(chain: StoredChain) -> None:
+def a_transaction_twice(chain: Chain) -> None:
     wire = chain.wire("gov-1", SetKeys(None, (key_weight("gov-1"),), 1, 1))
     chain.block(wire)
     chain.block(wire)
 
 
-def no_boundary_block(chain: StoredChain) -> None:
+def no_boundary_block(chain: Chain) -> None:
     chain.request(without=["com-3"])
     for _ in range(12):
         chain.block()
@@ -176,9 +179,10 @@ def no_boundary_block(chain: StoredChain) -> None:
     ],
 )
 def test_what_a_quorum_finalised_against_the_rules_is_found(
-    tmp_path: Path, betray: Callable[[StoredChain], None], reason: str
+    tmp_path: Path, betray: Callable[[Chain], None], reason: str
 ) -> None:
-    with StoredChain(tmp_path / "home") as chain:
+    chain = chain_in(tmp_path / "home")
+    with closing(chain.store):
         chain.blocks(4)
         betray(chain)
     with pytest.raises(Mismatch, match=reason):
@@ -240,16 +244,16 @@ def test_what_was_changed_on_disk_is_found(
 
 
 @pytest.fixture
-def chain() -> StoredChain:
-    return StoredChain()
+def chain() -> Chain:
+    return Chain(make_network())
 
 
-def prover_of(chain: StoredChain) -> Prover:
+def prover_of(chain: Chain) -> Prover:
     return Prover(chain.chain, chain.state)
 
 
 def check(
-    chain: StoredChain, data: bytes | None, checkpoints: dict[int, bytes] | None = None
+    chain: Chain, data: bytes | None, checkpoints: dict[int, bytes] | None = None
 ) -> dict[str, Any]:
     """Return what a file proves to the checker that shares no code with the prover."""
     assert data is not None
@@ -258,7 +262,7 @@ def check(
     return facts
 
 
-def test_every_transaction_of_every_epoch_is_proved(chain: StoredChain) -> None:
+def test_every_transaction_of_every_epoch_is_proved(chain: Chain) -> None:
     chain.run()
     prover = prover_of(chain)
     epochs = set()
@@ -272,7 +276,7 @@ def test_every_transaction_of_every_epoch_is_proved(chain: StoredChain) -> None:
     assert epochs == {0, 1, 2, 3}
 
 
-def test_proofs_that_end_with_the_latest_header_pass_every_checkpoint(chain: StoredChain) -> None:
+def test_proofs_that_end_with_the_latest_header_pass_every_checkpoint(chain: Chain) -> None:
     """Also of a prover that had begun before the set changed."""
     chain.blocks(6)
     prover = prover_of(chain)
@@ -295,9 +299,7 @@ KEYS = [
 
 
 @pytest.mark.parametrize("key", KEYS[:3])
-def test_a_key_is_proved_once_a_later_header_covers_the_state(
-    chain: StoredChain, key: bytes
-) -> None:
+def test_a_key_is_proved_once_a_later_header_covers_the_state(chain: Chain, key: bytes) -> None:
     chain.run()
     chain.record()
     prover = prover_of(chain)
@@ -310,7 +312,7 @@ def test_a_key_is_proved_once_a_later_header_covers_the_state(
     assert proven["value"] == (None if record is None else encode(record))
 
 
-def test_a_key_proof_outlives_a_set_change(chain: StoredChain) -> None:
+def test_a_key_proof_outlives_a_set_change(chain: Chain) -> None:
     chain.blocks(3)
     found = prover_of(chain).key(ValidatorsRecord.key())
     chain.run()
@@ -318,7 +320,7 @@ def test_a_key_proof_outlives_a_set_change(chain: StoredChain) -> None:
     assert (proven["height"], proven["set_changes"]) == (0, 3)
 
 
-def test_the_newest_transaction_is_not_provable_yet(chain: StoredChain) -> None:
+def test_the_newest_transaction_is_not_provable_yet(chain: Chain) -> None:
     chain.blocks(3)
     chain.record()
     prover = prover_of(chain)
@@ -330,7 +332,7 @@ def test_the_newest_transaction_is_not_provable_yet(chain: StoredChain) -> None:
     assert prover.transaction(Digest(bytes(32))) is None
 
 
-def test_a_closing_finalization_that_is_gone_is_a_broken_invariant(chain: StoredChain) -> None:
+def test_a_closing_finalization_that_is_gone_is_a_broken_invariant(chain: Chain) -> None:
     chain.run()
     prover = prover_of(chain)
     with written(chain.store) as batch:
@@ -344,10 +346,10 @@ def test_what_has_not_changed_is_proved_at_once() -> None:
 
     A last block that changed anything, by a transaction or as a boundary, is not passed over.
     """
-    chain = StoredChain(lag=0)
+    chain = Chain(make_network(), lag=0)
     prover = prover_of(chain)
     assert prover.key(KEYS[0]).height == 0
-    for _, block, outcome, _ in StoredChain(lag=0).run().steps[1:]:
+    for _, block, outcome, _ in Chain(make_network(), lag=0).run().steps[1:]:
         chain.add(block)
         for key in KEYS:
             found = prover.key(key)

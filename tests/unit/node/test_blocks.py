@@ -19,10 +19,11 @@ from ledger.validators import ValidatorSet, VoteKind
 from ledger.values import Digest, Height, TimeMs, View, encode
 from node.blocks import Blocks, PoolBlock, assemble, carries_its_payload, is_payload_of
 from node.mempool import Mempool
-from tests.unit.consensus.kit import Net, validators
-from tests.unit.ledger.builders import GENESIS_TIME_MS, Chain, make_genesis, pay
-from tests.unit.node.context import node_over
-from tests.unit.node.stored_chain import StoredChain
+from tests.world.chain import Chain
+from tests.world.engine import Net, validators
+from tests.world.genesis import GENESIS_TIME_MS, make_genesis, make_network
+from tests.world.node import node_over
+from tests.world.operations import pay
 
 NOW = GENESIS_TIME_MS + 500
 
@@ -170,8 +171,8 @@ def test_nothing_is_built_on_a_parent_that_knows_more_than_we_executed(bench: Be
 
 async def test_what_one_node_builds_another_accepts() -> None:
     """Through three set changes, both get the very blocks that the rules give."""
-    chain = StoredChain(lag=0)
-    for digest, block, _, _ in StoredChain(lag=0).run().steps[1:]:
+    chain = Chain(make_network(), lag=0)
+    for digest, block, _, _ in Chain(make_network(), lag=0).run().steps[1:]:
         leading, header, parent = node_over(chain), block.header, chain.chain.head().header
         waiting = [chain.anchor("gov-2")] if block.next_validators else block.transactions
         for transaction in chain.decoded(waiting):

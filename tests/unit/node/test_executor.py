@@ -18,8 +18,10 @@ from node.blocks import PoolBlock, assemble
 from node.executor import SLICE_TRANSACTIONS, Executor
 from node.progress import POINTS_MAX, STEP_MS, Progress
 from node.threads import Writer
-from tests.unit.ledger.builders import Chain, make_genesis, make_header, pay
-from tests.unit.node.context import DEADLINE_S, node_over, until
+from tests.world.chain import Chain, make_header
+from tests.world.genesis import make_genesis
+from tests.world.node import DEADLINE_S, node_over, until
+from tests.world.operations import pay
 
 SLICES = 4
 

@@ -18,8 +18,8 @@ from node.config import load_config
 from node.errors import HomeError
 from node.home import DATA, NEXT_VALIDATOR_KEY, VALIDATOR_KEY, Database, OpenHome, init_home
 from node.keyfiles import write_key
-from tests.unit.ledger.builders import Chain
-from tests.unit.node.context import make_homes
+from tests.world.chain import Chain
+from tests.world.node import make_homes
 
 NEW = SigningKey(sha256(b"new"))
 

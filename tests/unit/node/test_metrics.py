@@ -21,9 +21,9 @@ from ledger.validators import members_of
 from node.clock import STAGES, Costs
 from node.metrics import LATENCY_SECONDS, BatchHistogram, spare_validators
 from node.process import EventFormatter
-from tests.unit.consensus.kit import validators
-from tests.unit.node.context import metrics_page
 from tests.unit.node.test_intake import Desk
+from tests.world.engine import validators
+from tests.world.node import metrics_page
 
 
 @pytest.mark.parametrize("sizes", [(1, 0), (2, 2), (5, 2), (3, 4)])

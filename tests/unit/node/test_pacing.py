@@ -27,8 +27,8 @@ from node.pacing import (
     Pacing,
     growth_ms,
 )
-from tests.unit.ledger.builders import make_header
-from tests.unit.node.context import context
+from tests.world.chain import make_header
+from tests.world.node import context
 
 SLOW = SLOW_SECONDS + 0.1
 QUICK = QUICK_SECONDS / 2

@@ -23,9 +23,11 @@ from node.peering import REGOSSIP_MS, REGOSSIP_TRANSACTIONS, Peering
 from node.sync import Server
 from p2p.messages import EvidenceMessage, GetBlock, Priority, TransactionBatch
 from p2p.network import Network
-from tests.unit.consensus.kit import genesis, validators
-from tests.unit.ledger.builders import GENESIS_TIME_MS, Chain, pay
-from tests.unit.node.context import context
+from tests.world.chain import Chain
+from tests.world.engine import genesis, validators
+from tests.world.genesis import GENESIS_TIME_MS
+from tests.world.node import context
+from tests.world.operations import pay
 
 MEMBERS = validators(2, 2)
 VALIDATOR = PeerId(MEMBERS[1].node_key)

@@ -40,9 +40,9 @@ from p2p.messages import (
     Request,
     Transactions,
 )
-from tests.unit.ledger.builders import Chain
-from tests.unit.node.context import DEADLINE_S, InlineVerifier, node_over
-from tests.unit.node.stored_chain import StoredChain
+from tests.world.chain import Chain
+from tests.world.genesis import make_network
+from tests.world.node import DEADLINE_S, InlineVerifier, node_over
 
 HONEST = PeerId(b"h" * 32)
 LIAR = PeerId(b"l" * 32)
@@ -57,7 +57,7 @@ decode_block = StrictDecoder(Block, 2**21).decode
 class Setting:
     """A node at height 0 that fetches from scripted peers; the honest one serves a real chain."""
 
-    source: StoredChain = field(default_factory=StoredChain)
+    source: Chain = field(default_factory=lambda: Chain(make_network()))
     peers: dict[PeerId, Behaviour] = field(default_factory=dict)
     posted: list[Input] = field(default_factory=list)
     penalties: list[tuple[PeerId, str]] = field(default_factory=list)

@@ -16,7 +16,7 @@ from node.errors import FatalError
 from node.threads import Verifier, Writer
 from storage.errors import WriteError
 from storage.kv import MemoryStore
-from tests.unit.node.context import DEADLINE_S, context
+from tests.world.node import DEADLINE_S, context
 
 
 class World:

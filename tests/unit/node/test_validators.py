@@ -20,12 +20,11 @@ from node.evidence import EvidenceDesk
 from p2p.messages import EvidenceMessage, Priority, decode_message
 from p2p.network import Network
 from storage.chain import Evidence
-from tests.unit.ledger.builders import make_header
-from tests.unit.ledger.electorate import validator
-from tests.unit.node.context import node_over
-from tests.unit.node.stored_chain import StoredChain
+from tests.world.chain import Chain, make_header
+from tests.world.genesis import make_network, validator
+from tests.world.node import node_over
 
-MEMBERS = StoredChain().members
+MEMBERS = Chain(make_network()).members
 
 
 def sizes(epochs: Epochs) -> list[int]:
@@ -36,7 +35,7 @@ def sizes(epochs: Epochs) -> list[int]:
 
 def test_a_set_counts_from_the_height_that_scheduled_it_until_its_boundary() -> None:
     """V5: what a block certifies as executed decides; what came later waits for the next one."""
-    chain = StoredChain()
+    chain = Chain(make_network())
     epochs, joining = node_over(chain).epochs, validator("gov-8")
     assert (epochs.present.base, epochs.closings(), sizes(epochs)) == (chain.base, (), [0] * 5)
     chain.enact(SetParameters(chain.state.parameters))  # the same set again is a boundary too
@@ -50,7 +49,7 @@ def test_a_set_counts_from_the_height_that_scheduled_it_until_its_boundary() -> 
 
 
 def test_a_closed_epoch_keeps_its_set_and_its_closing_finalization() -> None:
-    chain = StoredChain().run()
+    chain = Chain(make_network()).run()
     epochs, ends = node_over(chain).epochs, [s for s in chain.steps if s.block.next_validators]
     assert list(epochs.closings()) == [step.certificate for step in ends]
     sets = [MEMBERS.members, *(step.block.next_validators for step in ends)]
@@ -88,10 +87,10 @@ def test_members_are_decoded_strictly() -> None:
 
 
 def test_what_validators_did_is_counted_by_name_whatever_their_index_becomes() -> None:
-    chain = StoredChain()
+    chain = Chain(make_network())
     node = node_over(chain)
     seen, proposed, signed = Participation(node), Counter[str](), Counter[str]()
-    for _, block, _, certificate in StoredChain().run().steps[1:]:
+    for _, block, _, certificate in Chain(make_network()).run().steps[1:]:
         proposed[chain.members[block.header.proposer].name] += 1
         signed.update(member.name for member in chain.members)
         chain.add(block)
@@ -112,13 +111,13 @@ def test_what_validators_did_is_counted_by_name_whatever_their_index_becomes() -
 PEER = PeerId(b"p" * 32)
 
 
-VOTES = StoredChain().double_vote()
+VOTES = Chain(make_network()).double_vote()
 
 
 @pytest.fixture
 def node() -> Any:
     """A node whose network only notes what it is told."""
-    chain = StoredChain()
+    chain = Chain(make_network())
     node = node_over(chain, peering=Mock(), spawn=Mock(), verify=Mock(side_effect=verify))
     node.network, node.writer = Mock(Network), chain.store
     node.evidence = EvidenceDesk(node)

@@ -54,7 +54,7 @@ from p2p.messages import (
     goodbye,
 )
 from p2p.protocol import FRAME_BYTES_MAX, HELLO_BYTES_MAX, QUEUE_BOUNDS, Limits
-from tests.unit.consensus.kit import Net
+from tests.world.engine import Net
 
 DIGEST = Digest(bytes(range(32)))
 KEY = PublicKey(bytes(range(32, 64)))

@@ -11,15 +11,15 @@ import pytest
 
 from consensus.messages import Certificate
 from consensus.ports import Persist
-from ledger.block import Block, block_hash
 from ledger.instruments import EVENT_NAMES, event_accounts, event_objects
 from ledger.validators import NULL_VALUE, Value, Vote, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Signature, View
 from storage.errors import StorageError, WriteError
 from storage.kv import Batch, KeyValueStore, MemoryStore
 from storage.schema import Location, Topic
-from tests.unit.ledger.builders import MYR, Chain, Step, pay, written
-from tests.unit.ledger.instrument_world import THB, country
+from tests.world.chain import Chain, Step, written
+from tests.world.genesis import MYR, THB, country
+from tests.world.operations import pay
 
 PEOPLE: Final = ("alice", "bob", "carol", "dave")
 
@@ -75,13 +75,10 @@ class Busy(Chain):
 
     def __init__(self, length: int = 0, seed: int = 0, store: KeyValueStore | None = None) -> None:
         super().__init__(country(), store)
+        self.certified_every = 3
         self._random = random.Random(seed)
         for _ in range(length):
             self.save(self.extend())
-
-    def finalization(self, block: Block) -> Certificate | None:
-        certificate = make_certificate(block.header.view, block_hash(self.chain_id, block.header))
-        return self._random.choice([certificate, None])
 
     def extend(self, count: int | None = None) -> Step:
         """Execute a block of so many transactions, or of up to four, without storing it."""

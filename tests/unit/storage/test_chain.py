@@ -28,9 +28,6 @@ from storage.schema import (
     Topic,
     encode_height,
 )
-from tests.unit.ledger.builders import MYR, Chain, address, written
-from tests.unit.ledger.instrument_world import THB
-from tests.unit.node.stored_chain import StoredChain
 from tests.unit.storage.builders import (
     PEOPLE,
     Busy,
@@ -39,6 +36,8 @@ from tests.unit.storage.builders import (
     make_vote,
     refused,
 )
+from tests.world.chain import Chain, written
+from tests.world.genesis import MYR, THB, address, make_network
 
 
 def check_whole(store: KeyValueStore, world: Busy) -> int:
@@ -168,7 +167,7 @@ def test_scheduled_sets_come_back_in_the_order_of_their_blocks() -> None:
 
 def test_one_proof_is_kept_of_a_voter_in_an_epoch() -> None:
     """Whoever signs against itself in every view costs others one record."""
-    world = StoredChain()
+    world = Chain(make_network())
     places = [{"voter": 7}, {"epoch": 2}, {"view": 10}, {"view": 11}]
     proofs = [Evidence(*(replace(vote, **at) for vote in world.double_vote())) for at in places]
     with written(world.store) as batch:

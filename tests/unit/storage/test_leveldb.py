@@ -17,8 +17,8 @@ import pytest
 from storage.errors import StoreCorrupt
 from storage.leveldb import LevelDBStore
 from storage.schema import STATE
-from tests.unit.ledger.builders import written
 from tests.unit.storage.builders import refused
+from tests.world.chain import written
 
 BATCHES = 12
 

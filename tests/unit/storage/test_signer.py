@@ -35,9 +35,9 @@ from storage.signer import (
     open_database,
     read_marker,
 )
-from tests.unit.consensus.kit import Net
-from tests.unit.ledger.builders import Chain, written
 from tests.unit.storage.builders import Busy, FailingStore, make_certificate, make_vote, refused
+from tests.world.chain import Chain, written
+from tests.world.engine import Net
 
 NONCE = bytes(range(16))
 WORLD = Chain()

@@ -25,7 +25,7 @@ from node.pacing import Pacing
 from node.progress import Progress
 from node.sync import Server
 from node.threads import Verifier
-from tests.unit.ledger.builders import Chain
+from tests.world.chain import Chain
 
 DEADLINE_S = 10.0
 

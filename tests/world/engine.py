@@ -39,6 +39,7 @@ from ledger.validators import (
     vote_signing_bytes,
 )
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, PublicKey, Signature, TimeMs, View
+from tests.world.chain import make_header
 
 EPOCH: Final = Epoch(0)
 CHAIN_ID: Final = Digest(sha256(b"test chain").digest())
@@ -73,24 +74,13 @@ def validators(government: int, commercial: int, first: int = 0) -> ValidatorSet
 
 def genesis(members: ValidatorSet) -> Header:
     """Return the base block of a network."""
-    return Header(
-        version=1,
-        epoch=EPOCH,
-        height=Height(0),
-        view=View(0),
-        parent_hash=ZERO_DIGEST,
-        proposer=0,
-        time_ms=TimeMs(1_000),
+    return replace(
+        make_header(0, time_ms=1_000),
         transactions_root=ZERO_DIGEST,
-        transaction_count=0,
-        body_bytes=0,
-        parent_certificate_hash=ZERO_DIGEST,
         validator_set_hash=members.hash,
         executed_height=Height(0),
         state_root=Digest(sha256(b"state").digest()),
         history_root=Digest(sha256(b"history").digest()),
-        next_validator_set_hash=ZERO_DIGEST,
-        previous_boundary_hash=ZERO_DIGEST,
     )
 
 

@@ -1,0 +1,85 @@
+"""What people sign, in few words."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ledger.accounts import RegisterAccount
+from ledger.assets import AssetPolicy, CreateAsset, Mint, Transfer
+from ledger.instrument import AssetClass
+from ledger.organisations import GrantLicence, Sandbox
+from ledger.settlements import AffirmSettlement, CancelSettlement, Leg, ProposeSettlement
+from ledger.titles import ChargeTitle, DischargeTitle, EnterCaveat, RegisterTitle, Share
+from ledger.values import Address, Amount, Digest, TimeMs
+from tests.world.genesis import LAND, MYR, OPEN_POLICY, C, address, key_weight
+
+LOT: Final = f"{LAND}:GRN-1234"
+DOCUMENT: Final = Digest(b"d" * 32)
+OTHER: Final = Digest(b"e" * 32)
+
+
+def maybe(name: str | None) -> Address | None:
+    return None if name is None else address(name)
+
+
+def register(name: str, organisation: str = "bank") -> RegisterAccount:
+    return RegisterAccount(None, organisation, (key_weight(name),), 1, 1)
+
+
+def pay(to: str, amount: int, asset: str = MYR, source: str | None = None) -> Transfer:
+    return Transfer(maybe(source), address(to), asset, Amount(amount))
+
+
+def mint(to: str, amount: int, asset: str = MYR) -> Mint:
+    return Mint(None, asset, address(to), Amount(amount))
+
+
+def create(
+    asset: str,
+    asset_class: AssetClass = C.E_MONEY,
+    policy: AssetPolicy = OPEN_POLICY,
+    issuer: str = "issuer",
+) -> CreateAsset:
+    return CreateAsset(None, asset, "Name", asset_class, 0, address(issuer), policy)
+
+
+def grant(
+    holder: str, licence_class: AssetClass, until_ms: int, sandbox: Sandbox | None = None
+) -> GrantLicence:
+    return GrantLicence(None, holder, licence_class, "trial", TimeMs(until_ms), sandbox)
+
+
+def title(reference: str = "GRN-1234", register: str = LAND, **shares: int) -> RegisterTitle:
+    owners = tuple(Share(address(name), Amount(number)) for name, number in shares.items())
+    return RegisterTitle(None, register, reference, DOCUMENT, owners)
+
+
+def charge(holder: str, *owners: str, title: str = LOT, document: Digest = DOCUMENT) -> ChargeTitle:
+    return ChargeTitle(None, title, tuple(map(address, owners)), address(holder), document)
+
+
+def caveat(holder: str, until_ms: TimeMs | None, owner: str | None = None) -> EnterCaveat:
+    return EnterCaveat(None, LOT, address(holder), OTHER, maybe(owner), until_ms)
+
+
+def free(document: Digest = DOCUMENT, second: str | None = None) -> DischargeTitle:
+    return DischargeTitle(None, LOT, document, maybe(second))
+
+
+def leg(giver: str, receiver: str, asset: str, amount: int) -> Leg:
+    return Leg(address(giver), address(receiver), asset, Amount(amount))
+
+
+def terms(
+    until_ms: int, *legs: Leg, witnesses: tuple[str, ...] = (), lock: Digest | None = None
+) -> ProposeSettlement:
+    others = tuple(map(address, witnesses))
+    return ProposeSettlement(None, 0, legs, others, lock, TimeMs(until_ms))
+
+
+def affirm(settlement: Digest, secret: bytes | None = None) -> AffirmSettlement:
+    return AffirmSettlement(None, settlement, secret)
+
+
+def cancel(settlement: Digest) -> CancelSettlement:
+    return CancelSettlement(None, settlement)
