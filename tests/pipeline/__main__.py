@@ -22,19 +22,13 @@ from statistics import median
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from ledger.assets import Transfer
 from ledger.block import Block, block_hash
 from ledger.crypto import verify
-from ledger.execution import BlockExecution, execute_genesis
-from ledger.genesis import chain_id, genesis_block
-from ledger.merkle import History
-from ledger.state import State
-from ledger.transaction import decode_transaction, sign_transaction
-from ledger.values import Amount
-from storage.chain import ChainStore, StateStore
+from ledger.execution import BlockExecution
 from storage.leveldb import LevelDBStore
-from tests.world.chain import make_header
-from tests.world.genesis import GENESIS_TIME_MS, MYR, address, make_genesis, make_key
+from tests.world.chain import Chain, Step, make_header
+from tests.world.genesis import make_genesis, make_key
+from tests.world.operations import pay
 
 PARTIES: Final = 1_000
 """Senders, and as many receivers."""
@@ -50,64 +44,37 @@ class Pipeline:
         self._senders = [f"sender {number}" for number in range(parties)]
         self._receivers = [f"receiver {number}" for number in range(parties)]
         genesis = make_genesis(holders=(*self._senders, *self._receivers))
-        self._chain_id = chain_id(genesis)
-        self._store = LevelDBStore.create(directory)
-        self._chain = ChainStore(self._store, self._chain_id)
-        batch = self._store.batch()
-        self._chain.add_genesis(batch, genesis_block(genesis), execute_genesis(genesis))
-        self._store.write(batch)
-        reader = StateStore(self._store)
-        history = History.load(1, reader.history_page)
-        self.state = State(self._chain_id, reader, reader.records(), history)
+        self.chain = Chain(genesis, LevelDBStore.create(directory))
         self._random = Random(1)
-        self._nonce = 0
         self._since_s = 0.0
         self.signature_s: list[float] = []
         """What a check cost before each block."""
         self.stages: dict[str, list[float]] = defaultdict(list)
         """Of each block: cost per transaction, in signatures."""
 
-    def close(self) -> None:
-        """Close the database."""
-        self._store.close()
-
-    def _wires(self, count: int) -> list[bytes]:
-        wires = []
-        for _ in range(count):
-            sender, receiver = (self._random.choice(of) for of in (self._senders, self._receivers))
-            self._nonce += 1
-            transfer = Transfer(None, address(receiver), MYR, Amount(1))
-            until = GENESIS_TIME_MS + 10**9
-            keys = [make_key(sender)]
-            wires.append(
-                sign_transaction(
-                    self._chain_id, address(sender), self._nonce, until, (transfer,), "", keys
-                )
-            )
-        return wires
-
     def grow(self, transactions: int) -> None:
         """Add a block of so many transfers, and note what each stage took."""
-        wires = self._wires(transactions)
+        chain, choice = self.chain, self._random.choice
+        wires = [
+            chain.wire(choice(self._senders), pay(choice(self._receivers), 1))
+            for _ in range(transactions)
+        ]
         self.signature_s.append(_time_signature())
         self._since_s = time.process_time()
-        decoded = [decode_transaction(self._chain_id, wire) for wire in wires]
+        decoded = chain.decoded(wires)
         self._note("decode", transactions)
-        header = make_header(self.state.height + 1, decoded)
+        header = make_header(chain.state.height + 1, decoded)
         self._since_s = time.process_time()
-        execution = BlockExecution(self.state, header)
+        execution = BlockExecution(chain.state, header)
         for transaction in decoded:
             execution.apply(transaction)
         self._note("execute", transactions)
         outcome = execution.finish()
         self._note("tree", transactions)
-        batch = self._store.batch()
         block = Block(header, b"", wires, ())
-        self._chain.add_finalized(batch, block_hash(self._chain_id, header), block, outcome, None)
-        self._store.write(batch)
-        self.state.stored(header.height)
+        chain.save(Step(block_hash(chain.chain_id, header), block, outcome, None))
         self._note("write", transactions)
-        del decoded, execution, outcome, batch, block
+        del decoded, execution, outcome, block
         self._note("free", transactions)
 
     def _note(self, stage: str, transactions: int) -> None:
@@ -142,7 +109,7 @@ def main() -> int:
         gc.freeze()
         for _ in range(arguments.blocks):
             pipeline.grow(arguments.transactions)
-        pipeline.close()
+        pipeline.chain.store.close()
     costs = pipeline.medians()
     signature_us = median(pipeline.signature_s) * 1e6
     print(f"{'stage':<12}signatures       us")

@@ -16,8 +16,8 @@ def test_every_transfer_is_executed_stored_and_accounted_for(tmp_path: Path) -> 
         pipeline.grow(5)
     assert set(pipeline.medians()) == {"decode", "execute", "tree", "write", "free"}
     assert all(len(costs) == 3 and min(costs) > 0 for costs in pipeline.stages.values())
-    pipeline.close()
+    pipeline.chain.store.close()
     store = LevelDBStore.open(tmp_path / "data")
-    receipts = [ChainStore(store, pipeline.state.chain_id).receipts(Height(n)) for n in (1, 2, 3)]
+    receipts = [ChainStore(store, pipeline.chain.chain_id).receipts(Height(n)) for n in (1, 2, 3)]
     assert [[receipt.code for receipt in block] for block in receipts] == [["ok"] * 5] * 3
     store.close()

@@ -1,14 +1,18 @@
-"""A node with only those parts that the tested one looks up."""
+"""Nodes: the parts that a tested one looks up, over a chain, or a whole node in a new home."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+import threading
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from typing import Any, cast
+
+import uvloop
 
 from ledger.crypto import SignatureItem, verify, verify_many
 from mbi.localnet.builder import build_network
@@ -23,6 +27,7 @@ from node.metrics import Metrics
 from node.node import Node
 from node.pacing import Pacing
 from node.progress import Progress
+from node.proofs import Prover
 from node.sync import Server
 from node.threads import Verifier
 from tests.world.chain import Chain
@@ -72,10 +77,30 @@ def node_over(world: Chain, **parts: Any) -> Any:  # a node whose parts a test m
     node = context(home=world.records, chain=world.chain, state=world.state)
     node.chain_id, node.used, node.mempool = world.chain_id, world.records.used, Mempool({})
     node.epochs, node.progress = Epochs(world.chain, world.state), Progress(world.chain)
+    node.prover = Prover(world.chain, world.state)
     node.now_ms = lambda: world.next_time_ms
     vars(node).update(parts)
     node.pacing, node.blocks, node.server = Pacing(node), Blocks(node), Server(node)
     return node
+
+
+@contextmanager
+def in_a_thread(*parts: Coroutine[Any, Any, None]) -> Iterator[None]:
+    """Run parts of a node beside a test that blocks; an error in one of them is raised."""
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        loop = runner.get_loop()
+        tasks = [loop.create_task(part) for part in parts]
+        thread = threading.Thread(target=loop.run_until_complete, args=[asyncio.wait(tasks)])
+        thread.start()
+        try:
+            yield
+        finally:
+            for task in tasks:
+                loop.call_soon_threadsafe(task.cancel)
+            thread.join()
+        for task in tasks:
+            if not task.cancelled():
+                task.result()
 
 
 class InlineVerifier(Verifier):

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import socket
-import threading
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import Any
 
 import pytest
-import uvloop
 
 from ledger.crypto import SigningKey
 from mbi.localnet.builder import build_network
@@ -25,6 +22,7 @@ from node.node import Node
 from tests.cluster.api import Answer, Api
 from tests.cluster.cluster import free_port
 from tests.unit.waiting import wait_until
+from tests.world.node import in_a_thread
 
 ANSWER_S = 10.0
 JSON = {"Content_Type": "application/json"}
@@ -78,25 +76,9 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     network = build_network(directory, plan(1, 0, free_port(1)), seed="http")
     home = network.nodes[0].home_path
     node = Node(OpenHome(home, load_config(home, {})))
-    running: list[asyncio.Task[None]] = []
-
-    async def run() -> None:
-        async with asyncio.TaskGroup() as group:
-            running.extend(map(group.create_task, (node.run(), server.serve(node))))
-
-    def main() -> None:
-        with closing(node), asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(run())
-
-    thread = threading.Thread(target=main)
-    thread.start()
-    try:
-        with closing(Api(network.nodes[0].http)) as api:
-            yield _ready(node, network, api)
-    finally:
-        for task in running:
-            task.get_loop().call_soon_threadsafe(task.cancel)
-        thread.join()
+    api = Api(network.nodes[0].http)
+    with closing(node), in_a_thread(node.run(), server.serve(node)), closing(api):
+        yield _ready(node, network, api)
 
 
 def _ready(node: Node, network: LocalNetwork, api: Api) -> Served:

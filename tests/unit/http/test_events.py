@@ -19,6 +19,7 @@ from tests.unit.http.conftest import ANSWER_S, Served
 from tests.unit.waiting import wait_until
 from tests.world.chain import Chain
 from tests.world.genesis import make_network
+from tests.world.node import node_over
 
 Event = dict[str, Any]
 
@@ -158,8 +159,7 @@ async def test_feed_counts_bytes(served: Served, monkeypatch: pytest.MonkeyPatch
         monkeypatch.setattr(events, name, 100)
     chain = Chain(make_network())
     chain.block(*(chain.anchor() for _ in range(5)))
-    node: Any = SimpleNamespace(state=chain.state, chain=chain.chain, chain_id=chain.chain_id)
-    node.home, feed = served.node.home, events.Feed(node)
+    feed = events.Feed(node_over(chain, home=served.node.home))
     making, turns = asyncio.create_task(feed.items(1)), 0
     while not making.done():
         turns += await asyncio.sleep(0, 1)

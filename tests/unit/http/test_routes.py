@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import ast
-import asyncio
 import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, Final
 from unittest.mock import patch
 
 import pytest
 from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
-from ledger.execution import BlockExecution
 from ledger.genesis import parse_genesis
 from ledger.values import format_address
 from mbi.wallet import operation
@@ -26,6 +22,7 @@ from node.http.web import PageRequest
 from tests.unit.http.conftest import Served
 from tests.world.chain import Chain
 from tests.world.genesis import make_network
+from tests.world.node import node_over
 
 DOCUMENT: Final = openapi.openapi_document()
 READS: Final = {
@@ -230,21 +227,15 @@ def test_records_are_listed_with_what_their_keys_name(served: Served) -> None:
     assert served.api.get(f"/v1/settlements/{listed['id']}")["settlement"] == listed
 
 
-def test_epoch_is_listed_when_the_block_that_opened_it_is_on_disk(tmp_path: Path) -> None:
+async def test_epoch_is_listed_when_the_block_that_opened_it_is_on_disk() -> None:
     """The state knows it a little earlier; who asked in between ended the node."""
-
-    async def listed(node: Any) -> Any:
-        return await epochs(node, PageRequest())
-
     chain = Chain(make_network())
     chain.request(without=["com-3"])
     while not chain.due():
         chain.blocks(1)
-    block = chain.next_block((), chain.due())
-    BlockExecution(chain.state, block.header, block.next_validators).finish()
-    progress = SimpleNamespace(height=chain.chain.head().height)
-    node = SimpleNamespace(state=chain.state, chain=chain.chain, progress=progress)
-    found = asyncio.run(listed(node))
+    node = node_over(chain)
+    chain.apply(chain.next_block((), chain.due()))
+    found = await epochs(node, PageRequest())
     assert [one.epoch for one in found.items] == [0]
 
 

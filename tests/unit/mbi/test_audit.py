@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
-import threading
+import os
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
@@ -18,63 +17,50 @@ from ledger.values import Height
 from mbi.client import Client
 from node.config import HttpConfig, NodeConfig
 from node.http.server import serve
-from node.metrics import Metrics
-from node.node import Node
-from node.proofs import Prover
 from tests.cluster.cluster import free_port
 from tests.unit.mbi.commands import complaint, mbi, mbi_json
 from tests.unit.waiting import wait_until
 from tests.world.chain import Chain
 from tests.world.genesis import address, make_network, validator
+from tests.world.node import in_a_thread, node_over
 
 GENESIS = Path("genesis.json")
 CHECK = f"audit check the.proof --genesis {GENESIS}"
 
 
-class Served(Chain):
-    """A chain with a transaction and two set changes, and what its routes ask of a node."""
+class Growing:
+    """The progress of a chain that gets a block whenever somebody waits for one."""
 
-    def __init__(self) -> None:
-        super().__init__(make_network(), lag=0)
-        port = free_port(1)
-        self.url = f"http://127.0.0.1:{port}"
-        config = NodeConfig(http=HttpConfig(port=port))
-        self.home = cast("Any", SimpleNamespace(config=config, path=GENESIS.parent))
-        self.prover = Prover(self.chain, self.state)
-        self.metrics = Metrics(cast("Any", self))
-        self.progress = self
-        self.record()
-        self.id = self.ids[0].hex()
-        for name in ("gov-8", "com-8"):
-            self.change(validator(name))
-        self.block()
+    def __init__(self, chain: Chain) -> None:
+        self.chain = chain
 
     @property
     def height(self) -> Height:
-        return self.chain.head().height
+        return self.chain.chain.head().height
 
     async def wait_above(self, _: Height) -> Height:
-        """A block follows whenever somebody waits for one."""
-        return self.block().height
+        return self.chain.block().height
+
+
+def url() -> str:
+    return os.environ["MBI_NODE"]
 
 
 @pytest.fixture
-def served(user: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
-    """The real routes in another thread, since commands block."""
-    node = Served()
-    GENESIS.write_bytes(genesis_json(node.genesis))
-    monkeypatch.setenv("MBI_NODE", node.url)
-    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
-        loop = runner.get_loop()
-        task = loop.create_task(serve(cast("Node", node)))
-        thread = threading.Thread(target=loop.run_until_complete, args=(asyncio.wait([task]),))
-        thread.start()
-        try:
-            wait_until(lambda: mbi("audit checkpoints", None).code == 0)
-            yield node
-        finally:
-            loop.call_soon_threadsafe(task.cancel)
-            thread.join()
+def served(user: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[Chain]:
+    """A chain with a transaction and two set changes, behind the real routes."""
+    chain, port = Chain(make_network(), lag=0), free_port(1)
+    chain.record()
+    for name in ("gov-8", "com-8"):
+        chain.change(validator(name))
+    chain.block()
+    GENESIS.write_bytes(genesis_json(chain.genesis))
+    monkeypatch.setenv("MBI_NODE", f"http://127.0.0.1:{port}")
+    home = SimpleNamespace(config=NodeConfig(http=HttpConfig(port=port)), path=GENESIS.parent)
+    node = node_over(chain, home=home, genesis=chain.genesis, progress=Growing(chain))
+    with in_a_thread(serve(node)):
+        wait_until(lambda: mbi("audit checkpoints", None).code == 0)
+        yield chain
 
 
 def fetch_proof(words: str) -> Path:
@@ -84,47 +70,47 @@ def fetch_proof(words: str) -> Path:
     return path
 
 
-def test_a_final_transaction_has_a_proof_that_is_checked_offline(served: Served) -> None:
-    fetch_proof(served.id)
+def test_a_final_transaction_has_a_proof_that_is_checked_offline(served: Chain) -> None:
+    fetch_proof(served.ids[0].hex())
     facts = mbi_json(CHECK)
     assert (facts["proven"], facts["set_changes"]) == (True, 0)
-    assert (facts["id"], facts["code"], facts["height"]) == (served.id, "ok", 1)
+    assert (facts["id"], facts["code"], facts["height"]) == (served.ids[0].hex(), "ok", 1)
     assert facts["receipt"]["events"][0]["type"] == "anchored"
     assert mbi_json(f"audit proof {'00' * 32}", 1)["error"]["code"] == "api_problem"
 
 
-def test_only_the_latest_header_passes_every_checkpoint(served: Served) -> None:
+def test_only_the_latest_header_passes_every_checkpoint(served: Chain) -> None:
     listed = mbi_json("audit checkpoints")["items"]
     assert [item["epoch"] for item in listed] == [0, 1, 2]
     check = f"{CHECK} --checkpoint {listed[2]['checkpoint']}"
-    fetch_proof(served.id)
+    fetch_proof(served.ids[0].hex())
     assert "light_checkpoint_mismatch" in complaint(check, 5)
-    fetch_proof(f"{served.id} --latest")
+    fetch_proof(f"{served.ids[0].hex()} --latest")
     assert mbi_json(check)["set_changes"] == 2
 
 
 @pytest.mark.parametrize("command", [CHECK, f"audit checkpoints --genesis {GENESIS}"])
-def test_a_genesis_above_16_mib_is_read_whole(served: Served, command: str) -> None:
-    fetch_proof(served.id)
+def test_a_genesis_above_16_mib_is_read_whole(served: Chain, command: str) -> None:
+    fetch_proof(served.ids[0].hex())
     GENESIS.write_bytes(b" " * 2**24 + GENESIS.read_bytes())
     mbi(command)
 
 
-def test_a_damaged_proof_proves_nothing(served: Served) -> None:
-    path = fetch_proof(served.id)
+def test_a_damaged_proof_proves_nothing(served: Chain) -> None:
+    path = fetch_proof(served.ids[0].hex())
     path.write_bytes(path.read_bytes()[:-1])
     assert "proves nothing: light_damaged_proof" in complaint(CHECK, 5)
 
 
-def test_proofs_and_nodes_of_another_network_are_noticed(served: Served) -> None:
-    fetch_proof(served.id)
+def test_proofs_and_nodes_of_another_network_are_noticed(served: Chain) -> None:
+    fetch_proof(served.ids[0].hex())
     GENESIS.write_bytes(genesis_json(make_network(3, 1)))
     assert "expected a proof for network" in complaint(CHECK, 5)
-    complaint(f"audit verify {served.url} --genesis {GENESIS}", 5)
+    complaint(f"audit verify {url()} --genesis {GENESIS}", 5)
     complaint(f"audit checkpoints --genesis {GENESIS}", 5)
 
 
-def test_what_a_key_holds_and_that_it_holds_nothing(served: Served) -> None:
+def test_what_a_key_holds_and_that_it_holds_nothing(served: Chain) -> None:
     fetch_proof(f"--key {Account.key(address('gov-1')).hex()}")
     facts = mbi_json(CHECK)
     assert (facts["present"], facts["record"]["organisation"]) == (True, "gov-1")
@@ -134,18 +120,18 @@ def test_what_a_key_holds_and_that_it_holds_nothing(served: Served) -> None:
     assert (facts["present"], facts["record"], facts["key"]) == (False, None, key)
 
 
-def test_a_running_node_is_replayed(served: Served) -> None:
-    facts = mbi_json(f"audit verify {served.url} --genesis {GENESIS}")
+def test_a_running_node_is_replayed(served: Chain) -> None:
+    facts = mbi_json(f"audit verify {url()} --genesis {GENESIS}")
     assert (facts["intact"], facts["epoch"], facts["transactions"]) == (True, 2, 3)
-    assert facts["height"] == served.height
-    complaint(f"audit verify {served.url} --checkpoint 0:{'00' * 32}", 5)
+    assert facts["height"] == served.state.height
+    complaint(f"audit verify {url()} --checkpoint 0:{'00' * 32}", 5)
 
 
 def test_a_block_that_a_later_one_makes_final_is_no_flaw(
-    served: Served, monkeypatch: pytest.MonkeyPatch
+    served: Chain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The latest block may have no finalization of its own; then the next one is on its way."""
-    height = served.height + 1
+    height = served.state.height + 1
     served.certified_every = height + 1
     served.block()
     get = Client.get
@@ -157,12 +143,12 @@ def test_a_block_that_a_later_one_makes_final_is_no_flaw(
         return answer
 
     monkeypatch.setattr(Client, "get", growing)
-    assert mbi_json(f"audit verify {served.url} --genesis {GENESIS}")["height"] == height + 1
+    assert mbi_json(f"audit verify {url()} --genesis {GENESIS}")["height"] == height + 1
 
 
 @pytest.mark.parametrize("place", [1, 40, 70, 200])
 def test_a_changed_byte_is_noticed(
-    served: Served, monkeypatch: pytest.MonkeyPatch, place: int
+    served: Chain, monkeypatch: pytest.MonkeyPatch, place: int
 ) -> None:
     """What a hostile node shows ends the audit with a verdict, never with a broken auditor."""
     asked = Client.file
@@ -173,4 +159,4 @@ def test_a_changed_byte_is_noticed(
         return bytes(answer)
 
     monkeypatch.setattr(Client, "file", lying)
-    complaint(f"audit verify {served.url} --genesis {GENESIS}", 5)
+    complaint(f"audit verify {url()} --genesis {GENESIS}", 5)

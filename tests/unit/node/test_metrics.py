@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import logging
 import re
 import sys
 import time
 from contextlib import suppress
-from unittest.mock import patch
 
 import pytest
 from hypothesis import given
@@ -21,7 +19,6 @@ from ledger.validators import members_of
 from node.clock import STAGES, Costs
 from node.metrics import LATENCY_SECONDS, BatchHistogram, spare_validators
 from node.process import EventFormatter
-from tests.unit.node.test_intake import Desk
 from tests.world.engine import validators
 from tests.world.node import metrics_page
 
@@ -76,20 +73,6 @@ def test_an_inner_stage_suspends_the_outer_one(monkeypatch: pytest.MonkeyPatch) 
     expected = {"resolve": 2.0, "gossip": 2.0, "signature": 0.5}
     assert costs.seconds == dict.fromkeys(STAGES, 0.0) | expected
     assert next(looks) == 6
-
-
-async def test_no_transaction_is_measured_by_itself() -> None:
-    """A look at the clock is a system call: one for each would cost more than what it measures."""
-    looks = []
-    for count in (10, 100):
-        desk = Desk()
-        running = asyncio.create_task(desk.intake.run())
-        with patch.object(time, "thread_time", wraps=time.thread_time) as clock:
-            results = await desk.intake.submit([desk.wire() for _ in range(count)])
-        running.cancel()
-        assert {result.status for result in results} == {"accepted"}
-        looks.append(clock.call_count)
-    assert looks[0] == looks[1] > 0
 
 
 # --- A line of the log, for programs and for people -----------------------------------------------

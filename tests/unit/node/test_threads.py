@@ -19,7 +19,7 @@ from storage.kv import MemoryStore
 from tests.world.node import DEADLINE_S, context
 
 
-class World:
+class Disk:
     """A writer over a disk that notes what is written, once its gate is open, or fails."""
 
     def __init__(self) -> None:
@@ -41,50 +41,50 @@ class World:
 
 
 @pytest.fixture
-def world() -> Iterator[World]:
-    made = World()
+def disk() -> Iterator[Disk]:
+    made = Disk()
     yield made
     made.gate.set()
     made.writer.close()
 
 
-async def test_batches_are_written_in_order_while_the_loop_goes_on(world: World) -> None:
+async def test_batches_are_written_in_order_while_the_loop_goes_on(disk: Disk) -> None:
     """A later batch never carries a lower sign floor, so none may overtake another."""
-    writes = [asyncio.create_task(world.write(f"batch {number}")) for number in range(10)]
+    writes = [asyncio.create_task(disk.write(f"batch {number}")) for number in range(10)]
     await asyncio.sleep(0)
     assert not any(write.done() for write in writes)
-    world.gate.set()
+    disk.gate.set()
     await asyncio.gather(*writes)
-    assert world.log == [f"batch {number}" for number in range(10)]
-    assert b"mbi_node_storage_write_seconds_count 10.0" in world.node.metrics.exposition()
-    assert world.node.costs.seconds["write"] > 0
+    assert disk.log == [f"batch {number}" for number in range(10)]
+    assert b"mbi_node_storage_write_seconds_count 10.0" in disk.node.metrics.exposition()
+    assert disk.node.costs.seconds["write"] > 0
 
 
-async def test_a_disk_that_refuses_is_fatal_and_a_defect_is_not_called_that(world: World) -> None:
+async def test_a_disk_that_refuses_is_fatal_and_a_defect_is_not_called_that(disk: Disk) -> None:
     """After a failed sync nothing is known about what is on disk."""
-    world.gate.set()
-    world.error = WriteError(MemoryStore().path, "no space left")
+    disk.gate.set()
+    disk.error = WriteError(MemoryStore().path, "no space left")
     with pytest.raises(FatalError) as caught:
-        await world.write("a vote")
+        await disk.write("a vote")
     assert caught.value.cause == "disk_full"
-    world.error = TypeError("expected a batch of this store")
+    disk.error = TypeError("expected a batch of this store")
     with pytest.raises(TypeError):
-        await world.write("no batch")
+        await disk.write("no batch")
 
 
-def test_what_was_handed_over_is_written_though_nobody_waits_for_it(world: World) -> None:
+def test_what_was_handed_over_is_written_though_nobody_waits_for_it(disk: Disk) -> None:
     """The process stops: the loop is gone before the disk has answered."""
 
     async def leave() -> None:
-        writes = [asyncio.create_task(world.write(batch)) for batch in ("first", "second")]
+        writes = [asyncio.create_task(disk.write(batch)) for batch in ("first", "second")]
         await asyncio.sleep(0)
         for write in writes:
             write.cancel()
 
     asyncio.run(leave())
-    world.gate.set()
-    world.writer.close()
-    assert world.log == ["first", "second"]
+    disk.gate.set()
+    disk.writer.close()
+    assert disk.log == ["first", "second"]
 
 
 KEY = SigningKey(bytes(32))
