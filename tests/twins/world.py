@@ -19,8 +19,8 @@ from unittest.mock import patch
 import msgspec
 
 from consensus import engine as engine_module
-from consensus import ports
-from consensus.messages import certificate_hash
+from consensus import epochs, ports
+from consensus.messages import Certificate, certificate_hash
 from consensus.ports import Effect, Input, TimerKind, Timing, Verdict
 from ledger.block import block_hash
 from ledger.validators import Chamber, ValidatorSet, are_conflicting, mask_of
@@ -86,9 +86,8 @@ class Instance(Driven):
         self.final: list[Digest] = []
         """Hashes of the finalised blocks, from height 1."""
         self.peer = net.peer(me)
-        super().__init__(net, me)
-        if me == twin:
-            self.core.is_forgotten = never_forgotten  # type: ignore[assignment, method-assign]
+        with patch.object(epochs, "Engine", Twin if me == twin else engine_module.Engine):
+            super().__init__(net, me)
         self.work()
 
     def answer(self, effect: Effect) -> Input | None:
@@ -144,9 +143,11 @@ Delivery = tuple[Instance, Input]
 """To whom, and what."""
 
 
-def never_forgotten(*_: object) -> bool:
-    """Keep a twin from stopping when it sees votes of the other: a traitor does not stop."""
-    return False
+class Twin(engine_module.Engine):
+    """Goes on when it sees votes of the other: a traitor does not stop."""
+
+    def is_forgotten(self, certificate: Certificate) -> bool:
+        return False
 
 
 class World:

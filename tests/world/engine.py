@@ -6,6 +6,7 @@ Validators are named by their place in the leader order: in view v the leader is
 
 from __future__ import annotations
 
+import gc
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -15,7 +16,6 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import replace
 
 from consensus import ports
-from consensus.engine import Engine
 from consensus.epochs import Replica
 from consensus.messages import (
     Certificate,
@@ -292,20 +292,15 @@ class Driven:
         for index in everyone if connect is None else connect:
             self.feed(ports.PeerConnected(net.peer(index)))
 
-    @property
-    def core(self) -> Engine:
-        """The engine of the present epoch, whose inside is open to tests."""
-        return self.engine._engine
-
-    @property
-    def proposals(self) -> dict[View, Proposal]:
-        """Proposals that the engine holds."""
-        return {r.view: r.proposal for r in self.core.rounds if r.proposal is not None}
-
-    @property
-    def held_votes(self) -> int:
-        """Number of votes that the engine holds."""
-        return sum(len(each.votes) for each in self.core.rounds)
+    def in_memory(self, kind: type[MESSAGE]) -> list[MESSAGE]:
+        """Return the objects of a type that the replica keeps alive, wherever it has them."""
+        found: dict[int, object] = {}
+        reached: list[object] = [self.engine]
+        while reached:
+            new = {id(one): one for one in reached if id(one) not in found and not callable(one)}
+            found |= new
+            reached = gc.get_referents(*new.values())
+        return [one for one in found.values() if isinstance(one, kind)]
 
     def config(self, net: Net, me: int | None) -> ports.EngineConfig:
         """Return what makes the engine of a network's epoch."""

@@ -37,7 +37,7 @@ from consensus.ports import (
     Verified,
 )
 from ledger.errors import InvariantViolation
-from ledger.validators import RoundNumber, Value, VoteKind
+from ledger.validators import RoundNumber, Value, Vote, VoteKind
 from ledger.values import Epoch, Height, View
 from tests.world.engine import EPOCH, Block, Driven, Net, validators
 
@@ -141,7 +141,12 @@ def test_after_a_restart_nothing_at_or_below_the_head_is_signed(net: Net) -> Non
     blocks = net.chain(3)
     node = Driven(net, net.leader(4), restored=Restored(finalized=blocks[2].header))
     assert node.view == 4
-    assert node.core.guard.floor == RoundNumber(EPOCH, View(3))
+    node.propose(net.block(3, blocks[1], time_ms=9_999))
+    assert node.signed == 0
+    for view in (3, 4):  # only above its floor does it know all that it has signed
+        hear(node, net.notarization(net.chain(view)[-1], range(net.n)))
+        node.receive(net.vote(NULLIFY, net.leader(4), view), net.leader(1))
+        assert (node.engine.status().halted is not None) == (view == 4)
 
 
 def test_a_restart_on_an_idle_chain_wants_no_block(net: Net) -> None:
@@ -284,9 +289,9 @@ def test_an_ill_formed_vote_costs_its_sender(net: Net, node: Driven) -> None:
 def test_no_vote_of_a_final_view_is_kept(net: Net, node: Driven) -> None:
     """I10."""
     block = notarized(node, net.block(1))
-    assert node.held_votes
+    assert node.in_memory(Vote)
     hear(node, net.finalization(block))
-    assert node.held_votes == 0
+    assert node.in_memory(Vote) == []
 
 
 # --- A change of the set: false openings, late answers, bounds ------------------------------------
@@ -376,7 +381,9 @@ def test_closings_are_bounded(switched: Change) -> None:
     node = switched.node
     many = [replace(switched.closing, epoch=Epoch(e)) for e in range(200)]
     again = node.restart(finalized=switched.boundary, closings=tuple(many))
-    assert sorted(again.engine._closings) == list(range(200 - CLOSINGS_KEPT, 200))
+    assert sorted(closing.epoch for closing in again.in_memory(Certificate)) == list(
+        range(200 - CLOSINGS_KEPT, 200)
+    )
 
 
 def test_what_came_too_early_is_replayed_after_the_switch(change: Change) -> None:
@@ -414,11 +421,10 @@ def test_what_is_held_back_is_bounded(change: Change) -> None:
         vote = change.after.vote(VoteKind.NULLIFY, 0, view)
         node.feed(Received(peer, vote))
         node.feed(Received(peer, change.after.proposal(change.after.block(view))))
-    held = node.engine._channels[peer]
-    assert len(held.others) == HELD_BACK_MAX
-    assert held.proposal is not None
+    assert sum(vote.kind is NULLIFY for vote in node.in_memory(Vote)) == HELD_BACK_MAX
+    assert [proposal.view for proposal in node.in_memory(Proposal)] == [299]
     node.feed(PeerDisconnected(peer))
-    assert not node.engine._channels.get(peer)
+    assert (node.in_memory(Vote), node.in_memory(Proposal)) == ([], [])
 
 
 def test_a_sign_floor_of_the_new_epoch_holds(change: Change) -> None:
@@ -435,7 +441,7 @@ def test_pages_are_not_held_back_and_the_rest_is_given_out_once(change: Change) 
     skip = change.after.nullification(1)
     for count in (HELD_BACK_CERTIFICATES_MAX, HELD_BACK_CERTIFICATES_MAX + 1):
         node.feed(Received(peer, CertificateMessage((skip,) * count)))
-    assert len(node.engine._channels[peer].others) == 1
+    assert len(node.in_memory(CertificateMessage)) == 1
     change.finish()
     change.switch()
-    assert not node.engine._channels[peer].others
+    assert not node.in_memory(CertificateMessage)

@@ -7,14 +7,13 @@ import http.client
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
+from aiohttp.test_utils import make_mocked_request
 
 from node.http import events
-from node.progress import Progress
 from tests.unit.http.conftest import ANSWER_S, Served
 from tests.unit.waiting import wait_until
 from tests.world.chain import Chain
@@ -126,31 +125,18 @@ def test_streams_have_a_limit(served: Served, monkeypatch: pytest.MonkeyPatch) -
     assert wrong.document["code"] == "too_many_streams"
 
 
-@pytest.mark.parametrize("topics", [(), ("account:x",)])
-def test_stream_gives_way_after_each_block(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, topics: tuple[str, ...]
-) -> None:
+@pytest.mark.parametrize("topics", [frozenset(), frozenset({"account:x"})])
+async def test_stream_gives_way_after_each_block(topics: frozenset[str]) -> None:
     """A chain without anything for the client was read in one go, and no vote left meanwhile."""
-    read: list[int] = []
-    make = events.block_item
-
-    def counted(node: Any, height: Any) -> events.FeedItem:
-        read.append(height)
-        return make(node, height)
-
-    async def blocks_in_one_turn(node: Any) -> int:
-        stream = events._follow(node, events.Feed(node), events.Position(0), frozenset(topics))
-        reading = asyncio.ensure_future(anext(stream))
+    chain = Chain()
+    chain.blocks(9)
+    node, request = node_over(chain), make_mocked_request("GET", "/v1/events")
+    request.app[events.FEED] = events.Feed(node)
+    with patch.object(events, "block_item", wraps=events.block_item) as read:
+        reading = asyncio.ensure_future(events.events(node, request, topics, events.Position(0)))
         await asyncio.sleep(0)
         reading.cancel()
-        return len(read)
-
-    monkeypatch.setattr(events, "block_item", counted)
-    chain = Chain(make_network())
-    chain.blocks(9)
-    progress = Progress(chain.chain)
-    node = SimpleNamespace(state=chain.state, chain=chain.chain, progress=progress)
-    assert asyncio.run(blocks_in_one_turn(node)) == 1
+    assert read.call_count == 1
 
 
 async def test_feed_counts_bytes(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:

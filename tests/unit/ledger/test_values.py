@@ -13,7 +13,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger import values
 from ledger.assets import Transfer
 from ledger.errors import InvalidAddress, InvalidField, InvalidName, InvalidText, TooLarge
 from ledger.forms import (
@@ -128,11 +127,10 @@ def test_any_single_wrong_character_is_noticed() -> None:
             parse_address(TEXT[:position] + other + TEXT[position + 1 :])
 
 
-def test_the_older_checksum_of_bech32_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_older_checksum_of_bech32_is_refused() -> None:
     """The same data under BIP 173 would be a second text for one address."""
-    with monkeypatch.context() as patch:
-        patch.setattr(values, "_BECH32M", 1)
-        bech32 = format_address.__wrapped__(ADDRESS)
+    bech32 = "mbi1vg70stsx7dpca40tzj29u9sh5a6cm0020l5r7u"
+    assert bech32[:-6] == TEXT[:-6]
     with pytest.raises(InvalidAddress, match="checksum"):
         parse_address(bech32)
 
