@@ -22,7 +22,6 @@ from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, encode
 from mbi.cli.check_proof import check_proof
 from node.audit import Mismatch, Replay, Report, audit_home
 from node.home import DATA
-from node.proofs import Prover
 from storage.kv import Batch, KeyValueStore
 from storage.leveldb import LevelDBStore
 from storage.schema import (
@@ -38,6 +37,7 @@ from storage.schema import (
 )
 from tests.world.chain import Chain, written
 from tests.world.genesis import address, key_weight, make_network
+from tests.world.node import node_over
 
 
 def chain_in(home: Path) -> Chain:
@@ -248,10 +248,6 @@ def chain() -> Chain:
     return Chain(make_network())
 
 
-def prover_of(chain: Chain) -> Prover:
-    return Prover(chain.chain, chain.state)
-
-
 def check(
     chain: Chain, data: bytes | None, checkpoints: dict[int, bytes] | None = None
 ) -> dict[str, Any]:
@@ -264,7 +260,7 @@ def check(
 
 def test_every_transaction_of_every_epoch_is_proved(chain: Chain) -> None:
     chain.run()
-    prover = prover_of(chain)
+    prover = node_over(chain).prover
     epochs = set()
     for identifier in chain.ids:
         for newest in (False, True):
@@ -279,7 +275,7 @@ def test_every_transaction_of_every_epoch_is_proved(chain: Chain) -> None:
 def test_proofs_that_end_with_the_latest_header_pass_every_checkpoint(chain: Chain) -> None:
     """Also of a prover that had begun before the set changed."""
     chain.blocks(6)
-    prover = prover_of(chain)
+    prover = node_over(chain).prover
     assert check(chain, prover.key_file(prover.key(KEYS[0])))["set_changes"] == 0
     chain.run()
     proof = prover.transaction(chain.ids[0], newest=True)
@@ -302,7 +298,7 @@ KEYS = [
 def test_a_key_is_proved_once_a_later_header_covers_the_state(chain: Chain, key: bytes) -> None:
     chain.run()
     chain.record()
-    prover = prover_of(chain)
+    prover = node_over(chain).prover
     record, height = chain.state.record(key), chain.state.height
     found = prover.key(key)
     assert prover.key_file(found) is None
@@ -314,16 +310,16 @@ def test_a_key_is_proved_once_a_later_header_covers_the_state(chain: Chain, key:
 
 def test_a_key_proof_outlives_a_set_change(chain: Chain) -> None:
     chain.blocks(3)
-    found = prover_of(chain).key(ValidatorsRecord.key())
+    found = node_over(chain).prover.key(ValidatorsRecord.key())
     chain.run()
-    proven = check(chain, prover_of(chain).key_file(found))
+    proven = check(chain, node_over(chain).prover.key_file(found))
     assert (proven["height"], proven["set_changes"]) == (0, 3)
 
 
 def test_the_newest_transaction_is_not_provable_yet(chain: Chain) -> None:
     chain.blocks(3)
     chain.record()
-    prover = prover_of(chain)
+    prover = node_over(chain).prover
     assert prover.transaction(chain.ids[0]) is None
     chain.blocks(1)
     assert prover.transaction(chain.ids[0]) is None
@@ -334,7 +330,7 @@ def test_the_newest_transaction_is_not_provable_yet(chain: Chain) -> None:
 
 def test_a_closing_finalization_that_is_gone_is_a_broken_invariant(chain: Chain) -> None:
     chain.run()
-    prover = prover_of(chain)
+    prover = node_over(chain).prover
     with written(chain.store) as batch:
         batch.delete(CERTIFICATES.prefix + encode_height(chain.base.height))
     with pytest.raises(InvariantViolation, match="closing_certificates"):
@@ -347,7 +343,7 @@ def test_what_has_not_changed_is_proved_at_once() -> None:
     A last block that changed anything, by a transaction or as a boundary, is not passed over.
     """
     chain = Chain(make_network(), lag=0)
-    prover = prover_of(chain)
+    prover = node_over(chain).prover
     assert prover.key(KEYS[0]).height == 0
     for _, block, outcome, _ in Chain(make_network(), lag=0).run().steps[1:]:
         chain.add(block)

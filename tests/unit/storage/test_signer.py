@@ -64,9 +64,13 @@ class Node(Busy):
         return Database(self.store, self.chain_id).votes.restore(nonce=NONCE)
 
 
-def test_everything_persisted_is_restored_after_a_restart() -> None:
+@pytest.fixture
+def node() -> Node:
+    return Node()
+
+
+def test_everything_persisted_is_restored_after_a_restart(node: Node) -> None:
     """Own votes, the block they rest on, certificates and the proposal."""
-    node = Node()
     assert node.restored() == Restored(node.base, nonce=NONCE)
     step = node.extend(2)
     notarize = make_vote(3, VoteKind.NOTARIZE, step.digest)
@@ -86,8 +90,7 @@ def test_everything_persisted_is_restored_after_a_restart() -> None:
     assert node.chain.block(step.digest) == step.block
 
 
-def test_the_finalization_of_the_head_or_of_a_later_block_is_restored() -> None:
-    node = Node()
+def test_the_finalization_of_the_head_or_of_a_later_block_is_restored(node: Node) -> None:
     step = node.extend(1)
     certificate = make_certificate(2, step.digest)
     with written(node.store) as batch:
@@ -98,9 +101,8 @@ def test_the_finalization_of_the_head_or_of_a_later_block_is_restored() -> None:
     assert restored.certificates == (certificate,)
 
 
-def test_the_sign_floor_only_rises() -> None:
+def test_the_sign_floor_only_rises(node: Node) -> None:
     """Whatever the order of raising and pruning, and across restarts."""
-    node = Node()
     for floor, expected in ((at(7), at(7)), (at(5), at(7)), (at(1, epoch=1), at(1, epoch=1))):
         node.persist(Persist(sign_floor=floor))
         assert node.records.votes.sign_floor == expected
@@ -110,9 +112,8 @@ def test_the_sign_floor_only_rises() -> None:
     assert node.restored().sign_floor == at(1, epoch=1)
 
 
-def test_a_floor_on_its_way_to_the_disk_is_not_lowered_by_the_next_batch() -> None:
+def test_a_floor_on_its_way_to_the_disk_is_not_lowered_by_the_next_batch(node: Node) -> None:
     """Batches are filled before earlier ones are written."""
-    node = Node()
     raising, pruning = node.store.batch(), node.store.batch()
     node.records.votes.persist(raising, Persist(sign_floor=at(50)), no_block)
     node.records.votes.prune(pruning, at(10))
@@ -121,9 +122,8 @@ def test_a_floor_on_its_way_to_the_disk_is_not_lowered_by_the_next_batch() -> No
     assert node.restored().sign_floor == at(50)
 
 
-def test_only_a_new_sign_floor_ends_the_quarantine() -> None:
+def test_only_a_new_sign_floor_ends_the_quarantine(node: Node) -> None:
     """A node that may have forgotten votes stays silent over restarts."""
-    node = Node()
     node.store = MemoryStore()
     initialise(node.store, node.chain_id, node.base, node.steps[0].outcome, rejoin=True)
     node.restart()
@@ -135,9 +135,8 @@ def test_only_a_new_sign_floor_ends_the_quarantine() -> None:
     assert (restored.quarantined, restored.sign_floor) == (False, at(9))
 
 
-def test_one_call_prunes_a_bounded_number_and_the_next_goes_on() -> None:
+def test_one_call_prunes_a_bounded_number_and_the_next_goes_on(node: Node) -> None:
     """Up to the floor, which is on disk with the first of them."""
-    node = Node()
     settled = PRUNED_MAX * 2 + 1
     votes = [make_vote(view, VoteKind.NULLIFY) for view in range(1, settled + 3)]
     node.persist(Persist(votes=(*votes, make_vote(1, VoteKind.NULLIFY, epoch=1))))
@@ -150,9 +149,8 @@ def test_one_call_prunes_a_bounded_number_and_the_next_goes_on() -> None:
     assert left == [PRUNED_MAX + 1, 1, 0, 0]
 
 
-def test_a_vote_that_cannot_be_read_is_not_skipped() -> None:
+def test_a_vote_that_cannot_be_read_is_not_skipped(node: Node) -> None:
     """A node that cannot read its own votes must not start."""
-    node = Node()
     node.persist(Persist(votes=(make_vote(1, VoteKind.NULLIFY),)))
     with written(node.store) as batch:
         batch.put(VOTES.prefix + encode_round(at(1), VoteKind.NULLIFY), b"\x93")
@@ -162,9 +160,8 @@ def test_a_vote_that_cannot_be_read_is_not_skipped() -> None:
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_certificates_are_kept_for_a_while_and_late_ones_go_with_the_next_block(
-    *, is_restarted: bool
+    node: Node, *, is_restarted: bool
 ) -> None:
-    node = Node()
     kept = 10 + CERTIFICATE_VIEWS_KEPT
     certificates = tuple(make_certificate(view) for view in (9, 10, 11, kept, kept + 1))
     node.persist(Persist(certificates=certificates))
@@ -220,12 +217,13 @@ def vote(store: KeyValueStore, session: SignerSession) -> None:
 
 @pytest.fixture
 def home(tmp_path: Path) -> Home:
-    return Home(tmp_path)
+    made = Home(tmp_path)
+    made.create()
+    return made
 
 
 def test_starts_and_votes_are_counted_in_the_database_and_beside_it(home: Home) -> None:
     """Beside it in a text that an operator can read."""
-    home.create()
     for votes, count in ((0, 1), (3, 5), (0, 6)):
         assert home.start(votes) is None
         assert json.loads(home.marker.read_text())["signing_writes"] == home.noted() == count
@@ -236,7 +234,6 @@ def test_starts_and_votes_are_counted_in_the_database_and_beside_it(home: Home) 
 
 def test_creating_again_is_refused_while_a_marker_tells_of_votes(home: Home) -> None:
     """With the database gone, only an explicit rejoin makes a new one, and it does not vote."""
-    home.create()
     home.start()
     with refused("store_exists"):
         home.create(rejoin=True)
@@ -264,7 +261,6 @@ def test_a_database_that_is_not_ours_is_refused_and_released(
     home: Home, identity: list[object], code: str, match: str
 ) -> None:
     """It is not counted as a start."""
-    home.create()
     with closing(LevelDBStore.open(home.data)) as store, written(store) as batch:
         batch.put(IDENTITY_KEY, msgspec.msgpack.encode(identity))
     for _ in range(2):
@@ -273,8 +269,9 @@ def test_a_database_that_is_not_ours_is_refused_and_released(
     assert home.noted() == 0
 
 
-def test_a_database_whose_creation_was_interrupted_is_refused(home: Home) -> None:
+def test_a_database_whose_creation_was_interrupted_is_refused(tmp_path: Path) -> None:
     """An empty database is never taken for a new chain."""
+    home = Home(tmp_path)
     LevelDBStore.create(home.data).close()
     with refused("store_missing", "creation was interrupted"):
         home.start()
@@ -325,7 +322,6 @@ def test_who_may_have_forgotten_votes_is_quarantined_until_a_floor_is_learnt(
     home: Home, change: Callable[[Home], None], reason: str
 ) -> None:
     """The quarantine outlives restarts, although the marker fits again."""
-    home.create()
     home.start()
     change(home)
     assert reason in (home.start() or "")
@@ -336,7 +332,6 @@ def test_who_may_have_forgotten_votes_is_quarantined_until_a_floor_is_learnt(
 
 def test_the_loss_of_a_single_vote_is_noticed(home: Home) -> None:
     """A log that ends before the last vote opens without an error, and is older."""
-    home.create()
     home.start()
     store, session = open_database(home.data, home.marker, CHAIN)
     log = max(home.data.glob("*.log"))
@@ -357,7 +352,6 @@ def test_the_loss_of_a_single_vote_is_noticed(home: Home) -> None:
 
 def test_a_copy_that_was_refused_once_is_refused_again(home: Home) -> None:
     """The count goes on above what was lost, so no older copy ever fits."""
-    home.create()
     home.start()
     copies = []
     for number in range(4):
@@ -456,7 +450,6 @@ def test_a_start_waits_until_its_count_is_on_disk(
     home: Home, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Content first, then the names in the directory, the database among them."""
-    home.create()
     steps: list[str] = []
 
     def noticed(sync: Callable[[int], None]) -> Callable[[int], None]:
