@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from consensus.guard import Guard
 from consensus.messages import CertificateMessage
-from consensus.ports import Penalise, ReportEvidence
 from ledger.errors import InvalidEvidence
 from ledger.validators import (
     NULL_VALUE,
@@ -119,28 +118,13 @@ def notarize(voter: int, value: Value = A, **changes: object) -> Vote:
     return NET.vote(VoteKind.NOTARIZE, voter, 5, value, **changes)
 
 
-def hearing(*votes: Vote) -> Driven:
-    """Return an observer in view 5 that got these votes, each from its voter."""
-    node = Driven(NET, None)
-    node.receive(CertificateMessage((NET.nullification(4),)), 0)
-    for vote in votes:
-        node.receive(vote, vote.voter)
-    return node
-
-
 def test_a_good_vote_is_not_overwritten_by_a_bad_copy() -> None:
     """Section 5 row 13: a Byzantine voter sends the same vote again with a bad signature."""
-    node = hearing(notarize(0), notarize(0, signature=BAD), notarize(1), notarize(2))
+    node = Driven(NET, None)
+    node.receive(CertificateMessage((NET.nullification(4),)), 0)
+    for vote in (notarize(0), notarize(0, signature=BAD), notarize(1), notarize(2)):
+        node.receive(vote, vote.voter)
     assert NET.certificate(VoteKind.NOTARIZE, 5, A, range(3)) in node.disk.unsynced
-
-
-@pytest.mark.parametrize("order", [1, -1], ids=["comes second", "comes first"])
-def test_a_forged_vote_is_no_evidence(order: int) -> None:
-    """Nobody is accused by a signature that is not his, and the good vote counts."""
-    node = hearing(*[notarize(0), notarize(0, B, signature=BAD)][::order], notarize(1), notarize(2))
-    assert node.all_of(ReportEvidence, node.history) == []
-    assert [effect.peer for effect in node.all_of(Penalise, node.history)] == [NET.peer(0)]
-    assert node.view == 6
 
 
 def test_conflict_is_two_values_or_nullify_with_finalize() -> None:

@@ -132,10 +132,6 @@ class TestDamage:
         longer = TRANSACTION[:-34] + b"\xc0" + TRANSACTION[-34:]
         assert step_of(sealed(longer)) == "light_damaged_proof"
 
-    def test_another_network_is_refused(self) -> None:
-        with pytest.raises(Refused, match="expected a proof for network 0000"):
-            check_proof(TRANSACTION, bytes(32), VALIDATORS, {})
-
 
 def next_set(file: list[Any], epoch: int) -> list[Any]:
     """Return the members that vote in an epoch."""

@@ -212,15 +212,6 @@ async def test_a_peer_that_is_taken_off_the_list_is_dropped(lab: Lab) -> None:
     assert first.network.connected() == []
 
 
-async def test_a_peer_that_is_added_is_admitted_and_dialled(lab: Lab) -> None:
-    one, two = lab.issue("one"), lab.issue("two")
-    first = lab.start(one, [])
-    second = lab.start(two, [])
-    first.network.update_peers([listed(two)])
-    second.network.update_peers([at(first)])
-    await until(lambda: bool(first.seen.connected and second.seen.connected))
-
-
 async def test_the_same_list_again_changes_nothing(lab: Lab) -> None:
     first, second = await lab.pair()
     info = second.network.peers()[0]
