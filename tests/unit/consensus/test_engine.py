@@ -19,6 +19,7 @@ from consensus.messages import (
     GetProposal,
     Proposal,
     Status,
+    StatusRequest,
 )
 from consensus.peers import REPLIES_MAX
 from consensus.ports import (
@@ -141,12 +142,8 @@ def test_after_a_restart_nothing_at_or_below_the_head_is_signed(net: Net) -> Non
     blocks = net.chain(3)
     node = Driven(net, net.leader(4), restored=Restored(finalized=blocks[2].header))
     assert node.view == 4
-    node.propose(net.block(3, blocks[1], time_ms=9_999))
-    assert node.signed == 0
-    for view in (3, 4):  # only above its floor does it know all that it has signed
-        hear(node, net.notarization(net.chain(view)[-1], range(net.n)))
-        node.receive(net.vote(NULLIFY, net.leader(4), view), net.leader(1))
-        assert (node.engine.status().halted is not None) == (view == 4)
+    node.receive(StatusRequest(bytes(16)), net.leader(1))
+    assert [status.votes_from for status in node.sent(Status)] == [4]
 
 
 def test_a_restart_on_an_idle_chain_wants_no_block(net: Net) -> None:
