@@ -317,6 +317,18 @@ def test_the_database_is_read_only_for_what_exceeds_the_caches(
     assert get.call_count >= 30 if kept == 10 else not get.called
 
 
+def test_an_update_gives_way_while_it_reads_large_records(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All that a block changed were looked up in the database within one step."""
+    monkeypatch.setattr(state_module, "ENCODED_BYTES_MAX", 0)
+    chain.restart()
+    changed: dict[bytes, Any] = {key: chain.state.record(key) for key in chain.state.keys(b"")}
+    monkeypatch.setattr(chain.store, "get", get := Mock(wraps=chain.store.get))
+    next(chain.state.update_steps(changed))
+    assert get.call_count == 1
+
+
 def test_damaged_leaf_numbers_stop_the_start(chain: Chain) -> None:
     """A gap, or a number twice; the order of the stored records does not matter."""
     records = list(StateStore(chain.store).records())
