@@ -28,6 +28,7 @@ from importlib import metadata, resources
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
 import psutil
 
 from ledger.accounts import address_of
@@ -91,7 +92,7 @@ def check(bench: Bench) -> Integrity:
             )
         else:
             _check_balances(bench, found, times, last)
-    except MbiError as error:
+    except (MbiError, msgspec.DecodeError) as error:
         found.unfinished.append(f"not all nodes could be asked: {error}")
     return found
 

@@ -200,7 +200,10 @@ class Bench:
         gc.freeze()  # or the collector walks through the whole load while the clock runs
         self.began_s = time.monotonic()
         asyncio.get_running_loop().call_later(self.plan.duration_s + LOOK_S, self._room.set)
-        await _race(self._watch(numbers), self._report(), self._send_all(before))
+        try:
+            await _race(self._watch(numbers), self._report(), self._send_all(before))
+        except msgspec.DecodeError as error:
+            raise Unreachable(f"a node sent an answer that cannot be decoded: {error}") from error
         for node in nodes:
             if (was := before.get(node.name)) and (now := usage_of(node)):
                 self.used[node.name] = was, now

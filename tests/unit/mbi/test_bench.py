@@ -9,7 +9,6 @@ from collections.abc import Callable
 from typing import Any
 
 import msgpack
-import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -166,6 +165,12 @@ def test_what_is_refused_and_final_is_a_violation_and_what_waits_is_none(
     assert "heights are [2, 1]" in found.unfinished[0]
 
 
+def test_a_block_that_cannot_be_decoded_leaves_the_check_incomplete() -> None:
+    node = honest()
+    node.documents["/v1/blocks/1/ids"] = raw(200, "application/msgpack", b"no block")
+    assert verdict(honest(), node).verdict == "incomplete"
+
+
 def test_figures_count_the_steady_window_and_from_the_due_time() -> None:
     """A stall lowers the rate, and what is not final is unknown."""
     measured = bench()
@@ -216,7 +221,7 @@ async def test_a_run_ends_with_the_error_of_its_watcher(monkeypatch: pytest.Monk
         measured.final_s.clear()
         monkeypatch.setattr("mbi.bench.run.prepare", lambda *_: measured.load)
         monkeypatch.setattr("gc.freeze", lambda: None)
-        with pytest.raises(msgspec.DecodeError):
+        with pytest.raises(Unreachable, match="cannot be decoded"):
             await measured.run()
 
 
