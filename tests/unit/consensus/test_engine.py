@@ -26,6 +26,7 @@ from consensus.ports import (
     BlockReceived,
     Built,
     Effect,
+    FetchBlock,
     FetchChain,
     PeerConnected,
     PeerDisconnected,
@@ -95,6 +96,18 @@ def test_a_proposal_whose_ancestry_is_impossible_is_nullified(net: Net, node: Dr
     vote = net.vote(NOTARIZE, net.leader(2), 2, value)
     node.receive(net.proposal(block, value=value, leader_vote=vote), net.leader(2))
     assert node.votes_cast() == [(NULLIFY, 2)]
+
+
+def test_a_proposal_for_a_height_that_became_final_is_nullified(net: Net, node: Driven) -> None:
+    """V1: its block is forgotten then; fetched, it would be refused and asked for again at once."""
+    parent = net.block(1)
+    node.judge = None
+    node.propose(parent)
+    node.propose(net.block(2, parent, height=1))
+    hear(node, net.finalization(parent))
+    node.feed(Verified(parent.hash, Verdict.VALID))
+    assert not node.all_of(FetchBlock)
+    assert (NULLIFY, 2) in node.votes_cast()
 
 
 def test_a_block_that_names_a_forged_parent_certificate_is_nullified(
