@@ -12,6 +12,9 @@ from __future__ import annotations
 import os
 import re
 import secrets
+from contextlib import suppress
+from tempfile import TemporaryDirectory
+from threading import Thread
 from typing import TYPE_CHECKING, Final, cast
 
 import plyvel
@@ -44,6 +47,10 @@ TABLE_BYTES: Final = 8 * 1024 * 1024
 
 OPEN_FILES_MAX: Final = 256
 """Descriptors the database may hold; the process's limit is shared with its sockets."""
+
+COMPACTION_NICENESS: Final = 6
+"""A quarter of another thread's weight where cores are scarce: about what compaction needs in the
+long run. With equal weight its bursts halve the rate for seconds."""
 
 _IN_USE: Final = re.compile("lock .*(already held|temporarily unavailable)")
 _FORBIDDEN: Final = re.compile(
@@ -186,6 +193,24 @@ class LevelDBStore(KeyValueStore):
             if _unescape(low) <= key <= _unescape(high)
         ]
         return "table " + " or ".join(names) if names else "a table file"
+
+
+def compact_gently() -> None:
+    """Start the library's one background thread with a low priority; call before any store opens.
+
+    It inherits that of the thread which first gives it work. Without a directory for temporary
+    files it will have the usual one.
+    """
+
+    def give_work() -> None:
+        with suppress(OSError, plyvel.Error), TemporaryDirectory() as directory:
+            os.nice(COMPACTION_NICENESS)  # on Linux, of this thread only
+            with plyvel.DB(directory, create_if_missing=True) as database:
+                database.compact_range()
+
+    thread = Thread(target=give_work)
+    thread.start()
+    thread.join()
 
 
 def missing(path: Path, absent: str) -> OpenError:

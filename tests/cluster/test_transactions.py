@@ -17,6 +17,7 @@ import pytest
 from ledger.crypto import SigningKey
 from ledger.instrument import Operation
 from mbi.wallet import Wallet
+from storage.leveldb import COMPACTION_NICENESS
 from tests.cluster.api import MSGPACK
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.conftest import SEED, Figures
@@ -245,3 +246,11 @@ def test_a_node_has_long_time_slices(cluster: Cluster) -> None:
     if linux < (6, 12) or not path.exists() or os.sched_getscheduler(0) != os.SCHED_OTHER:
         pytest.skip("this system does not grant them, or does not tell")
     assert re.search(r"se\.slice +: +10000000\n", path.read_text())
+
+
+def test_only_one_thread_of_a_node_gives_way(cluster: Cluster) -> None:
+    """That of LevelDB, which the node does not start itself."""
+    threads = Path(f"/proc/{cluster.nodes[0].pid}/task").iterdir()
+    found = [os.getpriority(os.PRIO_PROCESS, int(thread.name)) for thread in threads]
+    lower = min(os.nice(0) + COMPACTION_NICENESS, 19)
+    assert sorted(found) == [os.nice(0)] * (len(found) - 1) + [lower]
