@@ -22,10 +22,10 @@ import sys
 from pathlib import Path
 import msgspec
 from storage.leveldb import LevelDBStore
-from storage.signer import Identity
+from storage.signer import DatabaseIdentity
 from storage.schema import IDENTITY_KEY
 store = LevelDBStore.open(Path("/var/lib/mbi/data"))
-found = msgspec.msgpack.decode(store.get(IDENTITY_KEY), type=Identity)
+found = msgspec.msgpack.decode(store.get(IDENTITY_KEY), type=DatabaseIdentity)
 changed = msgspec.structs.replace(found, schema=found.schema + int(sys.argv[1]))
 batch = store.batch()
 batch.put(IDENTITY_KEY, msgspec.msgpack.encode(changed))
