@@ -59,9 +59,11 @@ class Executor:
             await self._wake.wait()
             while self.queue:
                 block, certificate = self.queue.popleft()
+                started_s = time.monotonic()
                 outcome = await self._execute(block)
                 batch = self.batch(block, outcome, certificate)
                 await self._node.writer.write(batch)
+                self._node.pacing.executed(time.monotonic() - started_s)
                 with self._node.costs.measure("execute"):
                     self._node.executed(block, outcome, certificate)
             self._wake.clear()

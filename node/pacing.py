@@ -7,18 +7,17 @@ raised by a quarter while they are quick (as TCP does with its window, RFC 5681)
 nothing about large ones, so only those that use the present size raise it (RFC 7661).
 
 A block also costs every validator as much as 50 to 60 transactions, however few it has. With time
-to spare that does not matter. Otherwise timers of the event loop are late, and the leader lets a
-block grow before it builds it (ADR 0022). All of this is a leader's own choice within the
+to spare that does not matter. Otherwise blocks are slow to execute, and the leader lets the next
+one grow accordingly before it builds it (ADR 0022). All of this is a leader's own choice within the
 limits of the network and no rule of the protocol.
 """
 
 from __future__ import annotations
 
-import asyncio
 import math
 import time
 from collections import OrderedDict, deque
-from statistics import median
+from statistics import fmean
 from typing import TYPE_CHECKING, Final
 
 from consensus.messages import Proposal
@@ -41,28 +40,18 @@ TRANSACTIONS_MIN: Final = 64
 VIEWS_MAX: Final = 64
 """Proposals whose end is still awaited; older ones are given up."""
 
-LAG_MS_USUAL: Final = 4
-"""A timer may be so late on a node that has time to spare: work on the loop is cut into slices of
-this length."""
-GROWTH_PER_LAG: Final = 50
-"""Milliseconds that a block grows for each millisecond of lag beyond the usual."""
-GROWTH_MS_MAX: Final = 400
+EXECUTIONS_KEPT: Final = 4
+"""Few, so that blocks are prompt again as soon as a busy moment has passed."""
+GROWTH_PER_EXECUTION: Final = 2
+"""A block grows twice as long as those took: half of the time is left for what comes in."""
+GROWTH_S_MAX: Final = 0.45
 """The others wait 800 ms for a proposal, from when they have agreed on the block before."""
 QUIET_S: Final = 0.05
 """If nothing has come for so long, more than gossip gathers, clients wait for this very block."""
-SAMPLE_INTERVAL_S: Final = 0.25
-"""Between two timers: a wake-up of an idle node costs some hundred microseconds."""
-SAMPLES: Final = 9
-"""Two seconds. The median of so many forgets single stalls, as when the disk syncs."""
-
-
-def growth_ms(lag_ms: float) -> float:
-    """Return how long beyond the least interval a block grows when timers are so late."""
-    return min(GROWTH_MS_MAX, max(0.0, lag_ms - LAG_MS_USUAL) * GROWTH_PER_LAG)
 
 
 class Pacing:
-    """Watches the engine's effects and the event loop."""
+    """Watches the engine's effects and how long blocks take to execute."""
 
     def __init__(self, node: Node) -> None:
         """Begin with blocks of a size that any machine can do."""
@@ -72,7 +61,7 @@ class Pacing:
         self._proposed: OrderedDict[View, tuple[float, int]] = OrderedDict()
         """When each view's block was proposed, and how many transactions it has."""
         self._latest_s = -math.inf
-        self._late_s: deque[float] = deque([0.0], maxlen=SAMPLES)
+        self._executions_s = deque([0.0], maxlen=EXECUTIONS_KEPT)
 
     @property
     def transactions_max(self) -> int:
@@ -81,14 +70,19 @@ class Pacing:
 
     def wait_s(self) -> float:
         """Return how long the next block, unless full, grows at least; negative if not."""
-        interval_ms = self._node.home.config.consensus.min_block_interval_ms
+        waited_s = time.monotonic() - self._latest_s
+        least_s = self._node.home.config.consensus.min_block_interval_ms / 1000 - waited_s
         # Alone, there are no votes to save, and waiting would leave the loop without work.
-        lag_ms = median(self._late_s) * 1000 if self._node.validators.size > 1 else 0
-        least_s = interval_ms / 1000 - (time.monotonic() - self._latest_s)
-        growing_s = least_s + growth_ms(lag_ms) / 1000
-        return max(least_s, min(growing_s, QUIET_S - self._node.intake.quiet_s))
+        if self._node.validators.size == 1:
+            return least_s
+        growth_s = min(GROWTH_S_MAX, GROWTH_PER_EXECUTION * fmean(self._executions_s))
+        return max(least_s, min(growth_s - waited_s, QUIET_S - self._node.intake.quiet_s))
 
     # ------------------------------------------------------------------ how long blocks take
+
+    def executed(self, seconds: float) -> None:
+        """Note how long a block took to be executed and written, with all that came between."""
+        self._executions_s.append(seconds)
 
     def watch(self, effects: list[Effect], view: View) -> None:
         """Note what a turn of the engine asked for, and the view in which it ended.
@@ -136,15 +130,3 @@ class Pacing:
             self._limit = max(min(TRANSACTIONS_MIN, most), limit // 2)
         elif seconds < QUICK_SECONDS and transactions > limit // 2:
             self._limit = min(most, limit + limit // 4 + 1)
-
-    # ------------------------------------------------------------------ how busy the loop is
-
-    async def run(self) -> None:
-        """Measure how late timers are until cancelled: the first sign of more work than time."""
-        while True:
-            # Not the loop's time: uvloop's has steps of a millisecond.
-            due_s = time.monotonic() + SAMPLE_INTERVAL_S
-            await asyncio.sleep(SAMPLE_INTERVAL_S)
-            late_s = max(0.0, time.monotonic() - due_s)
-            self._late_s.append(late_s)
-            self._node.metrics.loop_lag_seconds.observe(late_s)

@@ -58,6 +58,13 @@ async def test_blocks_are_on_disk_when_they_are_told_in_their_order(node: Any) -
     assert all(node.costs.seconds[stage] > 0 for stage in ("execute", "tree", "write"))
 
 
+async def test_the_pace_follows_the_time_of_each_block(node: Any) -> None:
+    with patch.object(node.pacing, "executed") as told:
+        await execute(node, 2)
+    first_s, second_s = (call.args[0] for call in told.call_args_list)
+    assert first_s + second_s > node.costs.seconds["tree"]
+
+
 async def test_others_get_a_turn_between_the_slices_of_a_block(
     node: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

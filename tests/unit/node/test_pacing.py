@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from types import SimpleNamespace
 
 import msgspec
@@ -14,15 +13,12 @@ from ledger.values import ZERO_DIGEST, View
 from node import pacing
 from node.config import ConsensusConfig, NodeConfig
 from node.pacing import (
-    GROWTH_MS_MAX,
-    LAG_MS_USUAL,
+    EXECUTIONS_KEPT,
     QUICK_SECONDS,
-    SAMPLES,
     SLOW_SECONDS,
     TRANSACTIONS_FIRST,
     TRANSACTIONS_MIN,
     Pacing,
-    growth_ms,
 )
 from tests.world.chain import Chain, make_header
 from tests.world.engine import Net
@@ -61,6 +57,16 @@ class Leader:
         self.view += 1
         self.pacing.watch([], View(self.view))
         return self.pacing.transactions_max
+
+    def growth_s(self, execution_s: float) -> float:
+        """Let some blocks take so long to execute; return how long the next one grows."""
+        for _ in range(EXECUTIONS_KEPT):
+            self.pacing.executed(execution_s)
+        self.block(0.0, 1)
+        began_s = self.now_s
+        while (wait_s := round(self.pacing.wait_s(), 3)) > 0:
+            self.now_s += wait_s
+        return round(self.now_s - began_s, 3)
 
 
 @pytest.fixture
@@ -104,44 +110,22 @@ def test_a_block_grows_for_the_rest_of_the_interval(leader: Leader) -> None:
     assert leader.pacing.wait_s() < 0
 
 
-async def test_blocks_grow_longer_on_a_busy_loop(
-    leader: Leader, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The median of timers that are late counts: a single stall changes nothing."""
-    leader.block(0.0, 1)
-    delays = iter([0.006] * 4 + [5.0] + [0.006] * SAMPLES)
-    is_done = asyncio.Event()
-
-    async def sleep(seconds: float) -> None:
-        late_s = next(delays, None)
-        if late_s is None:
-            is_done.set()
-            await asyncio.Event().wait()
-        else:
-            leader.now_s += seconds + late_s
-
-    monkeypatch.setattr(pacing, "asyncio", SimpleNamespace(sleep=sleep))
-    measuring = asyncio.create_task(leader.pacing.run())
-    await is_done.wait()
-    measuring.cancel()
-    waited_s = leader.now_s - 100.0
-    expected_ms = INTERVAL_MS + growth_ms(6)
-    assert leader.pacing.wait_s() + waited_s == pytest.approx(expected_ms / 1000)
-    assert b"mbi_node_loop_lag_seconds_count 14.0" in leader.node.metrics.exposition()
-    monkeypatch.setattr(leader.node.validators, "size", 1)
-    assert leader.pacing.wait_s() + waited_s == pytest.approx(INTERVAL_MS / 1000), "not if alone"
-    monkeypatch.setattr(leader.node.validators, "size", 4)
-    leader.block(0.06, 1)
-    assert leader.pacing.wait_s() > 0
-    monkeypatch.setattr(leader.node.intake, "quiet_s", 0.06)
-    assert leader.pacing.wait_s() < 0, "nor if nothing comes any more"
+def test_blocks_grow_while_they_are_slow_to_execute_and_no_longer(leader: Leader) -> None:
+    assert [leader.growth_s(each) for each in (0.01, 0.06, 0.1, 0.01)] == [0.05, 0.12, 0.2, 0.05]
 
 
-def test_blocks_grow_with_the_lag_and_no_longer_than_others_wait() -> None:
-    times = [growth_ms(lag_ms) for lag_ms in range(100)]
-    assert times[: LAG_MS_USUAL + 1] == [0] * (LAG_MS_USUAL + 1)
-    assert times == sorted(times)
-    assert times[-1] == GROWTH_MS_MAX < Timing().lead_ms
+def test_a_block_is_proposed_while_the_others_still_wait(leader: Leader) -> None:
+    assert leader.growth_s(60.0) < Timing().lead_ms / 1000
+
+
+def test_a_lone_validator_lets_nothing_grow(leader: Leader) -> None:
+    leader.node.validators.size = 1
+    assert leader.growth_s(0.1) == INTERVAL_MS / 1000
+
+
+def test_a_block_does_not_wait_for_transactions_that_have_stopped_coming(leader: Leader) -> None:
+    leader.node.intake.quiet_s = 0.06
+    assert leader.growth_s(0.1) == INTERVAL_MS / 1000
 
 
 def test_an_own_proposal_starts_the_clock_of_its_view(leader: Leader) -> None:
