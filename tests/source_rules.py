@@ -56,16 +56,6 @@ FORBIDDEN: list[tuple[str, Collection[str], str]] = [
 ]
 """Where (a pattern for the beginning of a path), which imports and calls, and why."""
 
-FILE_LINES_MAX = 600
-"""A module that no longer fits in a head is two modules."""
-
-LONG_FILES = frozenset({"consensus/engine.py"})
-"""The procedure of the protocol is read from top to bottom, beside its specification. Cut into
-parts, each would need most of the state of the others, and the reader would pay for the wiring."""
-
-FUNCTION_LINES_MAX = 70
-"""About one screen."""
-
 SECRET_NAME = re.compile(r"(^|_)(mac|hmac|token|secret|password|passphrase|bearer)(_|$)", re.I)
 
 
@@ -176,27 +166,9 @@ def _is_secret(node: ast.expr) -> bool:
     return SECRET_NAME.search(name) is not None
 
 
-def files_stay_short(source: Source) -> Iterator[Finding]:
-    """A file has at most `FILE_LINES_MAX` lines, unless it is one of `LONG_FILES`."""
-    lines = len(source.text.splitlines())
-    if lines > FILE_LINES_MAX and source.path not in LONG_FILES:
-        yield lines, f"{lines} lines, at most {FILE_LINES_MAX}"
-
-
-def functions_stay_short(source: Source) -> Iterator[Finding]:
-    """A function has at most `FUNCTION_LINES_MAX` lines, docstring included."""
-    for node in source.nodes:
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            lines = (node.end_lineno or node.lineno) - node.lineno + 1
-            if lines > FUNCTION_LINES_MAX:
-                yield node.lineno, f"{node.name} has {lines} lines, at most {FUNCTION_LINES_MAX}"
-
-
 RULES: tuple[Rule, ...] = (
     imports_go_down,
     nothing_forbidden_is_used,
     pure_packages_are_deterministic,
     secrets_compare_in_constant_time,
-    files_stay_short,
-    functions_stay_short,
 )

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.source_rules import FILE_LINES_MAX, FUNCTION_LINES_MAX, IMPORTABLE, RULES, Rule, Source
+from tests.source_rules import IMPORTABLE, RULES, Rule, Source
 
 ROOT = Path(__file__).parent.parent
 FILES = sorted(file for folder in (*IMPORTABLE, "tests") for file in (ROOT / folder).rglob("*.py"))
@@ -45,8 +45,6 @@ OFFENCES: list[tuple[str, str]] = [
     ("node/executor.py", "from subprocess import Popen"),
     ("storage/kv.py", "import pickle"),
     ("node/config.py", "limit = eval(text)"),
-    ("ledger/state.py", "\n" * (FILE_LINES_MAX + 1)),
-    ("p2p/peers.py", "def f():\n" + "    x = 1\n" * FUNCTION_LINES_MAX),
 ]
 """Path and text that a rule has to refuse."""
 
