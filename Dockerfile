@@ -46,7 +46,7 @@ COPY storage storage
 COPY p2p p2p
 COPY mbi mbi
 COPY node node
-# The explorer shows it, through a link.
+# node/explorer/client is a symbolic link to clients/js.
 COPY clients clients
 RUN /tools/bin/pip wheel --quiet --no-index --no-deps --no-build-isolation --wheel-dir /wheels . \
     && python3 -m venv --without-pip /opt/mbi \

@@ -13,7 +13,7 @@ import pytest
 import node.http.server  # noqa: F401 - registers the routes
 from mbi.cli import cli
 from node.config import NodeConfig
-from node.http.web import ROUTES
+from node.http.routing import ROUTES
 from tests.world.node import metrics_page
 
 DOCS = Path(__file__).parent.parent / "docs"

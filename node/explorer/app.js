@@ -1,7 +1,7 @@
 // The shell around every page: where one is, how the network is, and the way to anything by its name.
 import { html, render, useRef, useState } from "./vendor/preact-htm.js";
 import { ask, follow, live, useLive } from "./live.js";
-import { Missing, asSentence, copyText, number, when } from "./parts.js";
+import { Missing, asSentence, copyText, number, when } from "./components.js";
 
 /** For the first part of a path, the module in pages/ that draws it; each is loaded when it is first shown. */
 const PAGES = {

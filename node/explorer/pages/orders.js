@@ -1,7 +1,7 @@
 // The public log of court orders: who ordered what, on which basis, until when.
 import { html } from "../vendor/preact-htm.js";
 import { useList, useLive, useSecond } from "../live.js";
-import { Account, Amount, More, Part, Table, Until } from "../parts.js";
+import { Account, Amount, More, Part, Table, Until } from "../components.js";
 
 const ENDS = { delivered: "paid out", cancelled: "lifted" };
 

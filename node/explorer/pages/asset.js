@@ -4,7 +4,7 @@ import { useAnswer, useList, useLive, useSecond } from "../live.js";
 import { hashFile, hex } from "../client/mbi.js";
 import {
   Account, Facts, Id, Missing, More, Part, Proof, REGISTERS, Table, Transactions, Until, capital, codeOf, day, number, units,
-} from "../parts.js";
+} from "../components.js";
 
 export function asset({ id }) {
   const second = useSecond(useLive().blocks[0]?.height);

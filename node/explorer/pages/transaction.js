@@ -4,8 +4,8 @@ import { useAnswer, useLive, useSecond } from "../live.js";
 import {
   Account, Facts, Id, MainAmount, Missing, Part, Proof, Seats, Table,
     asSentence, capital, change, day, exactly, number, span, when,
-} from "../parts.js";
-import { fields, sentence } from "../words.js";
+} from "../components.js";
+import { fields, sentence } from "../sentences.js";
 
 const VERDICTS = {
   finalized: ["good", "Final"], pending: ["", "Pending"], failed: ["bad", "Failed"], expired: ["bad", "Expired"],

@@ -74,7 +74,7 @@ NODE: Final = web.AppKey[Any]("node")
 """The running node, in the application that serves it."""
 
 
-class Document(Struct, kw_only=True):
+class ResponseModel(Struct, kw_only=True):
     """Base of what only the interface knows; a docstring under each field describes it."""
 
     @classmethod

@@ -1,6 +1,6 @@
 // The small parts that all pages are made of: amounts, ids, times, seats, rows, plots.
 import { html } from "./vendor/preact-htm.js";
-import { mainEvent, sentence } from "./words.js";
+import { mainEvent, sentence } from "./sentences.js";
 
 // --- Values ---------------------------------------------------------------------------------------
 

@@ -9,10 +9,10 @@ import pytest
 from ledger.values import format_address
 from mbi.wallet import operation
 from node.clock import now_ms
-from node.http import records
+from node.http.routes import records
 from storage.index import parts
 from storage.schema import Topic
-from tests.unit.http.conftest import Served
+from tests.unit.node.http.conftest import Served
 
 MYR = "issuer/MYR"
 
@@ -130,7 +130,7 @@ def test_page_of_large_transactions_ends_early(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Fifty held the loop for 4 s and took 170 MB, whenever anybody asked."""
-    monkeypatch.setattr("node.http.transactions.PAGE_BYTES", 1000, raising=False)
+    monkeypatch.setattr("node.http.routes.transactions.PAGE_BYTES", 1000, raising=False)
     alice = format_address(served.alice.sender)
     leg = {"giver": served.bob, "receiver": alice, "asset": MYR, "amount": "1"}
     terms = {"legs": [leg] * 16, "witnesses": [], "until_ms": now_ms() + 60_000}

@@ -13,15 +13,15 @@ from ledger.values import Digest, Height, PublicKey, TimeMs
 from node import mempool as limits
 from node.clock import now_ms
 from node.http.problems import DATA_HEADERS, NotFound, NotReady
-from node.http.transactions import name_of_organisation
-from node.http.web import VERSION, Document, get
+from node.http.routes.transactions import name_of_organisation
+from node.http.routing import VERSION, ResponseModel, get
 from node.node import Node
 from node.progress import STEP_MS, Check, reason_of
 
 # --- This node ------------------------------------------------------------------------------------
 
 
-class Status(Document):
+class Status(ResponseModel):
     """Who this node is and where it stands."""
 
     name: str
@@ -76,7 +76,7 @@ async def genesis(node: Node) -> dict[str, Any]:
     return web.FileResponse(node.home.path / "genesis.json", headers=DATA_HEADERS)  # type: ignore[return-value]
 
 
-class Ready(Document):
+class Ready(ResponseModel):
     """Every condition, all of them kept."""
 
     ready: bool
@@ -106,7 +106,7 @@ async def metrics(node: Node) -> web.Response:
     return web.Response(body=node.metrics.exposition(), headers=headers)
 
 
-class Mempool(Document):
+class Mempool(ResponseModel):
     """What waits for a block on this node."""
 
     transactions: int
@@ -136,7 +136,7 @@ async def mempool(node: Node) -> Mempool:
     )
 
 
-class Peer(Document):
+class Peer(ResponseModel):
     """Another node, and why it cannot be reached."""
 
     name: str
@@ -175,7 +175,7 @@ async def peers(node: Node) -> dict[str, list[Peer]]:
 # --- Who runs the network -------------------------------------------------------------------------
 
 
-class Member(Document):
+class Member(ResponseModel):
     """A validator, and what this node has seen of it since it started."""
 
     index: int
@@ -196,7 +196,7 @@ class Member(Document):
     """Views that it should have led, and that were skipped."""
 
 
-class Rule(Document):
+class Rule(ResponseModel):
     """One part of the quorum rule."""
 
     present: int
@@ -204,7 +204,7 @@ class Rule(Document):
     needed: int
 
 
-class Quorum(Document):
+class Quorum(ResponseModel):
     """More than two thirds of all, and at least half of each chamber."""
 
     all: Rule
@@ -212,7 +212,7 @@ class Quorum(Document):
     commercial: Rule
 
 
-class Consensus(Document):
+class Consensus(ResponseModel):
     """How the network is, as this node sees it."""
 
     state: Literal["finalising", "ready", "catching_up", "halted", "clock_wrong"]
@@ -323,7 +323,7 @@ async def parameters(node: Node) -> Parameters:
     return node.state.parameters
 
 
-class Equivocation(Document):
+class Equivocation(ResponseModel):
     """Two votes of one validator that an honest one never signs together."""
 
     validator: Validator
@@ -343,7 +343,7 @@ async def evidence(node: Node) -> dict[str, list[Equivocation]]:
 # --- Figures over time ----------------------------------------------------------------------------
 
 
-class Point(Document):
+class Point(ResponseModel):
     """What became final in five seconds."""
 
     time_ms: TimeMs
@@ -355,7 +355,7 @@ class Point(Document):
     """Mean time from a transaction's arrival at this node to its execution."""
 
 
-class Statistics(Document):
+class Statistics(ResponseModel):
     """Five minutes of figures, as this node saw them."""
 
     pending: int

@@ -15,10 +15,10 @@ import pytest
 from ledger.crypto import SigningKey
 from ledger.errors import WeakPublicKey
 from ledger.values import Digest, Height
-from node.http import transactions
-from node.http.transactions import BATCH_TRANSACTIONS_MAX, BODY_BYTES_MAX
+from node.http.routes import transactions
+from node.http.routes.transactions import BATCH_TRANSACTIONS_MAX, BODY_BYTES_MAX
 from node.mempool import Dropped
-from tests.unit.http.conftest import JSON, Served
+from tests.unit.node.http.conftest import JSON, Served
 from tests.unit.waiting import until, wait_until
 from tests.world.operations import register
 

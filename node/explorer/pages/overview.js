@@ -4,7 +4,7 @@ import { useAnswer, useLive, useSecond } from "../live.js";
 import {
   Blocks, CHAMBERS, Command, Meter, Part, Plot, RECORD, Record, SEATS_MAX, Transactions, Validators,
     asSentence, capital, count, membersOf, number,
-} from "../parts.js";
+} from "../components.js";
 
 const LIST = 9; // rows that fit beside each other on a laptop
 
@@ -121,7 +121,7 @@ function TestPayment({ kind }) {
   const [said, setSaid] = useState(null);
   const pay = async () => {
     setSaid("Paying…");
-    await import("../pay.js").then(({ sendTestPayment }) => sendTestPayment())
+    await import("../test-payment.js").then(({ sendTestPayment }) => sendTestPayment())
       .then(() => setSaid("Final."), (error) => setSaid(error.message));
   };
   return html`<button class="button ${kind}" type="button" disabled=${said === "Paying…"} onClick=${pay}>

@@ -17,8 +17,8 @@ from ledger.network import EpochRecord
 from ledger.validators import Chamber, Validator, members_of
 from ledger.values import DIGEST_BYTES, STATE_KEY_BYTES_MAX, Digest, Height, TimeMs, encode
 from node.http.problems import DATA_HEADERS, NotFound, NotProvableYet
-from node.http.records import records_of
-from node.http.transactions import (
+from node.http.routes.records import records_of
+from node.http.routes.transactions import (
     WAIT_S,
     WAIT_S_MAX,
     Transaction,
@@ -26,12 +26,12 @@ from node.http.transactions import (
     is_full,
     name_of_organisation,
 )
-from node.http.web import (
+from node.http.routing import (
     MSGPACK_TYPE,
-    Document,
     Page,
     PageRequest,
     Parser,
+    ResponseModel,
     Seconds,
     get,
     position,
@@ -54,7 +54,7 @@ BlockReference = Annotated[
 ]
 
 
-class Block(Document):
+class Block(ResponseModel):
     """A final block, executed by this node."""
 
     height: Height
@@ -73,7 +73,7 @@ class Block(Document):
     """Of the state after this block; a later header certifies it."""
 
 
-class Signer(Document):
+class Signer(ResponseModel):
     """A validator, and its signature if it is in the certificate."""
 
     name: str
@@ -85,7 +85,7 @@ class Signer(Document):
     signature: str | None
 
 
-class Certificate(Document):
+class Certificate(ResponseModel):
     """Proof that a block is final: signatures of a quorum of the epoch's validators."""
 
     height: Height
@@ -217,7 +217,7 @@ async def block_transactions(
     return Page(items, position(seen) if seen < count else None)
 
 
-class BlockIds(Document):
+class BlockIds(ResponseModel):
     """What became final in a block."""
 
     height: Height
@@ -244,7 +244,7 @@ async def block_ids(
     return BlockIds(height=found.height, time_ms=time_ms, ids=tuple(ids))
 
 
-class Epoch(Document):
+class Epoch(ResponseModel):
     """A set of validators, and when it began to vote."""
 
     epoch: int

@@ -1,6 +1,6 @@
 // What happened, in sentences. The words follow the events of the ledger, one line for each.
 import { html } from "./vendor/preact-htm.js";
-import { Account, Amount, Facts, codeOf, isTitle } from "./parts.js";
+import { Account, Amount, Facts, codeOf, isTitle } from "./components.js";
 
 const thing = (id) => html`<a href="/asset/${id}">${codeOf(id)}</a>`;
 const deal = (id, text = "a settlement") => html`<a href="/settlement/${id}">${text}</a>`;

@@ -3,7 +3,7 @@ import { html, useEffect } from "../vendor/preact-htm.js";
 import { useAnswer, useLive } from "../live.js";
 import {
   CHAMBERS, Part, RECORD, REGISTERS, Table, Until, Validators, codeOf, count, day, isTitle, membersOf, number, units,
-} from "../parts.js";
+} from "../components.js";
 
 const words = (names) => names.map((name) => name.replaceAll("_", "-")).join(", ");
 /** Eleven words that say "everything" would hide who may do less. */

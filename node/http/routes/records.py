@@ -36,7 +36,7 @@ from ledger.values import (
 )
 from node.http.openapi import description_of
 from node.http.problems import InvalidCursor, NotFound, TooLongAgo
-from node.http.transactions import (
+from node.http.routes.transactions import (
     Party,
     Transaction,
     changes_of,
@@ -46,12 +46,12 @@ from node.http.transactions import (
     name_of_organisation,
     parties_of,
 )
-from node.http.web import (
+from node.http.routing import (
     PAGE_ITEMS_MAX,
-    Document,
     Named,
     Page,
     PageRequest,
+    ResponseModel,
     get,
     position,
     read_position,
@@ -69,7 +69,7 @@ FOUND_MAX: Final = 8
 # --- Accounts -------------------------------------------------------------------------------------
 
 
-class Balance(Document):
+class Balance(ResponseModel):
     """What an account holds of one asset."""
 
     asset: str
@@ -82,7 +82,7 @@ class Balance(Document):
     """The issuer lets the account hold it now, where that is asked for."""
 
 
-class Aside(Document):
+class Aside(ResponseModel):
     """Value of an account that waits in a settlement or court order."""
 
     settlement: Digest
@@ -93,7 +93,7 @@ class Aside(Document):
     until_ms: TimeMs
 
 
-class AccountDetail(Document):
+class AccountDetail(ResponseModel):
     """An account and what it holds."""
 
     address: Address
@@ -326,7 +326,7 @@ async def holders(node: Node, id: str, page: PageRequest) -> Page[Holder]:
     return Page(items, None)
 
 
-class AssetDetail(Document):
+class AssetDetail(ResponseModel):
     """An asset or a title, with who is named in it."""
 
     asset: Asset
@@ -406,7 +406,7 @@ async def anchor(node: Node, address: Address, reference: str) -> Named[Anchor]:
     return Named(key, found)
 
 
-class SettlementDetail(Document):
+class SettlementDetail(ResponseModel):
     """A settlement, with who takes part."""
 
     settlement: Named[Settlement]
@@ -451,7 +451,7 @@ async def orders(node: Node, page: PageRequest) -> Page[Ordering]:
 # --- Search ---------------------------------------------------------------------------------------
 
 
-class Found(Document):
+class Found(ResponseModel):
     """Something whose name, id or number begins with what was searched for."""
 
     kind: str

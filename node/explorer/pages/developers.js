@@ -1,7 +1,7 @@
 // For those who write programs: every route, with what it takes and a line to paste.
 import { html, useState } from "../vendor/preact-htm.js";
 import { ask, useAnswer, useLive } from "../live.js";
-import { Account, Command, Facts, Id, Part } from "../parts.js";
+import { Account, Command, Facts, Id, Part } from "../components.js";
 
 const plain = (text = "") => text.replaceAll("`", "");
 

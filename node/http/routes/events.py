@@ -18,11 +18,11 @@ from aiohttp import web
 from ledger.block import BLOCK_TRANSACTIONS_MAX
 from ledger.instruments import event_accounts, event_objects
 from ledger.values import Height, format_address, name_of
-from node.http.blocks import Block, block_of
 from node.http.problems import DATA_HEADERS, InvalidCursor, TooManyStreams
-from node.http.status import Consensus, consensus
-from node.http.transactions import Transaction, final_transactions
-from node.http.web import Parser, get, writer_of
+from node.http.routes.blocks import Block, block_of
+from node.http.routes.status import Consensus, consensus
+from node.http.routes.transactions import Transaction, final_transactions
+from node.http.routing import Parser, get, writer_of
 from node.node import Node
 
 STREAMS_MAX: Final = 200

@@ -3,7 +3,7 @@ import { html, useState } from "../vendor/preact-htm.js";
 import { ask, useAnswer, useList, useLive } from "../live.js";
 import {
   CHAMBERS, Facts, Id, Missing, More, Part, Transactions, capital, count, day, membersOf, number, when,
-} from "../parts.js";
+} from "../components.js";
 
 export function block({ id }) {
   const { blocks } = useLive();

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from node.http import server
 from node.intake import SubmitResult
 from tests.cluster.cluster import free_port
-from tests.unit.http.conftest import Served
+from tests.unit.node.http.conftest import Served
 from tests.unit.waiting import wait_until
 
 GET = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n"
@@ -196,7 +196,7 @@ def test_plain_posts_get_the_answers_of_all_others(
 def test_a_plain_post_opens_the_door_for_nothing_else(
     served: Served, monkeypatch: pytest.MonkeyPatch, sent: bytes, status: str
 ) -> None:
-    monkeypatch.setattr("node.http.transactions.BODY_S", 0.1)
+    monkeypatch.setattr("node.http.routes.transactions.BODY_S", 0.1)
     with served.connect(post(b"x")) as connection:
         assert "malformed_encoding" in answer_on(connection)
         connection.sendall(sent)

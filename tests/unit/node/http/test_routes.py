@@ -16,10 +16,10 @@ from ledger.values import format_address
 from mbi.wallet import operation
 from node.clock import now_ms
 from node.http import openapi
-from node.http.blocks import epochs
 from node.http.problems import problem_kinds
-from node.http.web import PageRequest
-from tests.unit.http.conftest import Served
+from node.http.routes.blocks import epochs
+from node.http.routing import PageRequest
+from tests.unit.node.http.conftest import Served
 from tests.world.chain import Chain
 from tests.world.genesis import make_network
 from tests.world.node import node_over

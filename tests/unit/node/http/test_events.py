@@ -13,8 +13,8 @@ from unittest.mock import patch
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from node.http import events
-from tests.unit.http.conftest import ANSWER_S, Served
+from node.http.routes import events
+from tests.unit.node.http.conftest import ANSWER_S, Served
 from tests.unit.waiting import wait_until
 from tests.world.chain import Chain
 from tests.world.genesis import make_network

@@ -1,7 +1,7 @@
 // What an error code means, and the page for addresses that lead nowhere.
 import { html } from "../vendor/preact-htm.js";
 import { useAnswer } from "../live.js";
-import { Missing, Table } from "../parts.js";
+import { Missing, Table } from "../components.js";
 
 export function problem({ id, kind }) {
   const isKnown = kind === "problems";

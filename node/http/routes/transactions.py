@@ -54,15 +54,15 @@ from node.http.problems import (
     Problem,
     UnsupportedMediaType,
 )
-from node.http.web import (
+from node.http.routing import (
     JSON_TYPE,
     MSGPACK_TYPE,
     PAGE_ITEMS,
     Body,
-    Document,
     Page,
     PageRequest,
     Reply,
+    ResponseModel,
     Seconds,
     get,
     position,
@@ -93,7 +93,7 @@ TransactionStatus = Literal["pending", "finalized", "failed", "rejected", "expir
 """failed: final, but without effect. expired: a final block is past its end, so it is dead."""
 
 
-class Outcome(Document):
+class Outcome(ResponseModel):
     """What this node knows of a transaction."""
 
     id: Digest | None
@@ -111,7 +111,7 @@ class Outcome(Document):
     """Set if it was refused for now: send the same bytes again then."""
 
 
-class BalanceChange(Document):
+class BalanceChange(ResponseModel):
     """What a transaction did to one holding."""
 
     account: Address
@@ -120,7 +120,7 @@ class BalanceChange(Document):
     """Minor units with their sign, as a decimal string."""
 
 
-class Party(Document):
+class Party(ResponseModel):
     """An account that a transaction names."""
 
     organisation: str
@@ -151,7 +151,7 @@ class Transaction(Outcome):
     """Places after the point in amounts of the assets that it names."""
 
 
-class Times(Document):
+class Times(ResponseModel):
     """When this node saw each stage."""
 
     received_ms: TimeMs | None = None
@@ -413,7 +413,7 @@ async def submit_batch(node: Node, body: list[bytes]) -> Reply[dict[str, list[Ou
     return Reply({"items": items}, 200, **headers)
 
 
-class Simulation(Document):
+class Simulation(ResponseModel):
     """What execution would answer now."""
 
     height: Height
@@ -505,7 +505,7 @@ class GiftRequest(Struct):
     """The first asset of the network if not given."""
 
 
-class Gift(Document):
+class Gift(ResponseModel):
     """What the faucet gave."""
 
     address: Address
@@ -548,7 +548,7 @@ async def faucet(node: Node, body: GiftRequest) -> Gift:
     return Gift(address=address, asset=asset, amount=body.amount, outcome=outcome)
 
 
-class Known(Document):
+class Known(ResponseModel):
     """An account whose key everybody may use."""
 
     name: str

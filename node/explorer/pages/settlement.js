@@ -1,7 +1,7 @@
 // A settlement: everything moves at once when all have agreed, or goes back.
 import { html } from "../vendor/preact-htm.js";
 import { useAnswer, useList, useLive, useSecond } from "../live.js";
-import { Account, Amount, Facts, Id, Missing, Part, Transactions, Until, day } from "../parts.js";
+import { Account, Amount, Facts, Id, Missing, Part, Transactions, Until, day } from "../components.js";
 import { ordersOf } from "./orders.js";
 
 const ENDS = {

@@ -3,8 +3,8 @@ import { html, useState } from "../vendor/preact-htm.js";
 import { ask, useAnswer, useList, useLive, useSecond } from "../live.js";
 import {
   Account, Amount, Facts, Id, Missing, More, Part, Until, change, codeOf, count, day, isTitle, number, units,
-} from "../parts.js";
-import { sentence } from "../words.js";
+} from "../components.js";
+import { sentence } from "../sentences.js";
 
 export function account({ id }) {
   const second = useSecond(useLive().blocks[0]?.height);
