@@ -53,7 +53,7 @@ from ledger.errors import InvariantViolation
 from ledger.validators import Vote, VoteKind
 from ledger.values import Digest, Epoch, Height, View
 
-CLOSINGS_KEPT: Final = 64
+CLOSING_CERTIFICATES_KEPT: Final = 64
 """Closing finalizations kept for stragglers; who is further behind follows the chain by heights."""
 
 HELD_BACK_MAX: Final = 32
@@ -114,7 +114,7 @@ class Replica:
         self._channels: Final[dict[PeerId, _PeerEpochs]] = {}
         self._work: WorkChanged | None = None
         self._closings: Final[dict[Epoch, Certificate]] = {}
-        for closing in restored.closings:
+        for closing in restored.closing_certificates:
             self._keep_closing(closing)
 
     def start(self, now_ms: int) -> list[Effect]:
@@ -136,7 +136,7 @@ class Replica:
         elif isinstance(event, PeerDisconnected):
             self._channels.pop(event.peer, None)
         elif isinstance(event, EpochOpened):
-            return self._open(now_ms, event)
+            return self._open_epoch(now_ms, event)
         return self._engine.step(now_ms, event)
 
     @property
@@ -159,9 +159,9 @@ class Replica:
         """Highest notarized block, or the finalised one: what the next block likely extends."""
         return self._engine.tip
 
-    def needs(self, block_hash: Digest, height: Height) -> bool:
+    def must_retain(self, block_hash: Digest, height: Height) -> bool:
         """Tell whether the driver must keep a block: known here, or final and not executed."""
-        return self._engine.needs(block_hash, height)
+        return self._engine.must_retain(block_hash, height)
 
     def status(self) -> EngineStatus:
         """Return a snapshot for operators."""
@@ -182,10 +182,10 @@ class Replica:
         if epoch == here:
             return self._engine.step(now_ms, event)
         if epoch < here:
-            return self._answer_straggler(now_ms, event, epoch)
+            return self._on_earlier_epoch(now_ms, event, epoch)
         return self._look_ahead(now_ms, event, epoch)
 
-    def _answer_straggler(self, now_ms: int, event: Received, epoch: Epoch) -> list[Effect]:
+    def _on_earlier_epoch(self, now_ms: int, event: Received, epoch: Epoch) -> list[Effect]:
         """EP6: let a peer of an earlier epoch see how that epoch ended, not too often."""
         channel, closing = self._channels.get(event.peer), self._closings.get(epoch)
         if channel is None or closing is None or isinstance(event.message, CertificateMessage):
@@ -208,7 +208,7 @@ class Replica:
 
     # --- epochs -----------------------------------------------------------------------------------
 
-    def _open(self, now_ms: int, event: EpochOpened) -> list[Effect]:
+    def _open_epoch(self, now_ms: int, event: EpochOpened) -> list[Effect]:
         """EP5, EP8: replace the engine."""
         config, before = event.config, self._engine.status()
         self._check_opening(event)
@@ -223,7 +223,7 @@ class Replica:
         self._config = config
         restored = replace(event.restored, quarantined=self._is_in_doubt, nonce=self._nonce)
         self._engine = Engine(config, restored)
-        self._keep_closing(event.closing)
+        self._keep_closing(event.closing_certificate)
         effects += self._engine.start(now_ms)
         inputs: list[EpochInput] = [PeerConnected(peer) for peer in self._channels]
         if self._work is not None:
@@ -238,7 +238,7 @@ class Replica:
         return effects
 
     def _check_opening(self, event: EpochOpened) -> None:
-        config, closing = event.config, event.closing
+        config, closing = event.config, event.closing_certificate
         opened = config.epoch
         if opened <= self.epoch:
             raise InvariantViolation(
@@ -254,5 +254,5 @@ class Replica:
 
     def _keep_closing(self, closing: Certificate) -> None:
         self._closings[closing.epoch] = closing
-        if len(self._closings) > CLOSINGS_KEPT:
+        if len(self._closings) > CLOSING_CERTIFICATES_KEPT:
             del self._closings[min(self._closings)]

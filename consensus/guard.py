@@ -53,7 +53,7 @@ class Guard:
         self.me: Final = me
         self.floor = floor
         """Never sign at or below this round."""
-        self.silent = False
+        self.is_disabled = False
         """Sign nothing: quarantined or halted."""
         self._votes: dict[View, dict[VoteKind, Vote]] = {}
         for vote in votes:
@@ -63,7 +63,7 @@ class Guard:
     def may_vote(self, view: View) -> bool:
         """Tell whether this node votes at all in this view."""
         return (
-            not self.silent
+            not self.is_disabled
             and self.me is not None
             and self._sign is not None
             and RoundNumber(self._epoch, view) > self.floor
@@ -72,7 +72,7 @@ class Guard:
     @property
     def votes_from(self) -> View | None:
         """First view of this epoch in which this node may vote; None if it knows of none."""
-        if self.silent or self.me is None or self._sign is None:
+        if self.is_disabled or self.me is None or self._sign is None:
             return None
         return View(self.floor.view + 1) if self.floor.epoch == self._epoch else View(1)
 
@@ -97,7 +97,7 @@ class Guard:
             mine[kind] = Vote(kind, self._epoch, view, value, self.me, self._sign(message))
         return mine[kind]
 
-    def made(self, view: View, kind: VoteKind) -> Vote | None:
+    def find_vote(self, view: View, kind: VoteKind) -> Vote | None:
         """Return the own vote of this kind in this view."""
         mine = self._votes.get(view)
         return None if mine is None else mine.get(kind)
@@ -131,12 +131,12 @@ class Quarantine:
         self.nonce: Final = nonce
         """Repeated in answers, so that they are known to be newer than the start."""
         self._answered = 0
-        self._highest = View(0)
+        self._highest_view = View(0)
 
     def report(self, index: int, view: View) -> View | None:
         """Record one proven view; once a quorum has answered, return the highest unsafe view."""
         self._answered |= 1 << index
-        self._highest = max(self._highest, view)
+        self._highest_view = max(self._highest_view, view)
         if not self._validators.has_quorum(self._answered):
             return None
-        return View(self._highest + 1)
+        return View(self._highest_view + 1)

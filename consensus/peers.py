@@ -15,7 +15,7 @@ from consensus.ports import PeerId
 from ledger.validators import ValidatorSet, VoteKind, members_of
 from ledger.values import View
 
-REPLIES_MAX: Final = 16
+RESPONSES_MAX: Final = 16
 """Answers to one peer within a quarter of the retry period: a page of every kind and some votes."""
 
 
@@ -166,7 +166,7 @@ class PeerBook:
             answers.window_ms = now_ms
             answers.given.clear()
         key = (what, view)
-        if key in answers.given or len(answers.given) >= REPLIES_MAX:
+        if key in answers.given or len(answers.given) >= RESPONSES_MAX:
             return False
         answers.given.add(key)
         return True

@@ -73,7 +73,7 @@ class EpochRules:
     """Of the block that opened the epoch."""
 
 
-def check_header(header: Header, parent: Header, parent_hash: Digest, rules: EpochRules) -> None:
+def validate_header(header: Header, parent: Header, parent_hash: Digest, rules: EpochRules) -> None:
     """Check a header against its parent's: V1 to V5 as far as headers tell.
 
     Raises:
@@ -119,7 +119,7 @@ def is_boundary(header: Header) -> bool:
     return header.next_validator_set_hash != ZERO_DIGEST
 
 
-def is_statement_about(header: Header, parent_view: View | None, view: View, value: Value) -> bool:
+def value_matches_block(header: Header, parent_view: View | None, view: View, value: Value) -> bool:
     """Tell whether a value describes a block truly in a view: as new, or repeated (EP2).
 
     ``parent_view`` is the view of the block's own parent certificate, None if that is not known.
@@ -129,7 +129,7 @@ def is_statement_about(header: Header, parent_view: View | None, view: View, val
     return is_boundary(header) and header.view <= value.parent_view < view
 
 
-def check_parent_certificate(
+def validate_parent_certificate(
     header: Header, certificate: Certificate | None, rules: EpochRules
 ) -> View:
     """Check that the block names this certificate of its parent; return the parent's view.

@@ -90,7 +90,7 @@ report = Quarantine.report
 def report_once(self: Quarantine, index: int, view: View) -> View:
     """The first answer ends a quarantine."""
     report(self, index, view)
-    return type(view)(self._highest + 1)
+    return type(view)(self._highest_view + 1)
 
 
 # --- quorums, and what is believed of others ------------------------------------------------------
@@ -116,28 +116,28 @@ def only_parent(*arguments: Any) -> list[View]:
     return [view for view in missing_ancestry(*arguments) if view == arguments[1]]
 
 
-take_certificate = Engine.take_certificate
+on_certificate = Engine.on_certificate
 
 
 def take_stubbornly(self: Engine, certificate: Certificate, source: PeerId | None) -> None:
     """Who has given a view up takes no notarization of it."""
-    has_nullified = self.guard.made(certificate.view, VoteKind.NULLIFY) is not None
+    has_nullified = self.guard.find_vote(certificate.view, VoteKind.NULLIFY) is not None
     if certificate.kind is not VoteKind.NOTARIZE or not has_nullified:
-        take_certificate(self, certificate, source)
+        on_certificate(self, certificate, source)
 
 
 # --- epochs ---------------------------------------------------------------------------------------
 
-check_header = rules.check_header
+validate_header = rules.validate_header
 
 
 def check_as_usual(header: Header, parent: Header, *rest: Any) -> None:
     """A boundary block may have a child in its own epoch."""
     plain = msgspec.structs.replace(parent, next_validator_set_hash=ZERO_DIGEST)
-    check_header(header, plain, *rest)
+    validate_header(header, plain, *rest)
 
 
-open_epoch = Replica._open
+open_epoch = Replica._open_epoch
 
 
 def open_with_old_set(self: Replica, now_ms: int, event: EpochOpened) -> list[Effect]:
@@ -285,7 +285,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "headers unchecked",
-        (engine, "check_header", nothing),
+        (engine, "validate_header", nothing),
         "V I7 I8 CRASH",
         fits=has_forger,
     ),
@@ -327,8 +327,8 @@ MUTANTS: Final = (
         story=stories.test_certificate_that_one_node_formed_reaches_the_others_before_any_retry,
     ),
     Mutant(
-        "no help_for",
-        (CatchUp, "help_for", nothing),
+        "no certificates_missing_from",
+        (CatchUp, "certificates_missing_from", nothing),
         story=stories.test_observer_that_missed_the_end_is_helped_by_idle_validators,
     ),
     Mutant(
@@ -338,19 +338,19 @@ MUTANTS: Final = (
     ),
     Mutant(
         "certificates not served",
-        (CatchUp, "page", nothing),
+        (CatchUp, "certificate_page", nothing),
         story=stories.test_node_that_missed_more_nullifications_than_a_proposal_carries_asks_for_them,
     ),
     Mutant(
         "nullifier ignores notarization",
-        (Engine, "take_certificate", take_stubbornly),
+        (Engine, "on_certificate", take_stubbornly),
         "LIVE",
         200,
     ),
     Mutant(
         "boundary extended instead of repeated",
         (engine, "is_boundary", lambda _: False),
-        also=(engine, "check_header", check_as_usual),
+        also=(engine, "validate_header", check_as_usual),
         story=stories.test_boundary_block_that_misses_its_view_is_proposed_again,
     ),
     Mutant(
@@ -360,7 +360,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "votes counted by the old set",
-        (Replica, "_open", open_with_old_set),
+        (Replica, "_open_epoch", open_with_old_set),
         "I1 I2 I4 I9 LIVE CRASH",
         fits=changes,
     ),
@@ -373,7 +373,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "votes of the old epoch counted in the new one",
-        (Engine, "is_here", lambda *_: True),
+        (Engine, "is_current_epoch", lambda *_: True),
         "I1 I2 I3 I9 H CRASH",
         80,
         changes,
@@ -381,7 +381,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "closing certificate not served",
-        (Replica, "_answer_straggler", lambda *_: []),
+        (Replica, "_on_earlier_epoch", lambda *_: []),
         story=stories.test_straggler_learns_at_once_how_its_epoch_ended,
     ),
 )

@@ -225,7 +225,7 @@ class Scenario:
     def _restarts(self, loses: str | None) -> None:
         past: dict[str, Any] = {}
         if self.before is not None:
-            past = {"finalized": self.blocks[self.base], "closings": (self.closing,)}
+            past = {"finalized": self.blocks[self.base], "closing_certificates": (self.closing,)}
         self.node = self.node.restart(lose_unsynced=bool(loses), **past)
         self.node.judge = None
 
@@ -349,7 +349,7 @@ class Scenario:
             case ports.ReportEvidence():
                 votes = f"{self._vote(effect.first)} and {self._vote(effect.second)}"
                 return f"evidence against {self._letter(effect.first.voter)}: {votes}"
-            case ports.Penalise():
+            case ports.Penalize():
                 return f"penalise {self._who([effect.peer])}: {effect.reason}"
             case ports.Halt():
                 return f"halt: {effect.reason}"

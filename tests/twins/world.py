@@ -113,7 +113,7 @@ class Instance(Driven):
                 raise Violation(f"I1: validator {self.me} halted: {effect.reason}")
             case ports.ReportEvidence() if self.me != self.twin and effect.first.voter != self.twin:
                 raise Violation(f"I9: evidence against honest validator {effect.first.voter}")
-            case ports.Penalise() if self.me != self.twin and effect.peer != self.net.peer(
+            case ports.Penalize() if self.me != self.twin and effect.peer != self.net.peer(
                 self.twin
             ):
                 raise Violation(f"I9: an honest peer is penalised for {effect.reason}")

@@ -181,7 +181,7 @@ def _certificate(node: Node, height: Height) -> Certificate | None:
     certified, certificate = found
     validators = []
     for index, member in enumerate(_validators_of(node, certificate)):
-        vote = messages.vote_in(certificate, index)
+        vote = messages.extract_vote(certificate, index)
         signature = None if vote is None else vote.signature.hex()
         name = name_of_organisation(node, member.organisation)
         validators.append(Signer.of(member, organisation_name=name, signature=signature))

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.catchup import FETCH_BY_HASH_MAX
-from consensus.epochs import CLOSINGS_KEPT, HELD_BACK_CERTIFICATES_MAX, HELD_BACK_MAX
+from consensus.epochs import CLOSING_CERTIFICATES_KEPT, HELD_BACK_CERTIFICATES_MAX, HELD_BACK_MAX
 from consensus.messages import (
     SKIPS_MAX,
     Certificate,
@@ -21,7 +21,7 @@ from consensus.messages import (
     Status,
     StatusRequest,
 )
-from consensus.peers import REPLIES_MAX
+from consensus.peers import RESPONSES_MAX
 from consensus.ports import (
     BlockReceived,
     Built,
@@ -30,7 +30,7 @@ from consensus.ports import (
     FetchChain,
     PeerConnected,
     PeerDisconnected,
-    Penalise,
+    Penalize,
     Received,
     RequestProposal,
     RequestVerification,
@@ -133,7 +133,7 @@ def test_what_the_leader_did_not_sign_is_refused(net: Net, node: Driven, what: s
     }
     node.receive(net.proposal(block, **forged[what]), net.leader(3 if what == "voter" else 2))
     assert node.votes_cast() == []
-    assert len(node.all_of(Penalise)) == 1
+    assert len(node.all_of(Penalize)) == 1
     node.propose(block)
     assert (NOTARIZE, 2) in node.votes_cast(), "the genuine proposal still counts"
 
@@ -185,7 +185,7 @@ def test_answers_to_one_peer_are_limited(net: Net, node: Driven) -> None:
         for view in range(1, 60)
         for effect in node.receive(GetCertificates(EPOCH, View(view), View(view)), peer)
     ]
-    assert len(effects) == REPLIES_MAX
+    assert len(effects) == RESPONSES_MAX
     node.feed(PeerDisconnected(net.peer(peer)))
     node.feed(PeerConnected(net.peer(peer)))
     question = GetCertificates(EPOCH, View(1), View(1))
@@ -274,7 +274,7 @@ def test_a_certificate_of_another_view_does_not_stand_for_the_value(net: Net, no
     wrong = net.certificate(VoteKind.NOTARIZE, 2, Value(View(1), boundary.hash))
     repeated = net.repeated(boundary, 3)
     node.receive(replace(repeated, parent_certificate=wrong), net.leader(3))
-    assert node.all_of(Penalise)[0].reason == "parent_certificate_mismatch"
+    assert node.all_of(Penalize)[0].reason == "parent_certificate_mismatch"
 
 
 def test_a_voter_passes_on_no_certificate_that_it_has_not_checked(net: Net, node: Driven) -> None:
@@ -293,7 +293,7 @@ def test_an_ill_formed_vote_costs_its_sender(net: Net, node: Driven) -> None:
     """What no member can have signed is refused before any work."""
     vote = net.vote(NOTARIZE, net.leader(1), 1, net.block(1).value)
     node.receive(replace(vote, voter=net.n), net.leader(1))
-    assert [effect.reason for effect in node.all_of(Penalise)] == ["malformed_vote"]
+    assert [effect.reason for effect in node.all_of(Penalize)] == ["malformed_vote"]
 
 
 def test_no_vote_of_a_final_view_is_kept(net: Net, node: Driven) -> None:
@@ -390,9 +390,9 @@ def test_certificates_are_not_answered(switched: Change) -> None:
 def test_closings_are_bounded(switched: Change) -> None:
     node = switched.node
     many = [replace(switched.closing, epoch=Epoch(e)) for e in range(200)]
-    again = node.restart(finalized=switched.boundary, closings=tuple(many))
+    again = node.restart(finalized=switched.boundary, closing_certificates=tuple(many))
     assert sorted(closing.epoch for closing in again.in_memory(Certificate)) == list(
-        range(200 - CLOSINGS_KEPT, 200)
+        range(200 - CLOSING_CERTIFICATES_KEPT, 200)
     )
 
 

@@ -16,11 +16,11 @@ from consensus.rounds import Rounds
 from consensus.rules import (
     EXECUTION_LAG_MAX,
     EpochRules,
-    check_header,
-    check_parent_certificate,
     leader,
     leader_order,
     missing_ancestry,
+    validate_header,
+    validate_parent_certificate,
 )
 from ledger.block import BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX, Header
 from ledger.validators import Chamber
@@ -35,7 +35,7 @@ OTHER = Digest(b"x" * 32)
 
 
 def check(header: Header, parent: Block = PARENT) -> None:
-    check_header(header, parent.header, parent.hash, RULES)
+    validate_header(header, parent.header, parent.hash, RULES)
 
 
 @pytest.mark.parametrize(
@@ -105,14 +105,14 @@ def test_a_wrong_parent_certificate_breaks_v1(
 ) -> None:
     """Parent, certificate."""
     with pytest.raises(InvalidHeader, match=r"^V1: "):
-        check_parent_certificate(certified(block, certificate), certificate, RULES)
+        validate_parent_certificate(certified(block, certificate), certificate, RULES)
 
 
 def test_a_certificate_that_the_header_does_not_name_breaks_v1() -> None:
     with pytest.raises(InvalidHeader, match=r"^V1: "):
-        check_parent_certificate(CHILD.header, NET.notarization(PARENT, range(4)), RULES)
+        validate_parent_certificate(CHILD.header, NET.notarization(PARENT, range(4)), RULES)
     final = NET.finalization(PARENT)
-    assert check_parent_certificate(certified(CHILD, final), final, RULES) == 2, "if it is named"
+    assert validate_parent_certificate(certified(CHILD, final), final, RULES) == 2, "if it is named"
 
 
 def ancestry(

@@ -88,7 +88,7 @@ def test_forgotten_votes_leave_a_floor_behind() -> None:
 
 def test_a_silent_guard_and_an_observer_sign_nothing() -> None:
     guard = make_guard()
-    guard.silent = True
+    guard.is_disabled = True
     observer = Guard(CHAIN_ID, EPOCH, None, None, RoundNumber(EPOCH, View(0)), ())
     for mute in (guard, observer):
         for kind, value in CASTS:
