@@ -14,7 +14,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from mbi.localnet.network import KIND_MAX
+from mbi.localnet.network import NODES_PER_GROUP_MAX
 
 ROOT = Path(__file__).parent.parent
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -146,7 +146,7 @@ def test_image_and_compose_file_carry_the_version_of_the_package() -> None:
 
 
 def test_image_has_a_place_for_the_home_of_every_node() -> None:
-    assert f"$(seq 1 {KIND_MAX})" in (ROOT / "Dockerfile").read_text()
+    assert f"$(seq 1 {NODES_PER_GROUP_MAX})" in (ROOT / "Dockerfile").read_text()
 
 
 def test_every_task_of_the_makefile_says_what_it_does() -> None:

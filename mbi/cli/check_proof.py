@@ -29,22 +29,24 @@ SET_HASH, EXECUTED, HISTORY_ROOT, NEXT_SET, BASE = 11, 12, 14, 15, 16
 MALFORMED = (LookupError, TypeError, ValueError, struct.error, msgpack.UnpackException)
 
 
-class Refused(Exception):
+class ProofRejected(Exception):
     """The file proves nothing: the name of the step that fails, and why."""
 
 
 def demand(holds: bool, step: str, why: str) -> None:
     """Raise unless a step holds."""
     if not holds:
-        raise Refused(f"{step}: {why}")
+        raise ProofRejected(f"{step}: {why}")
 
 
-def hashed(tag: str, *parts: bytes) -> bytes:
+def tagged_hash(tag: str, *parts: bytes) -> bytes:
     """Return the hash of parts behind a domain tag."""
     return sha256(struct.pack("16s", tag.encode()) + b"".join(parts)).digest()
 
 
-def root_of(leaf: bytes, index: int, count: int, path: list[bytes], step: str) -> bytes:
+def merkle_root_from_path(
+    leaf: bytes, index: int, count: int, path: list[bytes], step: str
+) -> bytes:
     """Return the root that a path leads to from a leaf (protocol 6.1)."""
     demand(0 <= index < count, step, f"no leaf {index} among {count}")
     digest, nodes = leaf, count
@@ -52,10 +54,10 @@ def root_of(leaf: bytes, index: int, count: int, path: list[bytes], step: str) -
         place = index % 16
         size = min(16, nodes - (index - place))
         demand(nodes > 1 and len(siblings) == 32 * (size - 1), step, "a path of another shape")
-        digest = hashed("MBI-NODE-v1", siblings[: 32 * place], digest, siblings[32 * place :])
+        digest = tagged_hash("MBI-NODE-v1", siblings[: 32 * place], digest, siblings[32 * place :])
         index, nodes = index // 16, -(-nodes // 16)
     demand(nodes == 1, step, "a path that ends below the root")
-    return hashed("MBI-ROOT-v1", struct.pack(">Q", count), digest)
+    return tagged_hash("MBI-ROOT-v1", struct.pack(">Q", count), digest)
 
 
 def check_signatures(message: bytes, keys: list[bytes], signatures: bytes, step: str) -> None:
@@ -66,10 +68,10 @@ def check_signatures(message: bytes, keys: list[bytes], signatures: bytes, step:
         demand(ed_verify(signature, message, key), step, f"a signature of key {key.hex()}")
 
 
-def check_final(chain_id: bytes, header: Any, certificate: Any, members: Any) -> bytes:
+def verify_finalization(chain_id: bytes, header: Any, certificate: Any, members: Any) -> bytes:
     """LC2: return the hash of a header that a quorum of the members has finalised."""
     step, size = "light_not_finalized", len(members)
-    digest = hashed("MBI-HEAD-v1", chain_id, msgpack.packb(header))
+    digest = tagged_hash("MBI-HEAD-v1", chain_id, msgpack.packb(header))
     tag, kind, epoch, view, (parent, block), bitmap, signatures = certificate
     demand([tag, kind, epoch, block] == [2, 3, header[EPOCH], digest], step, "another statement")
     is_repeated = header[NEXT_SET] != bytes(32) and header[VIEW] <= parent < view
@@ -86,7 +88,9 @@ def check_final(chain_id: bytes, header: Any, certificate: Any, members: Any) ->
     return digest
 
 
-def check_changes(parts: Iterator[Any], chain_id: bytes, members: Any, checkpoints: Any) -> Any:
+def verify_set_changes(
+    parts: Iterator[Any], chain_id: bytes, members: Any, checkpoints: Any
+) -> Any:
     """Go from the genesis through the set changes; return a final header, and who opened what."""
     changes, members = next(parts), sorted(members, key=lambda member: member[3])
     epoch, base, opened = 0, b"", []
@@ -95,13 +99,13 @@ def check_changes(parts: Iterator[Any], chain_id: bytes, members: Any, checkpoin
         header, certificate, following = change
         # LC1. The base of epoch 0 is the genesis block, which a quorum of the genesis names.
         base = base or header[BASE]
-        place = [1, epoch, hashed("MBI-VSET-v1", msgpack.packb(members)), base]
+        place = [1, epoch, tagged_hash("MBI-VSET-v1", msgpack.packb(members)), base]
         found = [header[0], header[EPOCH], header[SET_HASH], header[BASE]]
         demand(found == place, "light_foreign_header", f"it does not belong to epoch {epoch}")
         is_trusted = checkpoints.get(epoch, base) == base
         demand(is_trusted, "light_checkpoint_mismatch", f"{base.hex()} opened epoch {epoch}")
         opened.append(f"{epoch}:{base.hex()}")
-        base = check_final(chain_id, header, certificate, members)
+        base = verify_finalization(chain_id, header, certificate, members)
         if following is None:
             is_late = epoch >= max(checkpoints, default=0)
             demand(is_late, "light_checkpoint_mismatch", f"it ends in epoch {epoch}, before it")
@@ -109,11 +113,11 @@ def check_changes(parts: Iterator[Any], chain_id: bytes, members: Any, checkpoin
         # LC3
         demand(header[NEXT_SET] != bytes(32), "light_not_a_boundary", f"end of epoch {epoch}")
         epoch, members = epoch + 1, following
-        is_next = header[NEXT_SET] == hashed("MBI-VSET-v1", msgpack.packb(members))
+        is_next = header[NEXT_SET] == tagged_hash("MBI-VSET-v1", msgpack.packb(members))
         demand(is_next, "light_wrong_members", f"of epoch {epoch}")
 
 
-def check_claim(chain_id: bytes, header: Any, claim: Any) -> tuple[dict[str, Any], bytes, bytes]:
+def verify_claim(chain_id: bytes, header: Any, claim: Any) -> tuple[dict[str, Any], bytes, bytes]:
     """Return what is claimed, and the state and receipts roots to which it leads."""
     step = "invalid_proof"
     if claim[0] == 1:
@@ -122,19 +126,21 @@ def check_claim(chain_id: bytes, header: Any, claim: Any) -> tuple[dict[str, Any
         message = struct.pack("16s32s", b"MBI-TX-v1", chain_id) + msgpack.packb(body)
         check_signatures(message, body[6], b"".join(signatures), step)
         identifier, count = sha256(message).digest(), header[TRANSACTION_COUNT]
-        root = root_of(hashed("MBI-WIRE-v1", wire), index, count, wire_path, step)
+        root = merkle_root_from_path(
+            tagged_hash("MBI-WIRE-v1", wire), index, count, wire_path, step
+        )
         demand(root == header[TRANSACTIONS_ROOT], step, "a transaction that is not in the block")
         demand(receipt[0] == identifier, step, "a receipt of another transaction")
-        leaf = hashed("MBI-RECEIPT-v1", msgpack.packb(receipt))
+        leaf = tagged_hash("MBI-RECEIPT-v1", msgpack.packb(receipt))
         facts = {"id": identifier, "code": receipt[2], "index": index, "transaction": wire}
         return (
             facts | {"receipt": receipt},
             state_root,
-            root_of(leaf, index, count, receipt_path, step),
+            merkle_root_from_path(leaf, index, count, receipt_path, step),
         )
     tag, key, (found, following, value, index, count, path), state_root, receipts_root = claim
     leaf = bytes([len(found)]) + found + bytes([len(following)]) + following + value
-    root = root_of(hashed("MBI-STATE-v1", leaf), index, count, path, step)
+    root = merkle_root_from_path(tagged_hash("MBI-STATE-v1", leaf), index, count, path, step)
     demand((tag, root) == (2, state_root), step, "a leaf of another state")
     is_absent = found < key and (key < following or not following)
     demand(found == key != b"" or is_absent, step, "a leaf that says nothing about the key")
@@ -159,20 +165,22 @@ def parts_of(data: bytes) -> Iterator[Any]:
 
 def check_proof(data: bytes, chain_id: bytes, members: Any, checkpoints: Any) -> Any:
     """Return what a file proves to whoever trusts the hash and the validators of a genesis."""
-    is_whole = data[-34:] == b"\xc4\x20" + hashed("MBI-PROOF-v1", data[:-34])
+    is_whole = data[-34:] == b"\xc4\x20" + tagged_hash("MBI-PROOF-v1", data[:-34])
     demand(is_whole, "light_damaged_proof", "it has changed since it was made")
     is_ours = data[:36] == b"\x99\x01\xc4\x20" + chain_id
     demand(is_ours, "light_damaged_proof", f"expected a proof for network {chain_id.hex()}")
     try:
         parts = parts_of(data[36:-34])
-        certified, opened = check_changes(parts, chain_id, members, checkpoints)
+        certified, opened = verify_set_changes(parts, chain_id, members, checkpoints)
         path, header, claim = parts
-        facts, *roots = check_claim(chain_id, header, claim)
-        block = hashed("MBI-HEAD-v1", chain_id, msgpack.packb(header))
-        leaf, step = hashed("MBI-HIST-v1", block, *roots), "light_not_executed"
-        root = root_of(leaf, header[HEIGHT], certified[EXECUTED] + 1, path, step)  # LC4
+        facts, *roots = verify_claim(chain_id, header, claim)
+        block = tagged_hash("MBI-HEAD-v1", chain_id, msgpack.packb(header))
+        leaf, step = tagged_hash("MBI-HIST-v1", block, *roots), "light_not_executed"
+        root = merkle_root_from_path(
+            leaf, header[HEIGHT], certified[EXECUTED] + 1, path, step
+        )  # LC4
     except MALFORMED as error:
-        raise Refused(f"light_damaged_proof: no proof file: {error}") from error
+        raise ProofRejected(f"light_damaged_proof: no proof file: {error}") from error
     demand(root == certified[HISTORY_ROOT], step, "the certified history has another result")
     place = {"height": header[HEIGHT], "time_ms": header[TIME]}
     place |= {"certified_by_height": certified[HEIGHT], "set_changes": len(opened) - 1}
@@ -196,5 +204,5 @@ if __name__ == "__main__":
         sys.exit(__doc__)
     try:
         main(*sys.argv[1:])
-    except (OSError, Refused, *MALFORMED) as error:
+    except (OSError, ProofRejected, *MALFORMED) as error:
         sys.exit(f"not proven: {error}")

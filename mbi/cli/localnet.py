@@ -28,11 +28,11 @@ from mbi.localnet.network import (
     PORT_DEFAULT,
     LocalNetwork,
     NodeEntry,
-    advice,
-    demand_free,
+    chamber_size_advice,
     load_network,
-    plan,
+    plan_nodes,
     quorum_text,
+    require_free_ports,
 )
 from node.keyfiles import replace_private_file
 
@@ -128,7 +128,7 @@ def init(
     """
     if containers and port != PORT_DEFAULT:
         raise UsageError(f"--port has no use with --containers: every node has {PORT_DEFAULT}")
-    nodes = plan(validators, observers, port, government, in_containers=containers)
+    nodes = plan_nodes(validators, observers, port, government, in_containers=containers)
     make = keep_or_build_network if containers else build_network
     with session.output.busy("making keys, genesis and databases"):
         network = make(directory, nodes, seed)
@@ -137,7 +137,7 @@ def init(
     if not containers:
         session.output.note(f"start it with: {command('localnet', 'start', directory)}")
     size = [node.chamber for node in nodes].count
-    if hint := advice(size("government"), size("commercial")):
+    if hint := chamber_size_advice(size("government"), size("commercial")):
         session.output.note(hint)
 
 
@@ -291,7 +291,7 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
 
 
 def _start(nodes: Sequence[NodeEntry]) -> None:
-    demand_free(nodes)
+    require_free_ports(nodes)
     for node in nodes:
         processes.start_node(node)
 
@@ -347,8 +347,8 @@ def dev(
       mbi dev --validators 7 --observers 2 --seed demo
       mbi dev --json --ready-file ready.json &
     """
-    nodes = plan(validators, observers, port)
-    demand_free(nodes)
+    nodes = plan_nodes(validators, observers, port)
+    require_free_ports(nodes)
     _end_by_signal()
     output, directory = session.output, keep or Path(tempfile.mkdtemp(prefix="mbi-dev-"))
     try:
@@ -396,7 +396,7 @@ def _report_deaths(
         for name in [name for name, child in children.items() if child.poll() is not None]:
             code = children.pop(name).returncode
             how = f"exit code {code}" if code >= 0 else f"signal {signal.Signals(-code).name}"
-            output.warn(processes.last_words(network.node(name), f"ended with {how}"))
+            output.warn(processes.describe_with_log(network.node(name), f"ended with {how}"))
             again = command("localnet", "node", "start", name, "--dir", network.directory)
             output.note(f"start it again: {again}")
         time.sleep(FOLLOW_S)

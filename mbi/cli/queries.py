@@ -1,6 +1,6 @@
 """Commands that ask a node: blocks, validators, and every kind of record of the state.
 
-What a record shows follows from its class: a new kind needs one line in ``mbi.cli.RECORDS``.
+The fields shown follow from the record; a new kind needs one line in ``mbi.cli.catalog``.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import Any, Final
 import click
 
 from ledger.values import time_text, units_text
-from mbi.cli import RECORDS
 from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, asset_id
+from mbi.cli.catalog import RECORD_COMMANDS
 from mbi.cli.keys import new_account
 from mbi.client import Json
 
@@ -81,7 +81,7 @@ def records(name: str) -> click.Group:
 
     The node gives single records by their id only; by another field ``show`` searches the list.
     """
-    purpose, searched, example = RECORDS[name]
+    purpose, searched, example = RECORD_COMMANDS[name]
     collection, belongs = PARTS.get(name, (f"{name}s", None))
     further = [new_account, account_history] if name == "account" else []
     group, path = MbiGroup(name, help=purpose, commands=further), f"/v1/{collection}"

@@ -81,7 +81,7 @@ def doctor(session: Session) -> None:
 
 def _findings(session: Session) -> Iterator[Finding]:
     from ledger.crypto import IS_NATIVE
-    from mbi.localnet.network import PORT_DEFAULT, plan, taken_ports
+    from mbi.localnet.network import PORT_DEFAULT, plan_nodes, taken_ports
     from node.keyfiles import KeyFileError, is_encrypted
 
     missing = ", ".join(name for name, version in _packages().items() if version is None)
@@ -95,7 +95,7 @@ def _findings(session: Session) -> Iterator[Finding]:
     free = shutil.disk_usage(Path.cwd()).free
     value = f"{free >> 20} MiB free in {Path.cwd()}; a node wants {DISK_FREE_BYTES_MIN >> 20}"
     yield Finding("disk", value, free >= DISK_FREE_BYTES_MIN)
-    taken = ", ".join(map(str, taken_ports(plan(4, 1))))
+    taken = ", ".join(map(str, taken_ports(plan_nodes(4, 1))))
     used = f"{taken} in use: a network runs already, or use --port with mbi dev"
     yield Finding("ports", used if taken else f"{PORT_DEFAULT} and up are free")
     yield _node(session)
@@ -135,8 +135,7 @@ def completions(_: Session, shell: str) -> None:
       mbi completions bash > ~/.local/share/bash-completion/completions/mbi
       mbi completions zsh > ~/.zfunc/_mbi
     """
-    from mbi.cli import cli
-
+    cli = click.get_current_context().find_root().command
     kind = get_completion_class(shell)
     assert kind is not None
     print_line(kind(cli, {}, "mbi", "_MBI_COMPLETE").source())

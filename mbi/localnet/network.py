@@ -37,7 +37,7 @@ PORT_MIN: Final = 1024
 """Below it only the superuser may listen."""
 PORT_MAX: Final = 65535
 PORT_STEP: Final = 10
-KIND_MAX: Final = 50
+NODES_PER_GROUP_MAX: Final = 50
 """Nodes of one kind: the image has a place for the home of each of them."""
 OTHER_PORTS_OFFSET: Final = 2000
 """How far away the suggested ports are: beyond the largest network."""
@@ -138,7 +138,7 @@ class LocalNetwork(Struct, frozen=True):
         return document
 
 
-def plan(
+def plan_nodes(
     validators: int,
     observers: int,
     port: int = PORT_DEFAULT,
@@ -152,28 +152,33 @@ def plan(
     """
     if government is None:
         government = (validators + 1) // 2
-    _demand("--validators", validators, 1, 2 * KIND_MAX)
-    _demand("--observers", observers, 0, KIND_MAX)
-    least, most = max(0, validators - KIND_MAX), min(validators, KIND_MAX)
+    _demand("--validators", validators, 1, 2 * NODES_PER_GROUP_MAX)
+    _demand("--observers", observers, 0, NODES_PER_GROUP_MAX)
+    least, most = max(0, validators - NODES_PER_GROUP_MAX), min(validators, NODES_PER_GROUP_MAX)
     _demand("--government", government, least, most)
     # There is room for further nodes.
-    _demand("--port", port, PORT_MIN, PORT_MAX - PORT_STEP * (validators + observers + KIND_MAX))
+    _demand(
+        "--port",
+        port,
+        PORT_MIN,
+        PORT_MAX - PORT_STEP * (validators + observers + NODES_PER_GROUP_MAX),
+    )
     seats: list[tuple[str, ChamberName | None]] = []
-    for number in range(1, KIND_MAX + 1):
+    for number in range(1, NODES_PER_GROUP_MAX + 1):
         if number <= government:
             seats.append((f"gov-{number}", "government"))
         if number <= validators - government:
             seats.append((f"com-{number}", "commercial"))
     seats += [(f"obs-{number}", None) for number in range(1, observers + 1)]
     return tuple(
-        place(name, chamber, name, PORT_DEFAULT)
+        make_node_entry(name, chamber, name, PORT_DEFAULT)
         if in_containers
-        else place(name, chamber, LOOPBACK, port + PORT_STEP * index)
+        else make_node_entry(name, chamber, LOOPBACK, port + PORT_STEP * index)
         for index, (name, chamber) in enumerate(seats)
     )
 
 
-def place(name: str, chamber: ChamberName | None, host: str, port: int) -> NodeEntry:
+def make_node_entry(name: str, chamber: ChamberName | None, host: str, port: int) -> NodeEntry:
     """Return a node that listens on a port for other nodes, and on the next for HTTP."""
     role: Literal["validator", "observer"] = "validator" if chamber else "observer"
     return NodeEntry(name, role, chamber, f"http://{host}:{port + 1}", f"{host}:{port}")
@@ -195,7 +200,7 @@ def quorum_text(governments: int, commercials: int) -> str:
     return f"{quorum_size(total)} of {total} validators, at least {' and '.join(chambers)}"
 
 
-def advice(governments: int, commercials: int) -> str | None:
+def chamber_size_advice(governments: int, commercials: int) -> str | None:
     """Return a hint for production if a chamber has an even size, otherwise None.
 
     With an odd number in each chamber, half of a chamber (rounded up) is a majority of it, so even
@@ -229,7 +234,7 @@ def _is_free(port: int) -> bool:
     return True
 
 
-def demand_free(nodes: Iterable[NodeEntry]) -> None:
+def require_free_ports(nodes: Iterable[NodeEntry]) -> None:
     """Raise :class:`UsageError` naming the taken ports and what to do about it."""
     if taken := taken_ports(nodes):
         raise UsageError(

@@ -155,7 +155,7 @@ def log_tail(path: Path, lines: int = LOG_TAIL_LINES) -> list[str]:
         return []
 
 
-def last_words(node: NodeEntry, how: str = "has ended") -> str:
+def describe_with_log(node: NodeEntry, how: str = "has ended") -> str:
     """Say that a node ended, with the end of its log."""
     lines = "".join(f"\n    {line}" for line in log_tail(node.log_path))
     return f"node {node.name} {how}; last lines of {node.log_path}:{lines or ' none'}"
@@ -179,7 +179,7 @@ def wait_ready(nodes: Iterable[NodeEntry], timeout_s: float) -> None:
             raise Unreachable(f"not ready after {timeout_s:g} s: {reasons}")
         for node in list(late):
             if process_of(node) is None:
-                raise ProcessFailed(last_words(node))
+                raise ProcessFailed(describe_with_log(node))
             try:
                 Client(node.http, QUERY_TIMEOUT_S).get("/readyz")
                 del late[node]

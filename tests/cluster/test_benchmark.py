@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from mbi.bench.result import Integrity
+from mbi.bench.integrity import Integrity
 from mbi.errors import ExitCode
 from tests.cluster.cluster import free_port
 from tests.cluster.programs import COMMAND_S, MBI, run
@@ -65,7 +65,7 @@ def test_exit_code_says_what_the_checks_found(
     found: Integrity, code: ExitCode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A run that proves nothing has no figures to rely on, whatever they are."""
-    monkeypatch.setattr("mbi.cli.bench.check", lambda _: found)
+    monkeypatch.setattr("mbi.cli.bench.check_integrity", lambda _: found)
     network = f"--validators 1 --port {free_port(1)} --accounts 40"
     mbi(f"bench run {network} --report {tmp_path} --rate 20 --duration 1", code)
     assert json.loads((tmp_path / "result.json").read_text())["integrity"]["verdict"] != "passed"

@@ -16,7 +16,7 @@ from storage.leveldb import LevelDBStore
 from tests.cluster.cluster import Cluster, free_port
 from tests.cluster.programs import COMMAND_S, MBI, run
 from tests.cluster.waiting import PATIENCE, wait_until
-from tests.unit.mbi.commands import complaint, mbi, mbi_json
+from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 
 pytestmark = pytest.mark.usefixtures("user")
 
@@ -80,7 +80,7 @@ def test_violated_integrity_exits_with_5(cluster: Cluster, tmp_path: Path) -> No
     changed.put(key, b"\x90")
     store.write(changed)
     store.close()
-    assert "expected" in complaint("audit verify home", 5)
+    assert "expected" in mbi_error("audit verify home", 5)
     assert mbi_json("audit verify home", 5)["error"]["code"] == "integrity_violation"
     assert run(*MBI, "audit", "verify", "home").returncode == 5
 
@@ -101,7 +101,7 @@ def test_a_node_that_ends_at_once_is_no_success(cluster: Cluster) -> None:
     mbi(start)
     assert node.api.request("GET", "/readyz").status == 200
     mbi(stop)
-    complaint(stop, 1)
+    mbi_error(stop, 1)
 
 
 def test_one_node_is_frozen_and_killed_while_the_others_go_on(cluster: Cluster) -> None:

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import pytest
 
-from mbi.cli import RECORDS
+from mbi.cli.catalog import RECORD_COMMANDS
 from mbi.client import Client
 from mbi.localnet.processes import child_environment
 from tests.cluster.cluster import READY_S, free_port
@@ -93,7 +93,7 @@ def test_first_minutes_of_a_newcomer(dev: Dev, figures: Figures) -> None:
     for node in nodes:
         assert "finalized" in mbi(f"tx wait {payment} --node {node['http']}").out
     assert "100.50" in mbi(f"account show {mary}").out
-    for kind in RECORDS:
+    for kind in RECORD_COMMANDS:
         mbi(f"{kind} list")
     assert mbi_json("licence show issuer")["items"]
     mbi(f"audit verify {nodes[4]['http']}")

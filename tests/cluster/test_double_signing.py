@@ -20,7 +20,7 @@ from consensus.rules import leader, leader_order
 from ledger.genesis import chain_id, parse_genesis
 from ledger.validators import ValidatorSet
 from ledger.values import Epoch, View
-from mbi.localnet.network import LOOPBACK, place
+from mbi.localnet.network import LOOPBACK, make_node_entry
 from tests.cluster.cluster import READY_S, Cluster, Node, free_port, paused
 from tests.cluster.membership import EPOCH_S, Membership, epoch, wait_members
 from tests.cluster.waiting import wait_until
@@ -43,7 +43,7 @@ def first_leader(cluster: Cluster) -> str:
 def copy(cluster: Cluster, original: Node, beside: list[Node]) -> Node:
     """Copy a node, key and all; some reach the copy under its name, the others the original."""
     port, home = free_port(1), shutil.copytree(original.home, original.home.with_name("twin"))
-    entry = place(original.name, original.entry.chamber, LOOPBACK, port)
+    entry = make_node_entry(original.name, original.entry.chamber, LOOPBACK, port)
     twin = Node(replace(entry, home=str(home)), cluster.secrets)
     for old, new in zip(original.entry.ports, entry.ports, strict=True):
         twin.configure(f"port = {old}\n", f"port = {new}\n")

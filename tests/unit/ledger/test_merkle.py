@@ -22,14 +22,14 @@ from ledger.merkle import (
     history_path,
 )
 from ledger.values import Digest, Height
-from mbi.cli.check_proof import Refused, root_of
+from mbi.cli.check_proof import ProofRejected, merkle_root_from_path
 
 SIZES = [1, 2, 15, 16, 17, 31, 32, 33, 255, 256, 257, 272, 4096, 4097]
 
 
 def root_from_path(leaf: bytes, index: int, count: int, path: Sequence[bytes]) -> bytes:
     """Return the root to which the checker of proofs is led."""
-    return root_of(leaf, index, count, list(path), "path")
+    return merkle_root_from_path(leaf, index, count, list(path), "path")
 
 
 def leaves_of(count: int) -> list[Digest]:
@@ -67,7 +67,7 @@ def test_a_path_leads_to_the_root_from_its_own_place_only(count: int) -> None:
         path = dense_path(leaves, index)
         assert root_from_path(leaves[index], index, count, path) == root
         for wrong in ((index + 1, count), (index, count + 1), (index, count * 16)):
-            with suppress(Refused):
+            with suppress(ProofRejected):
                 assert root_from_path(leaves[index], *wrong, path) != root
 
 
@@ -76,17 +76,17 @@ def test_misshapen_paths_are_refused() -> None:
     path = dense_path(leaves, 3)
     longer = path[0] + bytes(32), path[1]
     for wrong in (path[:-1], (*path, b""), (path[0][:-1], path[1]), longer, ()):
-        with pytest.raises(Refused):
+        with pytest.raises(ProofRejected):
             root_from_path(leaves[3], 3, 20, wrong)
     for index, count in ((-1, 20), (20, 20), (0, 0)):
-        with pytest.raises(Refused):
+        with pytest.raises(ProofRejected):
             root_from_path(leaves[3], index, count, path)
 
 
 def test_a_node_cannot_pass_as_a_leaf() -> None:
     leaves = leaves_of(17)
     shorter = dense_path(leaves, 16)[1:]
-    with pytest.raises(Refused):
+    with pytest.raises(ProofRejected):
         root_from_path(sha256(NODE_TAG + leaves[16]), 1, 17, shorter)
     assert root_from_path(sha256(NODE_TAG + leaves[16]), 1, 2, shorter) != dense_root(leaves)
 

@@ -32,7 +32,7 @@ def mbi_json(line: str, code: int = 0) -> Any:
     return json.loads(mbi(f"{line} --json", code).out)
 
 
-def complaint(line: str, code: int = 2) -> str:
+def mbi_error(line: str, code: int = 2) -> str:
     """Return the one line in which the command says why it fails; it prints nothing else."""
     _, out, err = mbi(line, code)
     assert (out, err.startswith("error: "), err.count("\n")) == ("", True, 1), out + err

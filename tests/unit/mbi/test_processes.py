@@ -14,7 +14,7 @@ import pytest
 
 from mbi.errors import ProcessFailed, Unreachable, UsageError
 from mbi.localnet import processes
-from mbi.localnet.network import NodeEntry, demand_free
+from mbi.localnet.network import NodeEntry, require_free_ports
 from mbi.localnet.processes import (
     child_environment,
     log_tail,
@@ -149,8 +149,8 @@ def test_taken_port_is_named_with_a_way_out() -> None:
         port = server.getsockname()[1]
         taken = NodeEntry("a", "observer", None, "http://h:1025", f"h:{port}")
         with pytest.raises(UsageError, match=rf"port {port} on .* --port {port + 2000}"):
-            demand_free([taken])
-    demand_free([taken])
+            require_free_ports([taken])
+    require_free_ports([taken])
 
 
 def test_who_is_not_ready_in_time_is_named_with_the_reason(

@@ -13,7 +13,7 @@ import pytest
 
 from ledger.crypto import SigningKey
 from mbi.localnet.builder import build_network
-from mbi.localnet.network import LocalNetwork, plan
+from mbi.localnet.network import LocalNetwork, plan_nodes
 from mbi.wallet import Wallet
 from node.config import load_config
 from node.home import OpenHome
@@ -73,7 +73,7 @@ class Served:
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     """Return the node, with some transactions in its chain; it ends before others patch clocks."""
     directory = tmp_path_factory.mktemp("http") / "network"
-    network = build_network(directory, plan(1, 0, free_port(1)), seed="http")
+    network = build_network(directory, plan_nodes(1, 0, free_port(1)), seed="http")
     home = network.nodes[0].home_path
     node = Node(OpenHome(home, load_config(home, {})))
     api = Api(network.nodes[0].http)
