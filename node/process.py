@@ -98,6 +98,8 @@ def _ask_for_long_time_slices() -> None:
 
     Linux heeds it since 6.12 (``sched_setattr(2)``); if it is refused, nothing is lost.
     """
+    if sys.platform != "linux":
+        return
     call = SCHED_SETATTR.get(os.uname().machine)
     if call is not None and os.sched_getscheduler(0) == os.SCHED_OTHER:
         layout = struct.Struct("II8xi4xQ16x")  # size, policy, nice, runtime

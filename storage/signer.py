@@ -356,7 +356,7 @@ def note(path: Path, identity: DatabaseIdentity, *, is_first: bool = False) -> N
         file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o644)
         try:
             os.pwrite(file, msgspec.json.encode(marker).ljust(MARKER_BYTES - 1) + b"\n", 0)
-            os.fdatasync(file)
+            os.fsync(file)
         finally:
             os.close(file)
         if is_first:

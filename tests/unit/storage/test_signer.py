@@ -454,12 +454,13 @@ def test_a_start_waits_until_its_count_is_on_disk(
 
     def noticed(sync: Callable[[int], None]) -> Callable[[int], None]:
         def synced(file: int) -> None:
-            steps.append(f"{os.path.basename(os.readlink(f'/proc/self/fd/{file}'))} {home.noted()}")
+            for path in (home.marker, home.path):
+                if path.exists() and os.path.samestat(os.fstat(file), path.stat()):
+                    steps.append(f"{path.name} {home.noted()}")
             sync(file)
 
         return synced
 
     monkeypatch.setattr(os, "fsync", noticed(os.fsync))
-    monkeypatch.setattr(os, "fdatasync", noticed(os.fdatasync))
     home.start()
     assert steps[-2:] == ["signer.json 1", f"{home.path.name} 1"]
