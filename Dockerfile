@@ -19,24 +19,17 @@ RUN mkdir /native \
 
 FROM ${BASE} AS build
 
-# plyvel has wheels for x86-64; elsewhere it is compiled against Debian's LevelDB.
-RUN if [ "$(uname -m)" != x86_64 ]; then \
-        apt-get update \
-        && apt-get install -y --no-install-recommends g++ libleveldb-dev python3-dev \
-        && rm -rf /var/lib/apt/lists/*; \
-    fi
-
 WORKDIR /src
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_PROGRESS_BAR=off
 RUN python3 -m venv /tools
 
-# A layer of its own: the dependencies change less often than the code. The locked setuptools comes first, because what
-# has no wheel is built with it, in place of whatever version the index has.
+# The dependencies get their own layer, because they change less often than the code. All of them have wheels. The
+# locked setuptools is installed because it builds this project's own wheel below.
 COPY requirements.lock ./
 RUN sed -n '/^setuptools==/,/[^\\]$/p' requirements.lock > setuptools.lock \
     && /tools/bin/pip install --quiet --require-hashes --requirement setuptools.lock \
-    && /tools/bin/pip wheel --quiet --use-pep517 --no-build-isolation --require-hashes \
-        --requirement requirements.lock --wheel-dir /wheels
+    && /tools/bin/pip download --quiet --only-binary :all: --require-hashes \
+        --requirement requirements.lock --dest /wheels
 
 # From here on nothing is downloaded, so only what the lock names can get in.
 COPY pyproject.toml README.md LICENSE ./
@@ -53,12 +46,6 @@ RUN /tools/bin/pip wheel --quiet --no-index --no-deps --no-build-isolation --whe
     && /tools/bin/pip --python /opt/mbi/bin/python install --quiet --no-index --find-links /wheels mbi-node
 
 FROM ${BASE}
-
-RUN if [ "$(uname -m)" != x86_64 ]; then \
-        apt-get update \
-        && apt-get install -y --no-install-recommends libleveldb1d \
-        && rm -rf /var/lib/apt/lists/*; \
-    fi
 
 # A new volume takes the owner of the directory that it is mounted on. So there is one for the home of this node,
 # and one for the home of every node of a network that the init service makes (mbi localnet init --containers).

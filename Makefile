@@ -1,8 +1,8 @@
-# Every task of the project. `make` alone lists them. Needs Python 3.11 or 3.12, make and git.
+# All development tasks. Run `make` to list them. You need Python 3.11 to 3.14, make and git.
 #
-#   PYTHON=python3.11   interpreter to build the environment from
-#   VENV=.venv-3.11     where the environment lives, to keep one per Python version
-#   ARGS="..."          extra flags for the command behind dev, test, cluster, compose-test, model, bench, ...
+#   PYTHON=python3.13   the interpreter from which a new environment is created
+#   VENV=.venv-3.13     the folder of the environment; use one folder for each Python version
+#   ARGS="..."          extra arguments for the command that a task runs
 
 SHELL := /bin/sh
 .DEFAULT_GOAL := help
@@ -14,7 +14,8 @@ SEEDS ?= 0..200
 SCENARIOS ?= 0..100000
 JOBS ?= 2
 
-# Many container images set it. Packages are installed uncompiled, so each node and command would compile them anew.
+# Many container images set this variable. Packages are installed without bytecode, so every node and every command
+# would compile them again at each start.
 unexport PYTHONDONTWRITEBYTECODE
 
 BIN := $(VENV)/bin
@@ -23,57 +24,66 @@ NATIVE_STAMP := $(VENV)/.native-done
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 CODE := ledger consensus storage p2p node mbi tests
 
-# The version of the tool that writes requirements.lock; it runs in a throw-away environment.
+# The tool that writes requirements.lock. It is installed into a temporary environment.
 LOCK_TOOL := uv==0.13.9
 
-# A name on PATH may be a broken shim or an interpreter without venv, so a candidate has to prove itself. Of those that do,
-# one that was built with a profile of itself is taken: a node then carries 7 % more. Packages of Linux distributions
-# (/usr) are, without saying so in their configuration.
-INTERPRETERS := $(or $(PYTHON),python3.12 python3.11 python3)
+# Interpreters in order of preference. The versions for which the official plyvel has wheels come first (ADR 0033).
+INTERPRETERS := $(or $(PYTHON),python3.12 python3.11 python3.14 python3.13 python3)
 CANDIDATES := $(or $(PYTHON),$(foreach name,$(INTERPRETERS),$(wildcard $(addsuffix /$(name),$(subst :, ,$(PATH))))))
-INTERPRETER_TEST := import sys, venv, ensurepip; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 12))
-PROFILED_TEST := import sys, sysconfig; \
+
+# A name on PATH may be a broken shim or lack the venv module, so each candidate is run. Some dependencies have no
+# wheels for free-threaded builds, or for Python 3.11 and 3.14 outside x86-64 Linux.
+IS_SUPPORTED := import sys, sysconfig, venv, ensurepip; \
+	minors = (11, 12, 13, 14) if sysconfig.get_platform() == "linux-x86_64" else (12, 13); \
+	sys.exit(bool(sysconfig.get_config_var("Py_GIL_DISABLED")) or sys.version_info.minor not in minors)
+
+# A build with profile-guided optimization gives a node about 7% more throughput. Linux distributions (prefix /usr)
+# build Python that way, although their configuration does not say so.
+IS_OPTIMIZED := import sys, sysconfig; \
 	sys.exit(sys.prefix != "/usr" and "--enable-optimizations" not in str(sysconfig.get_config_var("CONFIG_ARGS")))
-FIND_PYTHON = found=; kind="built without a profile, which is slower"; \
+
+# Sets the shell variable `found` to the first optimized candidate that is supported, or else to the first supported one.
+FIND_PYTHON = found=; build="not an optimized build"; \
 	for candidate in $(CANDIDATES); do \
-		"$$candidate" -c '$(INTERPRETER_TEST)' >/dev/null 2>&1 || continue; \
+		"$$candidate" -c '$(IS_SUPPORTED)' >/dev/null 2>&1 || continue; \
 		found=$${found:-$$candidate}; \
-		if "$$candidate" -c '$(PROFILED_TEST)'; then found=$$candidate; kind="built with a profile"; break; fi; \
+		if "$$candidate" -c '$(IS_OPTIMIZED)'; then found=$$candidate; build="an optimized build"; break; fi; \
 	done; \
 	if [ -z "$$found" ]; then \
-		echo "setup: none of [$(INTERPRETERS)] is a working Python 3.11 or 3.12 with the venv module." >&2; \
-		echo "setup: install one, or name it: make setup PYTHON=/path/to/python3.12" >&2; \
+		echo "setup: none of [$(INTERPRETERS)] is a working Python 3.11 to 3.14 with the venv module." >&2; \
+		echo "setup: outside x86-64 Linux, use Python 3.12 or 3.13. On Debian and Ubuntu, install python3-venv." >&2; \
+		echo "setup: to use an interpreter that is not on PATH, run: make setup PYTHON=/path/to/python3" >&2; \
 		exit 2; \
 	fi
 
-# Optional: everything works without it, at twice the price of a signature.
+# The Rust extension is optional. Without it, verifying a signature takes about twice as long.
 BUILD_NATIVE = if ! cargo --version >/dev/null 2>&1; then \
-		echo "setup: no Rust here, so signatures are checked one by one; see mbi doctor"; \
-	elif echo "setup: building native/, once: about half a minute"; \
+		echo "setup: Rust is not installed, so the optional batch verification of signatures is off (see mbi doctor)"; \
+	elif echo "setup: building the optional Rust extension (about 30 seconds, first time only)"; \
 		cargo build --quiet --release --locked --manifest-path native/Cargo.toml --target-dir $(VENV)/native; then \
 		install $(VENV)/native/release/libmbi_signatures.so \
 			"$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("platlib"))')/mbi_signatures.abi3.so"; \
 	else \
-		echo "setup: native/ cannot be built (above), so signatures are checked one by one"; \
+		echo "setup: the Rust extension did not build (see above), so the batch verification of signatures is off"; \
 	fi
 
 .PHONY: help
 help: ## list the tasks
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 .PHONY: setup
-setup: $(NATIVE_STAMP) ## create the virtual environment with everything in it
+setup: $(NATIVE_STAMP) ## create the virtual environment and install all dependencies
 
-# An environment that already runs a supported Python is kept; anything else is built anew.
+# An existing environment is kept if its Python is supported. Otherwise it is created again.
 $(STAMP): requirements.lock pyproject.toml
 	@set -eu; \
-	if ! $(BIN)/python -c '$(INTERPRETER_TEST)' >/dev/null 2>&1; then \
+	if ! $(BIN)/python -c '$(IS_SUPPORTED)' >/dev/null 2>&1; then \
 		$(FIND_PYTHON); \
-		echo "setup: creating $(VENV) with $$("$$found" --version) ($$found, $$kind)"; \
+		echo "setup: creating $(VENV) with $$("$$found" --version) ($$found, $$build)"; \
 		"$$found" -m venv --clear $(VENV); \
 	fi
-	@echo "setup: installing the locked dependencies, once: about half a minute"
-	@$(PIP) install --no-compile --require-hashes --requirement requirements.lock
+	@echo "setup: installing the locked dependencies (about 30 seconds, first time only)"
+	@$(PIP) install --no-compile --only-binary :all: --require-hashes --requirement requirements.lock
 	@$(PIP) install --no-deps --no-build-isolation --editable .
 	@touch $@
 
@@ -81,61 +91,65 @@ $(NATIVE_STAMP): $(STAMP) native/Cargo.toml native/Cargo.lock native/src/lib.rs
 	@$(BUILD_NATIVE)
 	@touch $@
 
-# Without native/: a first payment shall not wait for a compiler.
+# This task does not build the Rust extension, so that the first start does not wait for a compiler.
 .PHONY: dev
-dev: $(STAMP) ## run a throw-away local network until Ctrl-C
+dev: $(STAMP) ## run a temporary network of four validators and an observer until Ctrl-C
 	@$(BIN)/mbi dev $(ARGS)
 
 .PHONY: check
-check: setup ## format, lint, types, architecture and fast tests
+check: setup ## check formatting, lint, types and import layers, and run the fast tests
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/pytest -q -m "not slow and not simulation and not cluster" tests/test_*.py tests/unit
 
 .PHONY: format
-format: setup ## rewrite the code in the project's format
+format: setup ## format the code and apply automatic lint fixes
 	$(BIN)/ruff check --fix-only .
 	$(BIN)/ruff format .
 
 .PHONY: test
-test: setup ## every test: unit, property, contract, simulation, cluster
+test: setup ## run all tests that need neither a browser nor containers
 	$(BIN)/pytest -n 2 --no-loadscope-reorder $(ARGS)
 
+.PHONY: unit-test
+unit-test: $(STAMP) ## run only the unit tests
+	$(BIN)/pytest -n 2 tests/unit $(ARGS)
+
 .PHONY: cluster
-cluster: setup ## only the tests that run real node processes
+cluster: setup ## run only the tests that start real node processes
 	$(BIN)/pytest -m cluster $(ARGS)
 
 .PHONY: compose-test
-compose-test: setup ## the compose network on a Docker engine, which must be there
+compose-test: setup ## test the Docker Compose network (needs a running Docker engine)
 	$(BIN)/pytest -m "docker and not slow" tests/docker $(ARGS)
 
 .PHONY: web-test
-web-test: setup ## the explorer in a real browser, the JavaScript client, a generated one; may install Chromium
+web-test: setup ## test the explorer in Chromium, the JavaScript client and generated clients (may install Chromium)
 	MBI=$(BIN)/mbi tests/web/run $(ARGS)
 
 .PHONY: deploy-test
-deploy-test: setup ## what takes longer on that engine: Prometheus, load, Kubernetes commands
+deploy-test: setup ## run the slow Docker tests: Prometheus, load, and the commands in the Kubernetes manifests
 	$(BIN)/pytest -m "docker and slow" tests/docker $(ARGS)
 
 .PHONY: simulate
-simulate: setup ## run simulator seeds: SEEDS=0..2000 JOBS=2; ARGS=--mutants looks for mutants instead
+simulate: setup ## run the simulator, for example SEEDS=0..2000 JOBS=2; ARGS=--mutants checks that it finds planted bugs
 	$(BIN)/python -m tests.simulation --seeds $(SEEDS) --jobs $(JOBS) $(ARGS)
 
 .PHONY: model
-model: setup ## explore the model of the voting rules to closure
+model: setup ## model-check the voting rules exhaustively
 	$(BIN)/python -m tests.model $(ARGS)
 
 .PHONY: twins
-twins: setup ## play twins scenarios: SCENARIOS=0..100000 JOBS=2
+twins: setup ## run Twins scenarios (one key in two engines), for example SCENARIOS=0..100000 JOBS=2
 	$(BIN)/python -m tests.twins --scenarios $(SCENARIOS) --jobs $(JOBS)
 
 .PHONY: bench
-bench: setup ## measure throughput and latency of a network made for it
+bench: setup ## start a temporary network and measure its throughput and latency
 	$(BIN)/mbi bench run $(ARGS)
 
 .PHONY: pipeline
-pipeline: setup ## measure what the ledger costs per transaction without a network
+pipeline: setup ## measure the CPU time per transaction of the ledger and storage, without a network
 	$(BIN)/python -m tests.pipeline $(ARGS)
 
 .PHONY: lock

@@ -12,16 +12,21 @@ from __future__ import annotations
 import os
 import re
 import secrets
+import sys
 from contextlib import suppress
 from tempfile import TemporaryDirectory
 from threading import Thread
 from typing import TYPE_CHECKING, Final, cast
 
-import plyvel
-
 from storage.errors import OpenError, StorageError, StoreCorrupt, WriteError, recovery_command
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, Batch, KeyValueStore
 from storage.schema import STATE
+
+# The official binding has no wheels for Python 3.13 and later, so a fork is used (ADR 0033).
+try:
+    import plyvel as plyvel
+except ModuleNotFoundError:
+    import plyvel_next as plyvel  # type: ignore[no-redef]
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -201,10 +206,13 @@ def compact_gently() -> None:
     It inherits that of the thread which first gives it work. Without a directory for temporary
     files it will have the usual one.
     """
+    # Only Linux gives each thread its own priority. Elsewhere `os.nice` would slow the whole node.
+    if sys.platform != "linux":
+        return
 
     def give_work() -> None:
         with suppress(OSError, plyvel.Error), TemporaryDirectory() as directory:
-            os.nice(COMPACTION_NICENESS)  # on Linux, of this thread only
+            os.nice(COMPACTION_NICENESS)
             with plyvel.DB(directory, create_if_missing=True) as database:
                 database.compact_range()
 

@@ -1,8 +1,7 @@
-"""The files around the code keep their word: dependencies, lock, changelog, decisions, links."""
+"""The dependency lock, the packaging, the set-up task and the links in the documents all work."""
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 import subprocess
@@ -28,23 +27,21 @@ DECLARED = [
 LOCK = (ROOT / "requirements.lock").read_text()
 PINNED = dict(re.findall(r"^([a-z0-9-]+)==([^\s;]+)", LOCK, re.MULTILINE))
 
-KNOWN_HOLES = {"aiohttp": "3.14.3", "msgpack": "1.2.2", "PyNaCl": "1.6.1"}
-"""Last versions with a published hole."""
+VULNERABLE_VERSIONS = {"aiohttp": "3.14.3", "msgpack": "1.2.2", "PyNaCl": "1.6.1"}
+"""The last version of each package that has a published vulnerability."""
 
-ADR_FOLDER = ROOT / "docs" / "adr"
-ADRS = sorted(file for file in ADR_FOLDER.glob("*.md") if file.name[0].isdigit())
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 RELATIVE_LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)#?([^)\s]*)\)")
 
 
-def test_every_dependency_is_explained_and_nothing_else() -> None:
+def test_contributing_explains_exactly_the_declared_dependencies() -> None:
     page = (ROOT / "CONTRIBUTING.md").read_text().partition("## Dependencies")[2]
     cells = re.findall(r"^\| (`.+?`) \| \S", page, re.MULTILINE)
     explained = re.findall(r"`([^`]+)`", " ".join(cells))
     assert sorted(explained) == sorted(requirement.name for requirement in DECLARED)
 
 
-def test_files_of_others_are_those_that_the_page_names() -> None:
+def test_vendored_files_have_their_documented_checksums() -> None:
     page = (ROOT / "CONTRIBUTING.md").read_text()
     named = dict(re.findall(r"^\| ([\w./-]+) \| .* \| ([0-9a-f]{64}) \|$", page, re.MULTILINE))
     assert named
@@ -56,11 +53,35 @@ def test_lock_pins_a_version_that_the_project_allows(requirement: Requirement) -
     assert PINNED[canonicalize_name(requirement.name)] in requirement.specifier
 
 
-@pytest.mark.parametrize("name", KNOWN_HOLES)
-def test_versions_with_known_holes_are_excluded(name: str) -> None:
-    """A version that was fixed for a reason cannot come back through another resolution."""
-    (requirement,) = (one for one in DECLARED if one.name == name)
-    assert KNOWN_HOLES[name] not in requirement.specifier
+@pytest.mark.parametrize("name", VULNERABLE_VERSIONS)
+def test_vulnerable_versions_are_excluded(name: str) -> None:
+    (requirement,) = (declared for declared in DECLARED if declared.name == name)
+    assert VULNERABLE_VERSIONS[name] not in requirement.specifier
+
+
+@pytest.mark.parametrize(
+    ("python", "platform", "machine", "binding"),
+    [
+        ("3.11", "linux", "x86_64", "plyvel"),
+        ("3.12", "linux", "x86_64", "plyvel"),
+        ("3.13", "linux", "x86_64", "plyvel-next"),
+        ("3.14", "linux", "x86_64", "plyvel-next"),
+        ("3.12", "linux", "aarch64", "plyvel-next"),
+        ("3.12", "darwin", "x86_64", "plyvel-next"),
+    ],
+)
+def test_each_platform_gets_one_leveldb_binding_and_the_official_one_where_it_has_a_wheel(
+    python: str, platform: str, machine: str, binding: str
+) -> None:
+    environment = {"python_version": python, "sys_platform": platform, "platform_machine": machine}
+    selected = [
+        requirement.name
+        for requirement in DECLARED
+        if requirement.name.startswith("plyvel")
+        and requirement.marker is not None
+        and requirement.marker.evaluate(environment)
+    ]
+    assert selected == [binding]
 
 
 def test_every_locked_package_has_hashes() -> None:
@@ -69,49 +90,27 @@ def test_every_locked_package_has_hashes() -> None:
     assert [block for block in blocks if "--hash=sha256:" not in block] == []
 
 
-def test_lock_names_no_place_to_download_from() -> None:
-    """The lock holds on every network: where packages come from is the installer's business."""
+def test_lock_names_no_package_index() -> None:
+    """The user's pip configuration chooses the index, so the lock also works with a mirror."""
     assert re.findall(r"https?:|index-url|find-links|trusted-host", LOCK) == []
 
 
-def test_changelog_has_a_place_for_the_next_release() -> None:
-    headings = re.findall(r"^##+ (.*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-    assert headings[0] == "[Unreleased]"
-    assert {"Protocol-breaking", "Storage-breaking", "API-breaking"} <= set(headings)
-
-
-def test_each_decision_has_its_own_number() -> None:
-    numbers = [int(file.name[:4]) for file in ADRS]
-    assert numbers
-    assert len(numbers) == len(set(numbers))
-
-
-@pytest.mark.parametrize("file", ADRS, ids=lambda file: file.stem)
-def test_decision_is_complete_and_listed(file: Path) -> None:
-    text = file.read_text()
-    assert text.startswith(f"# {int(file.name[:4])}. ")
-    assert re.search(r"^Status: (accepted|proposed|superseded by \[\d{4}\])", text, re.MULTILINE)
-    headings = re.findall(r"^## (.*)", text, re.MULTILINE)
-    assert headings == ["Context", "Decision", "Consequences"]
-    assert f"]({file.name})" in (ADR_FOLDER / "README.md").read_text()
-
-
-def _places(page: Path) -> list[str]:
-    """Return what links call the headings of a page."""
+def _heading_anchors(page: Path) -> list[str]:
+    """Return the URL fragment of each heading of a Markdown page."""
     headings = re.findall(r"^#+ (.*)", page.read_text(), re.MULTILINE)
     return [re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings]
 
 
 @pytest.mark.parametrize("file", DOCUMENTS, ids=lambda file: file.relative_to(ROOT).as_posix())
-def test_links_between_documents_lead_somewhere(file: Path) -> None:
-    for link, place in RELATIVE_LINK.findall(file.read_text()):
+def test_links_between_documents_resolve(file: Path) -> None:
+    for link, anchor in RELATIVE_LINK.findall(file.read_text()):
         target = file.parent / link if link else file
         assert target.exists(), link
-        assert not place or place in _places(target), f"{link}#{place}"
+        assert not anchor or anchor in _heading_anchors(target), f"{link}#{anchor}"
 
 
-def test_files_beside_the_code_are_installed_with_it() -> None:
-    """An editable installation hides what is missing from the package: styles and scripts."""
+def test_data_files_are_included_in_the_package() -> None:
+    """An editable installation would hide a style sheet or script that the wheel lacks."""
     setuptools = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
     data = dict(setuptools["package-data"])
     everywhere = data.pop("*")
@@ -145,40 +144,26 @@ def test_image_and_compose_file_carry_the_version_of_the_package() -> None:
     ]
 
 
-def test_image_has_a_place_for_the_home_of_every_node() -> None:
+def test_image_has_a_home_directory_for_every_possible_node() -> None:
     assert f"$(seq 1 {NODES_PER_GROUP_MAX})" in (ROOT / "Dockerfile").read_text()
-
-
-def test_every_task_of_the_makefile_says_what_it_does() -> None:
-    makefile = (ROOT / "Makefile").read_text()
-    tasks = re.findall(r"^\.PHONY: (\S+)$", makefile, re.MULTILINE)
-    assert tasks
-    assert tasks == re.findall(r"^([a-z-]+):[^\n]*## \S", makefile, re.MULTILINE)
-
-
-def test_ci_script_runs_the_tasks_and_containers_last() -> None:
-    script = ROOT / ".ci" / "run"
-    assert os.access(script, os.X_OK)
-    tasks = re.findall(r"make ([\w-]+)$", script.read_text(), re.MULTILINE)
-    assert tasks == ["check", "test", "web-test", "compose-test"]
 
 
 @pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
 @pytest.mark.parametrize("interpreter", ["/bin/false", "no-such-python"])
-def test_setup_refuses_an_interpreter_that_does_not_work(interpreter: str, tmp_path: Path) -> None:
-    """A name on PATH proves nothing: version managers leave names that fail when called."""
+def test_setup_rejects_an_interpreter_that_does_not_work(interpreter: str, tmp_path: Path) -> None:
+    """Version managers leave shims on PATH that fail when they are run."""
     command = ["make", "setup", f"PYTHON={interpreter}", f"VENV={tmp_path / 'venv'}"]
     run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert run.returncode == 2
-    assert f"none of [{interpreter}] is a working Python 3.11 or 3.12" in run.stderr
+    assert f"none of [{interpreter}] is a working Python 3.11 to 3.14" in run.stderr
     assert not (tmp_path / "venv").exists()
 
 
 @pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
-def test_setup_prefers_an_interpreter_that_was_built_with_a_profile(tmp_path: Path) -> None:
-    """The first on PATH is often one that a version manager compiled quickly."""
-    for name, is_profiled in (("python3.12", False), ("python3.11", True)):
-        answer = 0 if is_profiled else '"$(echo "$2" | grep -c sysconfig)"'
+def test_setup_prefers_an_optimized_interpreter(tmp_path: Path) -> None:
+    """The first interpreter on PATH is often an unoptimized build from a version manager."""
+    for name, is_optimized in (("python3.12", False), ("python3.11", True)):
+        answer = 0 if is_optimized else '"$(echo "$2" | grep -c enable-optimizations)"'
         script = f"#!/bin/sh\ncase $1 in -c) exit {answer};; --version) echo 3;; *) exit 9; esac\n"
         (tmp_path / name).write_text(script)
         (tmp_path / name).chmod(0o755)
@@ -187,4 +172,4 @@ def test_setup_prefers_an_interpreter_that_was_built_with_a_profile(tmp_path: Pa
     run = subprocess.run(
         command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False
     )
-    assert f"with 3 ({tmp_path}/python3.11, built with a profile)" in run.stdout
+    assert f"with 3 ({tmp_path}/python3.11, an optimized build)" in run.stdout

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import importlib.metadata
 import platform
-import re
 import shutil
 import time
 from collections.abc import Iterator
@@ -16,6 +14,7 @@ from click.shell_completion import get_completion_class
 
 from mbi.cli.base import MbiCommand, Session, print_line
 from mbi.errors import ExitCode, OutcomeUnknown, Unreachable, UsageError
+from mbi.versions import dependency_versions, installed_version
 
 WAIT_S: Final = 60.0
 POLL_S: Final = 0.2
@@ -84,7 +83,7 @@ def _findings(session: Session) -> Iterator[Finding]:
     from mbi.localnet.network import PORT_DEFAULT, plan_nodes, taken_ports
     from node.keyfiles import KeyFileError, is_encrypted
 
-    missing = ", ".join(name for name, version in _packages().items() if version is None)
+    missing = ", ".join(name for name, version in dependency_versions().items() if version is None)
     found = f"{missing} missing; run: make setup" if missing else "all there"
     yield Finding("packages", found, not missing)
     slow = (
@@ -122,7 +121,9 @@ def _node(session: Session) -> Finding:
 def version(session: Session) -> None:
     """Print the version of this software and of what it runs on."""
     machine = {"python": platform.python_version(), "platform": platform.platform()}
-    session.output.answer({"mbi": _version_of("mbi-node"), **machine, **_packages()})
+    session.output.answer(
+        {"mbi": installed_version("mbi-node"), **machine, **dependency_versions()}
+    )
 
 
 @click.command(cls=MbiCommand)
@@ -139,17 +140,3 @@ def completions(_: Session, shell: str) -> None:
     kind = get_completion_class(shell)
     assert kind is not None
     print_line(kind(cli, {}, "mbi", "_MBI_COMPLETE").source())
-
-
-def _packages() -> dict[str, str | None]:
-    """Return the version of each package that this one needs; None if it is missing."""
-    needed = importlib.metadata.requires("mbi-node") or []
-    names = [re.split(r"[^\w-]", line)[0] for line in needed if "extra ==" not in line]
-    return {name: _version_of(name) for name in names}
-
-
-def _version_of(name: str) -> str | None:
-    try:
-        return importlib.metadata.version(name)
-    except importlib.metadata.PackageNotFoundError:
-        return None

@@ -11,11 +11,10 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-import plyvel
 import pytest
 
 from storage.errors import StoreCorrupt
-from storage.leveldb import LevelDBStore
+from storage.leveldb import LevelDBStore, plyvel
 from storage.schema import STATE
 from tests.unit.storage.builders import refused
 from tests.world.chain import written

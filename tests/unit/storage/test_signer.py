@@ -454,9 +454,11 @@ def test_a_start_waits_until_its_count_is_on_disk(
 
     def noticed(sync: Callable[[int], None]) -> Callable[[int], None]:
         def synced(file: int) -> None:
-            for path in (home.marker, home.path):
-                if path.exists() and os.path.samestat(os.fstat(file), path.stat()):
-                    steps.append(f"{path.name} {home.noted()}")
+            steps.extend(
+                f"{path.name} {home.noted()}"
+                for path in (home.marker, home.path)
+                if path.exists() and os.path.samestat(os.fstat(file), path.stat())
+            )
             sync(file)
 
         return synced

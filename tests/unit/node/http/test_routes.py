@@ -9,7 +9,7 @@ from typing import Any, Final
 from unittest.mock import patch
 
 import pytest
-from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
+from jsonschema import Draft202012Validator
 
 from ledger.genesis import parse_genesis
 from ledger.values import format_address

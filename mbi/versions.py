@@ -1,0 +1,25 @@
+"""Versions of the installed packages, for `mbi version`, `mbi doctor` and benchmark results."""
+
+from __future__ import annotations
+
+import importlib.metadata
+import re
+
+
+def installed_version(name: str) -> str | None:
+    """Return the version of an installed distribution, or None if it is not installed."""
+    try:
+        return importlib.metadata.version(name)
+    except importlib.metadata.PackageNotFoundError:
+        return None
+
+
+def dependency_versions() -> dict[str, str | None]:
+    """Return the version of each runtime dependency, with None for one that is missing."""
+    requirements = importlib.metadata.requires("mbi-node") or []
+    names = [re.split(r"[^\w-]", line)[0] for line in requirements if "extra ==" not in line]
+    versions = {name: installed_version(name) for name in names}
+    # A platform needs only one of the two LevelDB bindings (ADR 0033).
+    unused_binding = "plyvel" if versions.get("plyvel-next") else "plyvel-next"
+    versions.pop(unused_binding, None)
+    return versions
