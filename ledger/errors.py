@@ -2,7 +2,7 @@
 
     LedgerError
     ├── EncodingError          bytes that are not the one encoding of a value
-    ├── ValueFormError         keys, names, text, JSON fields, validator sets in a wrong form
+    ├── InvalidValueError         keys, names, text, JSON fields, validator sets in a wrong form
     ├── TransactionError       a transaction that no state could make acceptable now
     ├── ExecutionError         a transaction that this state refuses; recorded in a failed receipt
     ├── BlockError             a block that is invalid whatever the state is
@@ -73,35 +73,35 @@ class TooLarge(EncodingError):
 # --- Forms of single values -----------------------------------------------------------------------
 
 
-class ValueFormError(LedgerError):
+class InvalidValueError(LedgerError):
     """One value is not in its form."""
 
 
-class WeakPublicKey(ValueFormError):
+class WeakPublicKey(InvalidValueError):
     """Not the canonical encoding of an Ed25519 point of prime order."""
 
 
-class InvalidAddress(ValueFormError):
+class InvalidAddress(InvalidValueError):
     """Not the text form of an address."""
 
 
-class InvalidText(ValueFormError):
+class InvalidText(InvalidValueError):
     """Free text that is too long, not NFC, or holds characters that cannot be shown safely."""
 
 
-class InvalidName(ValueFormError):
+class InvalidName(InvalidValueError):
     """An identifier of an organisation or asset outside its alphabet."""
 
 
-class InvalidField(ValueFormError):
+class InvalidField(InvalidValueError):
     """A JSON field of the wrong type, range or name; the message names its path."""
 
 
-class InvalidValidatorSet(ValueFormError):
+class InvalidValidatorSet(InvalidValueError):
     """The members cannot form a validator set."""
 
 
-class InvalidEvidence(ValueFormError):
+class InvalidEvidence(InvalidValueError):
     """The two votes do not prove a fault."""
 
 

@@ -252,7 +252,7 @@ class Wire(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknow
 encode: Final = msgspec.msgpack.Encoder().encode
 """Return the canonical bytes of a structure, list, integer, text, byte string, boolean or None."""
 
-DECODING_REFUSALS: Final = (msgspec.MsgspecError, ValueError, OverflowError, RecursionError)
+DECODING_ERRORS: Final = (msgspec.MsgspecError, ValueError, OverflowError, RecursionError)
 """Everything the decoder raises for hostile bytes; a UnicodeDecodeError is a ValueError."""
 
 
@@ -277,7 +277,7 @@ class StrictDecoder(Generic[T]):
             )
         try:
             value = self._decode(data)
-        except DECODING_REFUSALS as error:
+        except DECODING_ERRORS as error:
             raise MalformedEncoding(f"{self._name}: {error}") from error
         if encode(value) != data:
             raise NonCanonicalEncoding(f"{self._name}: bytes differ from the canonical encoding")
@@ -287,3 +287,12 @@ class StrictDecoder(Generic[T]):
 def in_order_of_tags(base: type[S]) -> list[type[S]]:
     """Return the kinds of a tagged structure, one class for each, in the order of their tags."""
     return sorted(base.__subclasses__(), key=lambda kind: int(kind.__struct_config__.tag or 0))
+
+
+ReferenceField = Annotated[str, Meta(min_length=1, max_length=64)]
+
+
+def validate_reference(text: str) -> None:
+    """Raise InvalidName unless ``text`` is a reference."""
+    if re.fullmatch(REFERENCE_PATTERN, text) is None:
+        raise InvalidName(f"expected a reference {REFERENCE_PATTERN}, got {text!r}")

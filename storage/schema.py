@@ -54,7 +54,7 @@ if TYPE_CHECKING:
 
     from storage.kv import Batch, KeyValueStore
 
-SCHEMA_VERSION: Final = 5
+SCHEMA_VERSION: Final = 6
 """Layout of keys and values; a database with another one is refused."""
 
 IDENTITY_KEY: Final = b"m/identity"

@@ -21,8 +21,8 @@ from typing import Final
 
 import msgspec
 
-from ledger.accounts import address_of
 from ledger.crypto import SigningKey
+from ledger.instruments.accounts import address_of
 from ledger.values import format_address
 from mbi.bench.run import Bench, decode_ids, read_supply
 from mbi.client import Client

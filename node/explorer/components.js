@@ -34,7 +34,7 @@ export const Amount = ({ amount, asset, assets }) => html`<span class="amount">
 
 /** The amount that a transaction is about, if there is one. */
 export function MainAmount({ item }) {
-  const aside = item.events.find((one) => one.type === "set_aside");
+  const aside = item.events.find((one) => one.type === "locked");
   const moved = [mainEvent(item), aside, ...item.operations].find((one) => one?.amount !== undefined && one.asset);
   return moved && html`<${Amount} ...${moved} assets=${item.decimals}/>`;
 }

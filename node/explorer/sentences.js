@@ -20,13 +20,13 @@ const EVENTS = {
   holder_authorised: (e) => [e.issuer, e.is_authorised ? "lets hold" : "no longer lets hold", account(e.holder)],
   leg_proposed: (e, item) => [item.sender, "proposed", deal(e.settlement)],
   witnessed: (e) => [e.witness, e.has_agreed ? "agreed to" : "is named in", deal(e.settlement)],
-  set_aside: (e) => [e.giver, "put aside for", deal(e.settlement)],
+  locked: (e) => [e.giver, "put aside for", deal(e.settlement)],
   delivered: (e) => (e.to === e.giver ? [e.giver, "got back", ""] : [e.giver, "delivered to", account(e.to)]),
   settlement_ended: (e) => [deal(e.settlement, "A settlement"), `was ${e.outcome}`, ""],
   hold_ordered: (e) => [e.agency, "ordered a hold on", account(e.owner)],
   title_registered: (e) => [e.registrar, "registered title", thing(e.asset)],
-  title_bound: (e) => [e.holder, e.is_charge ? "holds a charge on" : "has a caveat on", thing(e.asset)],
-  title_freed: (e, item) => [item.sender, "freed title", thing(e.asset)], // not always who held it
+  title_encumbered: (e) => [e.holder, e.is_charge ? "holds a charge on" : "has a caveat on", thing(e.asset)],
+  title_discharged: (e, item) => [item.sender, "freed title", thing(e.asset)], // not always who held it
   anchored: (e) => [e.account, "anchored", e.reference],
   organisation_changed: (e) => ["The validators", "changed", organisation(e.organisation)],
   network_changed: () => ["The validators", "changed the network", ""],

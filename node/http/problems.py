@@ -18,7 +18,7 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from ledger.errors import EncodingError, LedgerError, ValueFormError
+from ledger.errors import EncodingError, InvalidValueError, LedgerError
 from ledger.values import name_of
 
 DATA_HEADERS: Final = {
@@ -99,7 +99,7 @@ def problem_kinds() -> dict[str, ProblemKind]:
     for error in _leaves(LedgerError):
         if "code" in vars(error):
             title, _ = _page(error)
-            is_malformed = issubclass(error, EncodingError | ValueFormError)
+            is_malformed = issubclass(error, EncodingError | InvalidValueError)
             advice = (
                 "The same transaction can never be accepted; make a new one."
                 if error.permanent

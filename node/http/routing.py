@@ -40,13 +40,13 @@ from aiohttp import web
 from msgspec import Struct
 
 from ledger.errors import LedgerError
-from ledger.forms import (
-    alternatives,
+from ledger.json_codec import (
+    codec_for,
     field_types,
-    form_of,
     parse_decimal,
     parse_hex,
     record_to_json,
+    union_members,
 )
 from ledger.values import AMOUNT_MAX, DIGEST_BYTES, Address, Digest, Wire, parse_address
 from node.http.problems import DATA_HEADERS, InvalidCursor, InvalidParameter
@@ -237,7 +237,7 @@ def _read_cursor(request: web.Request, text: str) -> bytes:
 @cache
 def writer_of(annotation: Any) -> Callable[[Any], Any]:
     """Return what turns an answer of this type into plain JSON values."""
-    origin, parts, members = get_origin(annotation), get_args(annotation), alternatives(annotation)
+    origin, parts, members = get_origin(annotation), get_args(annotation), union_members(annotation)
     if len(members) == 1:
         given = writer_of(members[0])
         return lambda value: None if value is None else given(value)
@@ -260,7 +260,7 @@ def writer_of(annotation: Any) -> Callable[[Any], Any]:
             name: None if (field := getattr(value, name)) is None else write(field)
             for name, write in fields
         }
-    return form_of(annotation).write
+    return codec_for(annotation).write
 
 
 # --- Routes ---------------------------------------------------------------------------------------
@@ -283,7 +283,7 @@ class Route:
         """Of path and query, each with the type that it has if it is given."""
         for name, item in inspect.signature(function).parameters.items():
             if name not in ("node", "page", "body", "request"):
-                (kind,) = alternatives(hints[name]) or [hints[name]]
+                (kind,) = union_members(hints[name]) or [hints[name]]
                 self.parameters[name.rstrip("_")] = kind, item  # from is a word of Python
         self._readers = {name: reader_of(kind).parse for name, (kind, _) in self.parameters.items()}
 

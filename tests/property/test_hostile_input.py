@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.errors import LedgerError
-from ledger.forms import load_json, operation_from_json, operation_to_json
+from ledger.json_codec import load_json, operation_from_json, operation_to_json
 from ledger.transaction import decode_transaction
 from ledger.values import UINT64_MAX, encode
 from p2p.errors import MessageError

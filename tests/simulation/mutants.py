@@ -299,7 +299,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "used nonces unchecked",
-        (blocks, "UsedBefore", lambda *_: frozenset()),
+        (blocks, "AncestorNonces", lambda *_: frozenset()),
         story=forged("V6 transaction of an ancestor"),
     ),
     Mutant(
@@ -310,7 +310,7 @@ MUTANTS: Final = (
     Mutant("clock unchecked", (blocks, "TIME_AHEAD_MS_MAX", 2**62), "V", 200, has_forger),
     Mutant(
         "bodies unchecked",
-        (blocks, "check_body", nothing),
+        (blocks, "validate_body", nothing),
         story=forged("V6 transaction twice"),
     ),
     Mutant(

@@ -9,7 +9,7 @@ const ENDS = { delivered: "paid out", cancelled: "lifted" };
 export function ordersOf(item) {
   const operations = item.operations.filter((one) => one.type === "order_hold");
   return item.events.filter((one) => one.type === "hold_ordered").map((event, at) => {
-    const aside = item.events.find((one) => one.type === "set_aside" && one.settlement === event.settlement);
+    const aside = item.events.find((one) => one.type === "locked" && one.settlement === event.settlement);
     return { ...operations[at], ...event, amount: aside?.amount ?? "0" };
   });
 }

@@ -12,8 +12,8 @@ from aiohttp import web
 from consensus import messages
 from ledger.block import Header
 from ledger.errors import InvariantViolation
-from ledger.forms import parse_decimal, parse_hex
-from ledger.network import EpochRecord
+from ledger.json_codec import parse_decimal, parse_hex
+from ledger.records import EpochRecord
 from ledger.validators import Chamber, Validator, members_of
 from ledger.values import DIGEST_BYTES, STATE_KEY_BYTES_MAX, Digest, Height, TimeMs, encode
 from node.http.problems import DATA_HEADERS, NotFound, NotProvableYet

@@ -16,7 +16,7 @@ import msgspec
 from aiohttp import web
 
 from ledger.block import BLOCK_TRANSACTIONS_MAX
-from ledger.instruments import event_accounts, event_objects
+from ledger.registry import event_accounts, event_objects
 from ledger.values import Height, format_address, name_of
 from node.http.problems import DATA_HEADERS, InvalidCursor, TooManyStreams
 from node.http.routes.blocks import Block, block_of

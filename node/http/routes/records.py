@@ -15,15 +15,14 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Any, Final, Literal
 
-from ledger.accounts import Account
-from ledger.assets import Asset, Holding
 from ledger.block import BLOCK_TRANSACTIONS_MAX
 from ledger.errors import InvariantViolation
-from ledger.instrument import AssetClass, Record
-from ledger.instruments import COLLECTIONS
-from ledger.organisations import Licence, Organisation
-from ledger.records import Anchor
-from ledger.settlements import HoldOrdered, Settlement
+from ledger.instruments.anchors import Anchor
+from ledger.instruments.orders import HoldOrdered
+from ledger.instruments.organisations import Licence
+from ledger.instruments.settlements import Settlement
+from ledger.records import Account, Asset, AssetClass, Holding, Organisation, Record
+from ledger.registry import COLLECTIONS
 from ledger.values import (
     AMOUNT_MAX,
     BECH32,
@@ -351,7 +350,7 @@ def records_of(node: Node, kind: type[Record], page: PageRequest) -> Page[Any]:
     found = node.state.keys(kind.prefix, page.after, descending=page.order == "desc")
     keys = list(islice(found, page.limit + 1))
     items: list[Any] = [node.state.record(key) for key in keys[: page.limit]]
-    if kind.named_by:
+    if kind.key_only_fields:
         items = list(map(Named, keys, items))
     return Page(items, keys[page.limit - 1][1:] if len(keys) > page.limit else None)
 
@@ -362,7 +361,7 @@ def _serve_list(name: str, kind: type[Record]) -> None:
 
     records.__name__ = name
     records.__doc__ = f"List all {name.replace('_', ' ')}. {description_of(kind)}"
-    records.__annotations__["return"] = Page[Named[kind] if kind.named_by else kind]  # type: ignore[misc, valid-type]
+    records.__annotations__["return"] = Page[Named[kind] if kind.key_only_fields else kind]  # type: ignore[misc, valid-type]
     get(f"/v1/{name}")(records)
 
 

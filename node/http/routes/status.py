@@ -7,7 +7,7 @@ from typing import Any, Final, Literal
 from aiohttp import web
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 
-from ledger.network import Parameters
+from ledger.records import Parameters
 from ledger.validators import Chamber, Validator, ValidatorSet, Vote
 from ledger.values import Digest, Height, PublicKey, TimeMs
 from node import mempool as limits

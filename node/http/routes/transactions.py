@@ -17,14 +17,15 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct, field
 
-from ledger.accounts import KeyWeight, RegisterAccount, address_of
-from ledger.assets import HOLDING_ASSET_OFFSET, Holding, Transfer
 from ledger.block import Block
 from ledger.errors import InvalidSignature, InvariantViolation, LedgerError
-from ledger.execution import Admission, simulate
-from ledger.forms import from_json, load_json
-from ledger.instrument import Operation
-from ledger.instruments import AnyEvent, AnyOperation, event_accounts
+from ledger.execution import AdmissionRules, simulate
+from ledger.instruments.accounts import RegisterAccount, address_of
+from ledger.instruments.assets import Transfer
+from ledger.json_codec import from_json, load_json
+from ledger.operation import Operation
+from ledger.records import HOLDING_ASSET_OFFSET, Holding, KeyWeight
+from ledger.registry import AnyEvent, AnyOperation, event_accounts
 from ledger.transaction import (
     OK_CODE,
     DecodedTransaction,
@@ -198,7 +199,7 @@ def describe(node: Node, decoded: DecodedTransaction, events: Sequence[AnyEvent]
 def changes_of(events: Iterable[Any]) -> Iterator[BalanceChange]:
     """Yield what events did to balances."""
     for event in events:
-        for role, sign in ((event.loses, "-"), (event.gains, "")):
+        for role, sign in ((event.debited_field, "-"), (event.credited_field, "")):
             if role:
                 amount = f"{sign}{event.amount}"
                 yield BalanceChange(account=getattr(event, role), asset=event.asset, amount=amount)
@@ -243,7 +244,7 @@ def final_transactions(node: Node, height: Height, indices: Iterable[int]) -> It
     """Yield some transactions of a final block, which is read once for all of them."""
     block, receipts = _body(node, height), node.chain.receipts(height)
     for index in indices:
-        decoded = decode_transaction(node.chain_id, block.transactions[index], check_keys=False)
+        decoded = decode_transaction(node.chain_id, block.transactions[index], validate_keys=False)
         outcome = _final(receipts[index], Location(height, index))
         about = describe(node, decoded, receipts[index].events)
         yield Transaction(time_ms=block.header.time_ms, **outcome, **about)
@@ -427,8 +428,8 @@ class Simulation(ResponseModel):
 @post("/v1/transactions/simulate", ONE)
 async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     """Try a signed transaction on the present state; changes nothing."""
-    transaction, time_ms = decode_transaction(node.chain_id, body, check_keys=False), now_ms()
-    Admission(node.state, time_ms, node.chain.head().header.time_ms).check(transaction)
+    transaction, time_ms = decode_transaction(node.chain_id, body, validate_keys=False), now_ms()
+    AdmissionRules(node.state, time_ms, node.chain.head().header.time_ms).validate(transaction)
     if not all(await node.verifier.in_thread(transaction.signature_items())):
         raise InvalidSignature(f"transaction {transaction.id.hex()}: a signature is not valid")
     receipt, detail = simulate(node.state, decode_transaction(node.chain_id, body), time_ms)

@@ -19,7 +19,7 @@ from ledger.validators import (
     Vote,
     VoteKind,
     are_conflicting,
-    check_vote,
+    find_vote_error,
     verify_evidence,
 )
 from ledger.values import UINT64_MAX, Digest, Epoch, Signature, View
@@ -170,5 +170,5 @@ def test_two_signatures_of_one_statement_are_no_evidence() -> None:
 )
 def test_ill_formed_votes_are_recognised_without_signatures(changes: dict[str, Any]) -> None:
     """Out of range, unknown signer, view 2^63 and beyond, values that mean nothing."""
-    assert check_vote(notarize(1), 4) is None
-    assert check_vote(replace(notarize(1), **changes), 4) is not None
+    assert find_vote_error(notarize(1), 4) is None
+    assert find_vote_error(replace(notarize(1), **changes), 4) is not None

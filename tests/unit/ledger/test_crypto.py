@@ -19,7 +19,7 @@ from ledger.crypto import (
     IS_NATIVE,
     SignatureItem,
     SigningKey,
-    check_public_key,
+    validate_public_key,
     verify,
     verify_each,
     verify_many,
@@ -53,7 +53,7 @@ def test_a_low_order_component_changes_no_verdict(
     assert not verify(public_key, message + b"x", signature)
     if in_key is not zip215.TORSION[0]:
         with pytest.raises(WeakPublicKey):
-            check_public_key(public_key)
+            validate_public_key(public_key)
 
 
 @given(data=st.data())
@@ -71,7 +71,7 @@ def test_keys_that_anybody_can_sign_for_never_enter_the_ledger(encoding: bytes) 
     """Such a key verifies every message with S = 0."""
     assert verify(encoding, b"any message", encoding + bytes(32))
     with pytest.raises(WeakPublicKey):
-        check_public_key(encoding)
+        validate_public_key(encoding)
 
 
 @given(public_key=st.binary(max_size=99), signature=st.binary(max_size=99))
@@ -82,7 +82,7 @@ def test_bytes_of_any_length_are_refused_quietly(public_key: bytes, signature: b
     assert not verify(public_key, b"", key.sign(b""))
     assert not verify(key.public_key, signature, key.sign(b"m" + signature) + b"m")
     with pytest.raises(WeakPublicKey):
-        check_public_key(public_key)
+        validate_public_key(public_key)
 
 
 @given(seed=st.binary(min_size=32, max_size=32), message=st.binary(max_size=300))
@@ -94,7 +94,7 @@ def test_two_libraries_agree_on_honest_signatures(seed: bytes, message: bytes) -
     assert theirs.sign(message) == signature
     assert verify(ours.public_key, message, signature)
     assert not verify(ours.public_key, message + b"x", signature)
-    check_public_key(ours.public_key)
+    validate_public_key(ours.public_key)
 
 
 sign = cache(zip215.sign)

@@ -6,7 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from ledger.assets import AssetPolicy, AuthoriseHolder
+from ledger.instruments.assets import AuthoriseHolder
+from ledger.records import AssetPolicy
 from ledger.values import DAY_MS, Amount
 from tests.world.chain import Chain
 from tests.world.genesis import MYR, address, make_genesis

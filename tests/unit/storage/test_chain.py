@@ -273,7 +273,7 @@ class Validator(Busy):
             with written(self.store) as batch:
                 self.chain.add_finalized(batch, *step)
                 self.records.votes.prune(batch, RoundNumber(Epoch(0), view))
-            self.state.stored(step.outcome.height)
+            self.state.mark_stored(step.outcome.height)
             self.acknowledged = step.outcome.height
 
     def vote(self, view: int, kind: VoteKind, *blocks: Digest) -> None:

@@ -71,7 +71,9 @@ def test_simulation_changes_nothing(served: Served) -> None:
 def test_keys_are_checked_for_who_signed_them_and_not_for_who_reads_them(served: Served) -> None:
     signed = served.alice.sign([register("dave")])
     served.submit(signed.wire)
-    with patch("ledger.accounts.check_public_key", side_effect=WeakPublicKey("checked")):
+    with patch(
+        "ledger.instruments.accounts.validate_public_key", side_effect=WeakPublicKey("checked")
+    ):
         assert served.api.get(f"/v1/transactions/{signed.id}")["operations"]
         forged = signed.wire[:-64] + bytes(64)
         for wire, code in ((forged, "invalid_signature"), (signed.wire, "weak_public_key")):

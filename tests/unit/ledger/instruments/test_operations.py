@@ -5,18 +5,17 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from ledger.accounts import (
+from ledger.errors import InvalidName, InvalidText
+from ledger.instruments.accounts import (
     AccountRegistered,
-    AccountStatus,
     KeysChanged,
     SetKeys,
     SetStatus,
     StatusChanged,
     account_address,
 )
-from ledger.assets import (
+from ledger.instruments.assets import (
     AssetCreated,
-    AssetPolicy,
     AuthoriseHolder,
     Burn,
     Burned,
@@ -24,9 +23,9 @@ from ledger.assets import (
     Minted,
     Transferred,
 )
-from ledger.errors import InvalidName, InvalidText
-from ledger.instrument import Event, Operation
-from ledger.instruments import OPERATIONS, event_accounts, event_objects
+from ledger.operation import Event, Operation
+from ledger.records import AccountStatus, AssetPolicy
+from ledger.registry import OPERATIONS, event_accounts, event_objects
 from ledger.values import AMOUNT_MAX, DAY_MS, Amount
 from tests.world.chain import Chain
 from tests.world.genesis import GENESIS_TIME_MS, MYR, C, address, key_weight, make_genesis

@@ -8,12 +8,11 @@ from typing import Any
 import pytest
 from msgspec.structs import astuple, replace
 
-from ledger.accounts import AccountStatus, SetStatus
 from ledger.errors import InvalidOperation, InvalidValidatorSet, InvariantViolation
 from ledger.execution import simulate
 from ledger.genesis import DEFAULT_PARAMETERS
-from ledger.instrument import AssetClass, Operation
-from ledger.network import (
+from ledger.instruments.accounts import SetStatus
+from ledger.instruments.governance import (
     CHANGE_MS_MAX,
     PROTOCOL_VERSION,
     NetworkChanged,
@@ -22,6 +21,8 @@ from ledger.network import (
     SetParameters,
     SetValidators,
 )
+from ledger.operation import Operation
+from ledger.records import AccountStatus, AssetClass
 from ledger.validators import VALIDATORS_MAX, Chamber, ValidatorSet, mask_of, members_of
 from ledger.values import PublicKey, TimeMs
 from tests.world.chain import Chain
@@ -286,7 +287,7 @@ def test_one_change_has_one_encoding(chain: Chain) -> None:
         replace(signed, signatures=signed.signatures[::-1]),
     ):
         with pytest.raises(InvalidOperation, match="in ascending order, each once"):
-            disordered.check()
+            disordered.validate()
 
 
 # --- Versions -------------------------------------------------------------------------------------

@@ -7,9 +7,8 @@ from collections.abc import Mapping
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ledger.assets import Holding
-from ledger.draft import Draft
-from ledger.instrument import Record
+from ledger.context import ExecutionContext
+from ledger.records import Holding, Record
 from ledger.values import ZERO_DIGEST, Amount, Height, TimeMs
 
 KEYS = [b"\x04%d" % number for number in range(4)]
@@ -26,8 +25,8 @@ def holding(amount: int) -> Holding:
     return Holding(Amount(amount), is_authorised=False, day=0, day_sent=Amount(0))
 
 
-def view_over(stored: Mapping[bytes, Record]) -> Draft:
-    return Draft(stored.get, ZERO_DIGEST, Height(1), TimeMs(1))
+def view_over(stored: Mapping[bytes, Record]) -> ExecutionContext:
+    return ExecutionContext(stored.get, ZERO_DIGEST, Height(1), TimeMs(1))
 
 
 @given(TRANSACTIONS)

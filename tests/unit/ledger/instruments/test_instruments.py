@@ -11,16 +11,17 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from ledger.accounts import AccountStatus, AdoptAccount, SetKeys, SetStatus
-from ledger.assets import Asset, AssetPolicy, AuthoriseHolder, Burn, Holding
 from ledger.crypto import sha256
 from ledger.errors import InvalidOperation
-from ledger.genesis import Genesis, genesis_json, keyed, parse_genesis, successor
-from ledger.instruments import RECORDS
-from ledger.network import EpochRecord, ValidatorsRecord
-from ledger.organisations import RevokeLicence, Sandbox
-from ledger.records import AnchorRecord
-from ledger.settlements import OrderHold, Settlement, SettlementOutcome, settlement_id
+from ledger.genesis import Genesis, genesis_json, parse_genesis, records_by_key, successor_genesis
+from ledger.instruments.accounts import AdoptAccount, SetKeys, SetStatus
+from ledger.instruments.anchors import AnchorRecord
+from ledger.instruments.assets import AuthoriseHolder, Burn
+from ledger.instruments.orders import OrderHold
+from ledger.instruments.organisations import RevokeLicence, Sandbox
+from ledger.instruments.settlements import Settlement, SettlementOutcome, settlement_id
+from ledger.records import AccountStatus, Asset, AssetPolicy, EpochRecord, Holding, ValidatorsRecord
+from ledger.registry import RECORDS
 from ledger.transaction import Receipt
 from ledger.values import DAY_MS, Amount, Digest, StrictDecoder, TimeMs, encode
 from tests.world.chain import Chain, proven
@@ -380,7 +381,9 @@ def test_a_transfer_and_a_settlement_of_one_leg_agree(amount: int, to: str) -> N
     genesis = country()
     myr = genesis.records[Asset.key(MYR)]
     assert isinstance(myr, Asset)
-    limited = keyed(replace(myr, policy=AssetPolicy(amount == 1, Amount(100), None, False)))
+    limited = records_by_key(
+        replace(myr, policy=AssetPolicy(amount == 1, Amount(100), None, False))
+    )
     results = []
     for is_transfer in (True, False):
         world = Chain(replace(genesis, records={**genesis.records, **limited}))
@@ -439,7 +442,7 @@ def left_by(world: Chain) -> Genesis:
     """Return the genesis of its successor, as another node with the same files makes it."""
     state = [(key, record) for key in world.state.keys(b"") if (record := world.state.record(key))]
     time_ms = TimeMs(world.next_time_ms - 1)
-    return successor(world.genesis, state, time_ms, world.genesis.validators[:1])
+    return successor_genesis(world.genesis, state, time_ms, world.genesis.validators[:1])
 
 
 def test_everything_that_was_owned_is_there_in_the_next_network() -> None:

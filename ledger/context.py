@@ -7,19 +7,33 @@ that succeeds can be checked for value that it made or lost.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Sized
+from typing import Any, Protocol
 
-from ledger.accounts import Account, weight_of
-from ledger.assets import EMPTY_HOLDING, Asset, Holding
 from ledger.errors import AccountUnknown, AssetUnknown, OrganisationUnknown
-from ledger.instrument import Record
-from ledger.network import Parameters, ValidatorsRecord
-from ledger.organisations import Organisation
-from ledger.values import Address, Digest, Height, TimeMs, format_address
+from ledger.records import (
+    EMPTY_HOLDING,
+    Account,
+    Asset,
+    Holding,
+    Organisation,
+    Parameters,
+    Record,
+    ValidatorsRecord,
+    weight_of,
+)
+from ledger.values import Address, Digest, Height, PublicKey, TimeMs, format_address
 
-if TYPE_CHECKING:
-    from ledger.transaction import Transaction
+
+class TransactionFields(Protocol):
+    """The parts of a transaction that operations read."""
+
+    @property
+    def signers(self) -> tuple[PublicKey, ...]: ...
+    @property
+    def memo(self) -> str: ...
+    @property
+    def operations(self) -> Sized: ...
 
 
 class Records:
@@ -57,7 +71,7 @@ class Records:
         return found
 
 
-class Draft(Records):
+class ExecutionContext(Records):
     """Records of the state as one block sees and changes them."""
 
     def __init__(
@@ -76,7 +90,7 @@ class Draft(Records):
         """Stands in what operations carry signatures of."""
         self.height = height
         """Of the block being executed."""
-        self.transaction: Transaction
+        self.transaction: TransactionFields
         """The one being executed."""
         self.time_ms = time_ms
         """Of the block being executed: the only clock that execution sees."""
@@ -103,7 +117,7 @@ class Draft(Records):
 
     # --- Typed reads ---
 
-    def registered_account(self, address: Address) -> Account:
+    def require_account(self, address: Address) -> Account:
         """Return an account; raises AccountUnknown."""
         account = self.account(address)
         if account is None:
@@ -112,18 +126,18 @@ class Draft(Records):
 
     def has_signed(self, address: Address, *, as_admin: bool = False) -> bool:
         """Return whether an account has signed this transaction; it need not act or be active."""
-        account = self.registered_account(address)
+        account = self.require_account(address)
         weight = weight_of(account, self.transaction.signers)
         return weight >= (account.admin_threshold if as_admin else account.transfer_threshold)
 
-    def existing_organisation(self, organisation: str) -> Organisation:
+    def require_organisation(self, organisation: str) -> Organisation:
         """Return an organisation; raises OrganisationUnknown."""
         record = self.organisation(organisation)
         if record is None:
             raise OrganisationUnknown(f"no organisation {organisation}")
         return record
 
-    def existing_asset(self, asset: str) -> Asset:
+    def require_asset(self, asset: str) -> Asset:
         """Return an asset; raises AssetUnknown."""
         record = self.asset(asset)
         if record is None:

@@ -32,8 +32,9 @@ from typing import (
 from msgspec import Meta, Struct
 
 from ledger.errors import InvalidAddress, InvalidField, TooLarge
-from ledger.instrument import Operation, Record
-from ledger.instruments import AnyOperation
+from ledger.operation import Operation
+from ledger.records import Record
+from ledger.registry import AnyOperation
 from ledger.transaction import DecodedTransaction
 from ledger.values import (
     ADDRESS_BYTES,
@@ -206,7 +207,7 @@ def _optional_form(form: _Form) -> _Form:
     )
 
 
-def alternatives(annotation: Any) -> list[Any]:
+def union_members(annotation: Any) -> list[Any]:
     """Return the members of a union except None; of any other type, nothing."""
     is_union = get_origin(annotation) in (types.UnionType, Union)
     return [one for one in get_args(annotation) if is_union and one is not type(None)]
@@ -219,7 +220,7 @@ def field_types(structure: type[Struct]) -> Mapping[str, Any]:
     return {name: hints[name] for name in structure.__struct_fields__}
 
 
-def form_of(annotation: Any) -> _Form:  # annotations are run-time objects of many types
+def codec_for(annotation: Any) -> _Form:  # annotations are run-time objects of many types
     """Return the form of a field's type."""
     meta = Meta()
     if get_origin(annotation) is Annotated:
@@ -231,11 +232,11 @@ def form_of(annotation: Any) -> _Form:  # annotations are run-time objects of ma
     if annotation in (int, TimeMs):
         return _integer_form(meta)
     if isinstance(annotation, NewType):
-        return form_of(annotation.__supertype__)
+        return codec_for(annotation.__supertype__)
     if get_origin(annotation) is tuple:
-        return _list_form(form_of(get_args(annotation)[0]), meta)
-    if members := alternatives(annotation):
-        return _optional_form(form_of(members[0])) if len(members) == 1 else _union_form(members)
+        return _list_form(codec_for(get_args(annotation)[0]), meta)
+    if members := union_members(annotation):
+        return _optional_form(codec_for(members[0])) if len(members) == 1 else _union_form(members)
     if annotation is bytes and meta.max_length is not None:
         return _hex_form(meta.max_length)
     if annotation is bool:
@@ -249,7 +250,7 @@ def form_of(annotation: Any) -> _Form:  # annotations are run-time objects of ma
 
 @cache
 def _struct_form(structure: type[Struct]) -> _Form:
-    forms = {name: form_of(kind) for name, kind in field_types(structure).items()}
+    forms = {name: codec_for(kind) for name, kind in field_types(structure).items()}
 
     def write(value: Struct) -> dict[str, Any]:
         return {name: form.write(getattr(value, name)) for name, form in forms.items()}
@@ -302,9 +303,9 @@ def record_to_json(key: bytes, record: Record) -> dict[str, Any]:
     """Return the JSON object of a record of the state, with what only its key names."""
     names: dict[str, Any] = {}
     rest = key[1:]
-    for name, kind in record.named_by:
+    for name, kind in record.key_only_fields:
         size = {Address: ADDRESS_BYTES, Digest: DIGEST_BYTES}.get(kind, len(rest))
-        names[name] = form_of(kind).write(rest[:size] if kind is not str else rest.decode())
+        names[name] = codec_for(kind).write(rest[:size] if kind is not str else rest.decode())
         rest = rest[size:]
     return {**names, **to_json(record)}
 
@@ -313,10 +314,13 @@ def record_from_json(kind: type[Record], value: object, path: str) -> tuple[byte
     """Return key and record of what ``record_to_json`` wrote; raises InvalidField."""
     if type(value) is not dict:
         _refuse(path, f"an object of {name_of(kind)}", value)
-    names = [form_of(hint).read(value.get(name), f"{path}.{name}") for name, hint in kind.named_by]
-    outside = {name for name, _ in kind.named_by}
+    names = [
+        codec_for(hint).read(value.get(name), f"{path}.{name}")
+        for name, hint in kind.key_only_fields
+    ]
+    outside = {name for name, _ in kind.key_only_fields}
     record = from_json(kind, {k: v for k, v in value.items() if k not in outside}, path)
-    return kind.key(*names, *(getattr(record, name) for name in kind.own_names)), record
+    return kind.key(*names, *(getattr(record, name) for name in kind.key_fields)), record
 
 
 def operation_to_json(operation: Operation) -> dict[str, Any]:
@@ -329,8 +333,8 @@ def operation_from_json(value: object, path: str = "$") -> Operation:
 
     Raises InvalidField, or what the operation's own validation raises.
     """
-    operation: Operation = form_of(AnyOperation).read(value, path)
-    operation.check()
+    operation: Operation = codec_for(AnyOperation).read(value, path)
+    operation.validate()
     return operation
 
 

@@ -10,8 +10,8 @@ import sys
 import unicodedata
 from typing import Any
 
-from ledger.assets import Transfer
 from ledger.crypto import sha256
+from ledger.instruments.assets import Transfer
 from ledger.transaction import Transaction, decode_transaction
 from ledger.values import Amount, encode
 from tests.world.chain import Chain
@@ -45,7 +45,7 @@ def with_keys(keys: list[Any], transfer: int = 1, admin: int = 1) -> bytes:
     return operation(2, None, keys, transfer, admin)
 
 
-REFUSED: list[tuple[str, bytes, str]] = [
+REJECTED: list[tuple[str, bytes, str]] = [
     ("one byte more", BASE + b"\x00", "malformed_encoding"),
     ("one byte less", BASE[:-1], "malformed_encoding"),
     ("nothing", b"", "malformed_encoding"),
@@ -114,13 +114,13 @@ def excluded_characters() -> list[str]:
     return [f"{first:04x}-{last:04x}" for first, last in ranges]
 
 
-def refusals() -> dict[str, Any]:
+def rejections() -> dict[str, Any]:
     """Return the document."""
     return {
         "chain_id": CHAIN.chain_id.hex(),
         "transactions": [
             {"case": case, "wire": wire.hex(), "code": code}
-            for case, wire, code in REFUSED
+            for case, wire, code in REJECTED
             if code != "too_large"
         ],
         "excluded_characters": excluded_characters(),
