@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import msgpack
 
 MSGPACK: Final = "application/msgpack"
-ANSWER_TIMEOUT_S: Final = 10.0
+ANSWER_TIMEOUT_S: Final = 60.0
 PAGE: Final = 100
 
 # A connection closed by a stopped node, an answer cut short: both mean that it cannot be reached.

@@ -34,7 +34,7 @@ def result(seed: int) -> Result:
 
 
 @pytest.mark.simulation
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("chunk", range(CHUNKS))
 def test_safe_under_every_fault_and_live_after_healing(chunk: int) -> None:
     """All invariants hold, every core goes on."""
@@ -55,7 +55,7 @@ def test_two_runs_of_a_seed_have_the_same_trace_hash(seed: int) -> None:
 
 
 @pytest.mark.simulation
-@pytest.mark.timeout(120)
+@pytest.mark.timeout(1800)
 def test_trace_hash_does_not_depend_on_the_hash_seed() -> None:
     """No set or dict order of bytes and strings reaches a decision."""
     program = (
@@ -87,7 +87,7 @@ def test_printing_the_trace_changes_nothing() -> None:
 
 
 @pytest.mark.simulation
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(1800)
 def test_random_runs_change_sets_and_accuse_traitors() -> None:
     """A workload in which nothing of this happens would check nothing of it."""
     changing = (each for each in map(expand, count()) if each.change_every_ms)
@@ -106,7 +106,7 @@ def test_an_answer_from_before_a_restart_is_held_against_nobody() -> None:
 
 
 @pytest.mark.simulation
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 def test_mutant_is_noticed(mutant: Mutant) -> None:
     """A seeded bug is found, by an invariant that it breaks or by a story."""

@@ -7,8 +7,11 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
+from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -28,7 +31,7 @@ from mbi.localnet.processes import (
 from tests.unit.mbi.fake_node import NOT_READY, FakeNode
 from tests.unit.waiting import DEADLINE_S, wait_until
 
-PATIENT = "import time; print('up', flush=True); time.sleep(60)"
+PATIENT = "import time; print('up', flush=True); time.sleep(600)"
 STUBBORN = f"import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); {PATIENT}"
 DYING = "import sys; print('disk full'); sys.exit(3)"
 
@@ -154,10 +157,14 @@ def test_taken_port_is_named_with_a_way_out() -> None:
 
 
 def test_who_is_not_ready_in_time_is_named_with_the_reason(
-    entry: NodeEntry, node: FakeNode, begin: Begin
+    entry: NodeEntry, node: FakeNode, begin: Begin, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(processes, "QUERY_TIMEOUT_S", DEADLINE_S)
     begin(PATIENT)
     wait_ready([entry], DEADLINE_S)
     node.documents["/readyz"] = NOT_READY
+    # Each reading advances this clock by a second, so the node is queried before the deadline.
+    clock = SimpleNamespace(monotonic=count().__next__, sleep=time.sleep)
+    monkeypatch.setattr(processes, "time", clock)
     with pytest.raises(Unreachable, match=r"com-3: .*peers: 1"):
-        wait_ready([entry], 0.3)
+        wait_ready([entry], 3)

@@ -1,4 +1,4 @@
-"""Small networks on loopback for tests: real sockets, real TLS, short deadlines."""
+"""Small networks on loopback for tests: real sockets, real TLS, frequent retries."""
 
 from __future__ import annotations
 
@@ -20,17 +20,22 @@ from p2p.network import Network
 from p2p.peers import Peer, PeerConfig
 from p2p.protocol import FRAME_BYTES_MAX, FrameParser, Limits, frame_of
 from tests.unit.p2p.certificates import Authority, Files
-from tests.unit.waiting import DEADLINE_S, until
+from tests.unit.waiting import DEADLINE_S, NEVER_S, until
 
 GENESIS = Digest(b"\x11" * 32)
 FAST = Limits(
+    dial_s=NEVER_S,
+    tls_handshake_s=NEVER_S,
+    hello_s=NEVER_S,
+    write_stall_s=NEVER_S,
     tls_close_s=0.5,
     heartbeat_s=0.1,
     backoff_first_s=0.02,
     backoff_max_s=0.1,
     backoff_refused_s=0.2,
-    silent_heartbeats=10,
+    silent_heartbeats=10_000,
 )
+"""Limits under which no connection times out. A test of a timeout shortens only that one."""
 
 
 class Recorder:

@@ -22,7 +22,7 @@ from p2p.peers import PeerConfig
 from p2p.protocol import encode_frame
 from tests.unit.p2p.certificates import DAY, Authority, Files
 from tests.unit.p2p.conftest import Lab, at, hello_of, listed
-from tests.unit.waiting import until
+from tests.unit.waiting import DEADLINE_S, until
 
 MINUTE = timedelta(minutes=1)
 
@@ -138,7 +138,7 @@ async def test_a_tls_handshake_without_an_end_is_closed_at_the_deadline(
         writer.write(bytes([byte]))
         await asyncio.wait([ended], timeout=0.02)
     with contextlib.suppress(ConnectionError):
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             assert await ended == b""
     writer.close()
     await until(lambda: node.refused("tls_handshake_timeout") == 1)
@@ -164,7 +164,7 @@ async def test_a_peer_that_never_completes_its_hello_is_closed_at_the_deadline(l
 
 async def test_a_flood_of_stalled_handshakes_does_not_keep_an_honest_peer_out(lab: Lab) -> None:
     """300 silent sockets; the newest handshake always finds room, the table stays bounded."""
-    lab.limit(tls_handshake_s=30.0, handshakes_max=32)
+    lab.limit(handshakes_max=32)
     one, two = lab.issue("one"), lab.issue("two")
     node = lab.start(one, [listed(two)])
     for _ in range(300):

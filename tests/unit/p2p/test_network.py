@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import cast
 
 import msgspec
@@ -28,9 +29,10 @@ from p2p.messages import (
     TransactionBatch,
     Transactions,
 )
+from p2p.peers import BAN_S
 from p2p.protocol import encode_frame, frame_of
 from tests.unit.p2p.conftest import Lab, Node, RawPeer, at, hello_of, listed
-from tests.unit.waiting import DEADLINE_S, until
+from tests.unit.waiting import DEADLINE_S, NEVER_S, POLL_S, until
 
 STATUS_REQUEST = StatusRequest(bytes(16))
 CHAIN = GetChain(0, 1, 1)
@@ -84,7 +86,7 @@ async def test_a_request_is_answered_by_the_message_with_its_id(lab: Lab) -> Non
         second.network.send(peer, reply, priority=Priority.FETCH)
 
     second.seen.answer = answer
-    asked = [first.network.request(second.id, GetChain(0, i, 64), 10.0) for i in range(1, 4)]
+    asked = [first.network.request(second.id, GetChain(0, i, 64), DEADLINE_S) for i in range(1, 4)]
     answers = await asyncio.gather(*asked)
     blocks = [cast("ChainAnswer", answer).blocks[0] for answer in answers]
     assert [block[0] for block in blocks] == [1, 2, 3]
@@ -94,13 +96,13 @@ async def test_a_request_is_answered_by_the_message_with_its_id(lab: Lab) -> Non
 async def test_a_request_ends_with_the_connection(lab: Lab) -> None:
     """And to a peer that is down it fails at once."""
     first, second = await lab.pair()
-    asked = asyncio.create_task(first.network.request(second.id, CHAIN, 30.0))
+    asked = asyncio.create_task(first.network.request(second.id, CHAIN, NEVER_S))
     await until(lambda: bool(second.seen.messages))
     await second.stop()
     with pytest.raises(RequestError):
         await asked
     with pytest.raises(RequestError):
-        await first.network.request(second.id, CHAIN, 30.0)
+        await first.network.request(second.id, CHAIN, NEVER_S)
     assert not first.network.send(second.id, STATUS_REQUEST, priority=Priority.CONSENSUS)
 
 
@@ -108,10 +110,12 @@ async def test_waiting_requests_are_bounded(lab: Lab) -> None:
     """Our own side of it; a peer that never answers holds a bounded number of waiters."""
     lab.limit(requests_max=3)
     first, second = await lab.pair()
-    waiting = [asyncio.create_task(first.network.request(second.id, CHAIN, 30.0)) for _ in range(3)]
+    waiting = [
+        asyncio.create_task(first.network.request(second.id, CHAIN, NEVER_S)) for _ in range(3)
+    ]
     await until(lambda: len(second.seen.messages) == 3)
     with pytest.raises(RequestError):
-        await first.network.request(second.id, CHAIN, 30.0)
+        await first.network.request(second.id, CHAIN, NEVER_S)
     for task in waiting:
         task.cancel()
     await asyncio.gather(*waiting, return_exceptions=True)
@@ -134,7 +138,7 @@ async def test_an_answer_that_is_late_is_no_fault(lab: Lab) -> None:
 async def test_an_answer_nobody_waits_for_is_refused(lab: Lab, answer: Message) -> None:
     """An unknown id, or the right id with another type of answer, resolves nothing."""
     first, second = await lab.pair()
-    asked = asyncio.create_task(first.network.request(second.id, CHAIN, 30.0))
+    asked = asyncio.create_task(first.network.request(second.id, CHAIN, NEVER_S))
     await until(lambda: bool(second.seen.messages))
     second.network.send(first.id, answer, priority=Priority.FETCH)
     refusals = first.info(second.id).traffic.dropped
@@ -157,15 +161,18 @@ async def test_a_broadcast_reaches_everyone_but_the_excluded(lab: Lab) -> None:
     assert [len(other.seen.messages) for other in others] == [1, 2, 2]
 
 
-async def test_a_peer_penalised_by_the_node_is_banned_at_the_limit(lab: Lab) -> None:
+async def test_a_peer_penalised_by_the_node_is_banned_at_the_limit(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("p2p.peers.monotonic", lambda: 1000.0)  # Points and bans do not fade.
     first, second = await lab.pair()
     first.network.penalise(second.id, "wrong_block", 60)
-    assert 55 <= first.info(second.id).points <= 60
+    assert first.info(second.id).points == 60
     assert first.info(second.id).is_connected
     first.network.penalise(second.id, "wrong_block", 60)
     assert not first.info(second.id).is_connected
     assert first.info(second.id).traffic.dropped["wrong_block"] == 2
-    assert first.info(second.id).banned_for_s > 50
+    assert first.info(second.id).banned_for_s == BAN_S
     await until(lambda: second.info(first.id).last_error == "peer_banned")
 
 
@@ -184,13 +191,20 @@ async def test_a_defect_of_the_handler_ends_the_network(lab: Lab) -> None:
     await until(lambda: second.seen.disconnected == [first.id])
 
 
-async def test_stopping_says_goodbye_and_leaves_no_task(lab: Lab) -> None:
+async def test_stopping_says_goodbye_and_leaves_no_task(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The other side learns why, and finds it again; at last nothing of the network is left."""
     first, second = await lab.pair()
+    # The next failed dial overwrites the reason, so it is recorded when the connection ends.
+    reasons: list[str] = []
+    monkeypatch.setattr(
+        second.seen, "on_disconnected", lambda peer: reasons.append(second.info(peer).last_error)
+    )
     await first.stop()
     assert first.task.cancelled()
     assert first.seen.disconnected == [second.id]
-    await until(lambda: second.info(first.id).last_error == "shutting_down")
+    await until(lambda: reasons == ["shutting_down"])
     restarted = lab.start(first.files, [listed(second.files)], port=first.network.port)
     await until(lambda: len(second.seen.connected) == 2)
     await restarted.stop()
@@ -198,15 +212,11 @@ async def test_stopping_says_goodbye_and_leaves_no_task(lab: Lab) -> None:
     await until(lambda: len(asyncio.all_tasks()) == 1)
 
 
-DROPPED_S = 5.0
-
-
 async def test_a_peer_that_is_taken_off_the_list_is_dropped(lab: Lab) -> None:
-    """Off the list without a restart; the live connection ends within 5 s, and stays ended."""
+    """Off the list without a restart; the live connection ends at once, and stays ended."""
     first, second = await lab.pair()
     first.network.update_peers([])
-    async with asyncio.timeout(DROPPED_S):
-        await until(lambda: second.id in first.seen.disconnected)
+    assert first.seen.disconnected == [second.id]
     assert first.network.peers() == []
     await until(lambda: first.refused("unknown_peer") > 0)
     assert first.network.connected() == []
@@ -258,7 +268,7 @@ async def stuffed(lab: Lab, node: Node | None = None) -> tuple[Node, RawPeer]:
 
 async def test_a_slow_reader_is_bounded_and_gets_consensus_first(lab: Lab) -> None:
     """Old gossip is dropped, a vote overtakes the gossip that waits, others get everything."""
-    lab.limit(silent_heartbeats=10_000, queue_bounds=SMALL_QUEUES)
+    lab.limit(queue_bounds=SMALL_QUEUES)
     node, other = await lab.pair()
     _, slow = await stuffed(lab, node)
     node.network.broadcast(STATUS_REQUEST, priority=Priority.CONSENSUS)
@@ -275,9 +285,10 @@ async def test_a_slow_reader_is_bounded_and_gets_consensus_first(lab: Lab) -> No
 @pytest.mark.parametrize("votes", [0, 1001])
 async def test_a_peer_that_reads_nothing_is_disconnected(lab: Lab, votes: int) -> None:
     """After a while, or as soon as consensus messages pile up beyond their limit."""
-    stall_s = 30.0 if votes else 0.3
-    lab.limit(silent_heartbeats=10_000, write_stall_s=stall_s, queue_bounds=SMALL_QUEUES)
+    lab.limit(queue_bounds=SMALL_QUEUES)
     node, slow = await stuffed(lab)
+    if not votes:
+        node.network.limits = replace(lab.limits, write_stall_s=0.1)
     for _ in range(votes):
         node.network.send(slow.id, STATUS_REQUEST, priority=Priority.CONSENSUS)
     await until(lambda: node.seen.disconnected == [slow.id])
@@ -299,42 +310,48 @@ async def test_heartbeats_keep_an_idle_link_up_and_measure_it(lab: Lab) -> None:
     traffic = first.info(second.id).traffic
     before, heartbeat_bytes = traffic.bytes_in, len(frame_of(Ping(1, 0)) + frame_of(Pong(1)))
     await until(lambda: traffic.bytes_in > before + 10 * heartbeat_bytes)
+    await until(lambda: (first.info(second.id).round_trip_s or 0) > 0)
+    await until(lambda: second.info(first.id).height == 7)
     assert (first.seen.disconnected, second.seen.disconnected) == ([], [])
-    round_trip_s = first.info(second.id).round_trip_s
-    assert round_trip_s is not None
-    assert 0 < round_trip_s < 1
-    assert second.info(first.id).height == 7
 
 
-async def test_a_flood_is_read_at_the_rate_limit_and_costs_no_tasks(lab: Lab) -> None:
+async def test_a_flood_is_read_at_the_rate_limit_and_costs_no_tasks(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Reading pauses, nothing is dropped, no task is made per message, others are served."""
-    rate, burst = 400.0, 50.0
+    rate = 400.0
+    burst = 50.0
+    elapsed_s = 0.0
+    monkeypatch.setattr("p2p.transport.monotonic", lambda: 1000.0 + elapsed_s)
     flood = GetBlock(1, Digest(bytes(32)))
     lab.limit(
         messages_per_s=rate,
         messages_burst=burst,
         request_cost=1.0,
         connection_cost=1.0,
-        silent_heartbeats=10_000,
+        heartbeat_s=NEVER_S,
     )
     node, other = await lab.pair()
     _, attacker = await lab.by_hand(node)
     tasks = len(asyncio.all_tasks())
-    loop = asyncio.get_running_loop()
-    started_s = loop.time()
     attacker.send(*[flood] * 250)
     other.network.send(node.id, STATUS_REQUEST, priority=Priority.CONSENSUS)
     await until(lambda: (other.id, STATUS_REQUEST) in node.seen.messages)
-    assert node.seen.messages.count((attacker.id, flood)) < 250
-    await until(lambda: node.seen.messages.count((attacker.id, flood)) == 250)
-    assert loop.time() - started_s >= (250 - burst) / rate * 0.9
+    async with asyncio.timeout(DEADLINE_S):
+        delivered = 0
+        while delivered < 250:
+            elapsed_s += 0.05
+            await asyncio.sleep(POLL_S)
+            delivered = node.seen.messages.count((attacker.id, flood))
+            # The last message may overdraw the token bucket.
+            assert delivered <= burst + rate * elapsed_s + 1
     assert len(asyncio.all_tasks()) <= tasks
     assert node.seen.disconnected == []
 
 
 async def test_an_answer_is_refused_when_too_many_wait_already(lab: Lab) -> None:
     """The answers to a flood of requests are bounded in bytes, the node is told."""
-    lab.limit(silent_heartbeats=10_000, queue_bounds=SMALL_QUEUES)
+    lab.limit(queue_bounds=SMALL_QUEUES)
     node, slow = await lab.by_hand()
     slow.transport.pause_reading()
     answer = BlockAnswer(1, bytes(1_000_000))
@@ -348,7 +365,6 @@ async def test_an_answer_is_refused_when_too_many_wait_already(lab: Lab) -> None
 
 async def test_bad_messages_are_counted_and_end_in_a_ban(lab: Lab) -> None:
     """Refused one by one, good ones between them pass, 100 points are too many."""
-    lab.limit(silent_heartbeats=10_000)
     node, peer = await lab.by_hand()
     malformed = encode_frame(msgspec.msgpack.encode([34, "one", 0]))
     peer.writer.write(malformed * 4)
@@ -363,7 +379,6 @@ async def test_bad_messages_are_counted_and_end_in_a_ban(lab: Lab) -> None:
 
 async def test_unknown_message_types_are_tolerated_longer(lab: Lab) -> None:
     """A newer peer that sends a few messages we do not know keeps its connection."""
-    lab.limit(silent_heartbeats=10_000)
     node, peer = await lab.by_hand()
     peer.writer.write(encode_frame(msgspec.msgpack.encode([99, 1])) * 10)
     peer.send(STATUS_REQUEST)

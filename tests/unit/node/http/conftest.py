@@ -21,10 +21,9 @@ from node.http import server
 from node.node import Node
 from tests.cluster.api import Answer, Api
 from tests.cluster.cluster import free_port
-from tests.unit.waiting import wait_until
+from tests.unit.waiting import DEADLINE_S, wait_until
 from tests.world.node import in_a_thread
 
-ANSWER_S = 10.0
 JSON = {"Content_Type": "application/json"}
 
 
@@ -46,7 +45,7 @@ class Served:
 
     def submit(self, wire: bytes) -> Any:
         """Hand in a transaction and wait until it is final."""
-        answer = self.post("/v1/transactions?wait=finalized", {"tx": wire.hex()})
+        answer = self.post("/v1/transactions?wait=finalized&timeout=30", {"tx": wire.hex()})
         assert answer.status == 200, answer.body
         return answer.document
 
@@ -56,7 +55,7 @@ class Served:
 
     def connect(self, sent: bytes = b"") -> socket.socket:
         """Open a raw connection, for what no HTTP client would send."""
-        connection = socket.create_connection((self.api.host, self.api.port), ANSWER_S)
+        connection = socket.create_connection((self.api.host, self.api.port), DEADLINE_S)
         connection.sendall(sent)
         return connection
 

@@ -12,13 +12,14 @@ from pathlib import Path
 from unittest.mock import MagicMock
 
 import pytest
+from aiohttp import web
 from msgspec.structs import replace
 
 from node.http import server
 from node.intake import SubmitResult
 from tests.cluster.cluster import free_port
 from tests.unit.node.http.conftest import Served
-from tests.unit.waiting import wait_until
+from tests.unit.waiting import NEVER_S, wait_until
 
 GET = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n"
 
@@ -27,6 +28,14 @@ def refused(served: Served, reason: str) -> float:
     """Return how often the node has refused or cut a connection for a reason."""
     name = "mbi_http_refused_total"
     return served.node.metrics.registry.get_sample_value(name, {"reason": reason}) or 0.0
+
+
+def accepted_connection(served: Served) -> socket.socket:
+    """Return a connection that the node has accepted, so its first timeout is already running."""
+    connection = served.connect()
+    # The node accepts connections in order, so a response on a later one proves it.
+    assert b"200 OK" in served.exchange(GET + b"Connection: close\r\n\r\n")
+    return connection
 
 
 @pytest.mark.parametrize(
@@ -67,12 +76,15 @@ def test_explorer_serves_no_file_from_elsewhere(served: Served, tmp_path: Path) 
 
 @pytest.mark.parametrize("sent", [b"", b"GET /heal", GET])
 def test_slow_head_is_cut(served: Served, monkeypatch: pytest.MonkeyPatch, sent: bytes) -> None:
-    monkeypatch.setattr(server, "SILENCE_S", 0.2)
-    assert served.exchange(sent) == b""
-    with served.connect(GET + b"\r\n") as connection:  # nor does a first request help the second
+    with accepted_connection(served) as connection:
+        monkeypatch.setattr(server, "SILENCE_S", 0.2)
+        assert served.exchange(sent) == b""
+        # A complete first request does not extend the time allowed for the second.
+        connection.sendall(GET + b"\r\n")
         assert b"200 OK" in connection.recv(65536)
-        connection.sendall(sent or b"G")
-        assert connection.recv(65536) == b""
+        with suppress(ConnectionError):
+            connection.sendall(sent or b"G")
+            assert connection.recv(65536) == b""
 
 
 def test_stalled_reader_is_cut(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -174,7 +186,7 @@ def test_plain_posts_get_the_answers_of_all_others(
 
     ordinary = answers(b"Via: a proxy\r\n")
     assert [answer[:3] for answer in ordinary] == ["422", "202", "200", "400"]
-    monkeypatch.setattr(server, "PLAIN_BODY_S", 10)
+    monkeypatch.setattr(server, "PLAIN_BODY_S", NEVER_S)
     monkeypatch.delattr("aiohttp.web.RequestHandler")  # no new connection can go there
     assert answers(b"") == ordinary
 
@@ -211,7 +223,7 @@ def test_what_comes_before_the_answer_to_a_post_is_answered_after_it(
     last = GET + b"Connection: close\r\n\r\n"
     at_once = served.exchange(post(b"x") + last)
     monkeypatch.setattr("node.intake.BACKLOG_MAX", 0)  # the post waits for room
-    monkeypatch.setattr("node.intake.HOLD_S_MAX", 10)
+    monkeypatch.setattr("node.intake.HOLD_S_MAX", NEVER_S)
     with served.connect() as connection, connection.makefile("rb") as answers:
         for part in (b"", post(b"x"), last[:9], last[9:]):
             connection.sendall(part)
@@ -222,8 +234,12 @@ def test_what_comes_before_the_answer_to_a_post_is_answered_after_it(
 
 
 def test_silence_after_a_plain_post_is_cut(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "SILENCE_S", 0.5)
-    assert served.exchange(post(b"x")).startswith(b"HTTP/1.1 400 ")
+    monkeypatch.setattr(server, "SILENCE_S", NEVER_S)
+    with accepted_connection(served) as connection:
+        monkeypatch.setattr(server, "SILENCE_S", 0.1)
+        connection.sendall(post(b"x"))
+        assert answer_on(connection).startswith("400 ")
+        assert connection.recv(65536) == b""
 
 
 @pytest.mark.parametrize("header", [b"", b"Via: a proxy\r\n"])
@@ -260,6 +276,7 @@ async def test_a_post_that_is_under_way_is_answered_before_the_server_ends(
             with suppress(ConnectionRefusedError):
                 return await asyncio.open_connection(http.host, http.port)
 
+    monkeypatch.setattr(server, "STOP_S", NEVER_S)
     home = served.node.home
     http = replace(home.config.http, port=free_port(1))
     monkeypatch.setattr(home, "config", replace(home.config, http=http))
@@ -279,8 +296,13 @@ def test_name_that_is_no_text_is_refused(served: Served, header: str) -> None:
     assert served.api.request("GET", "/healthz", None, **{header: "\xff"}).status == 403
 
 
-async def test_long_poll_holds_up_the_end_only_once(served: Served) -> None:
-    """It took four of the five seconds, and only then does the rest of a node begin to stop."""
+async def test_long_poll_holds_up_the_end_only_once(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Aiohttp waits twice for a request at shutdown; both waits together must fit in STOP_S."""
+    monkeypatch.setattr(server, "STOP_S", 0.2)
+    make_runner = MagicMock(wraps=web.AppRunner)
+    monkeypatch.setattr(web, "AppRunner", make_runner)
     asked, port = asyncio.Event(), free_port(1)
 
     async def for_ever(_height: int) -> None:
@@ -296,8 +318,9 @@ async def test_long_poll_holds_up_the_end_only_once(served: Served) -> None:
         client.sendall(GET.replace(b"healthz", b"v1/blocks/9/ids?timeout=30") + b"\r\n")
         await asked.wait()
         serving.cancel()
-        await asyncio.wait([serving], timeout=1.9 * server.STOP_S)
-        assert serving.done()
+        await asyncio.wait([serving])
+        assert await asyncio.to_thread(client.recv, 65536) == b"", "the poll was not cancelled"
+    assert 2 * make_runner.call_args.kwargs["shutdown_timeout"] <= server.STOP_S
 
 
 def is_listening(port: int) -> bool:

@@ -14,8 +14,8 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from node.http.routes import events
-from tests.unit.node.http.conftest import ANSWER_S, Served
-from tests.unit.waiting import wait_until
+from tests.unit.node.http.conftest import Served
+from tests.unit.waiting import DEADLINE_S, wait_until
 from tests.world.chain import Chain
 from tests.world.genesis import make_network
 from tests.world.node import node_over
@@ -26,7 +26,7 @@ Event = dict[str, Any]
 @contextmanager
 def stream(served: Served, query: str, **headers: str) -> Iterator[Iterator[Event]]:
     """Open a stream and yield its events: id, event, data."""
-    connection = http.client.HTTPConnection(served.api.host, served.api.port, ANSWER_S)
+    connection = http.client.HTTPConnection(served.api.host, served.api.port, DEADLINE_S)
     connection.request("GET", f"/v1/events?{query}", headers=headers)
     response = connection.getresponse()
     try:

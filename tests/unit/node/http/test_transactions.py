@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import threading
-import time
 from functools import partial
 from typing import Any
 from unittest.mock import patch
@@ -14,12 +13,13 @@ import pytest
 
 from ledger.crypto import SigningKey
 from ledger.errors import WeakPublicKey
+from ledger.json_codec import load_json
 from ledger.values import Digest, Height
 from node.http.routes import transactions
 from node.http.routes.transactions import BATCH_TRANSACTIONS_MAX, BODY_BYTES_MAX
 from node.mempool import Dropped
 from tests.unit.node.http.conftest import JSON, Served
-from tests.unit.waiting import until, wait_until
+from tests.unit.waiting import DEADLINE_S, until, wait_until
 from tests.world.operations import register
 
 MSGPACK = {"Content_Type": "application/msgpack"}
@@ -135,14 +135,18 @@ def test_batch_answers_each_item_in_order(served: Served) -> None:
     ids=["empty", "no list", "one too many", "half a million"],
 )
 def test_batch_is_counted_before_it_is_read(served: Served, body: bytes) -> None:
-    began = time.monotonic()
-    answer = served.api.request("POST", "/v1/transactions/batch", body, **JSON)
+    with patch.object(transactions, "load_json", wraps=load_json) as parse:
+        answer = served.api.request("POST", "/v1/transactions/batch", body, **JSON)
     assert answer.document["code"] == "invalid_body"
-    assert time.monotonic() - began < 5
+    has_too_many_items = body.count(b",") >= BATCH_TRANSACTIONS_MAX
+    assert parse.called is not has_too_many_items
 
 
-def test_faucet_makes_the_account_of_a_new_key(served: Served) -> None:
+def test_faucet_makes_the_account_of_a_new_key(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """One request and a program has money to try things out with; the next one only pays."""
+    monkeypatch.setattr(transactions, "GIVEN_S", DEADLINE_S)
     key = SigningKey(b"a newcomer".ljust(32)).public_key.hex()
     gifts = [served.post("/dev/faucet", {"public_key": key, "amount": "700"}) for _ in range(2)]
     assert [gift.document["outcome"]["status"] for gift in gifts] == ["finalized"] * 2
@@ -159,7 +163,7 @@ def test_faucet_refuses_what_it_does_not_understand(served: Served, body: Any) -
 def test_who_follows_the_chain_waits_for_the_next_block(served: Served) -> None:
     height = served.node.progress.height + 1
     assert served.api.request("GET", f"/v1/blocks/{height + 9}/ids?timeout=0.01").status == 404
-    question = b"GET /v1/blocks/%d/ids?timeout=10 HTTP/1.1\r\nHost: localhost\r\n\r\n" % height
+    question = b"GET /v1/blocks/%d/ids?timeout=30 HTTP/1.1\r\nHost: localhost\r\n\r\n" % height
     with served.connect(question) as connection:
         served.pay(1)
         assert connection.recv(65536).startswith(b"HTTP/1.1 200 ")
