@@ -33,7 +33,7 @@ from node.errors import ConfigError, FatalError
 from node.home import OpenHome
 from node.http.server import serve as serve_http
 from node.node import Node
-from storage.leveldb import compact_gently
+from storage.leveldb import lower_compaction_priority
 
 STOP_SECONDS_MAX: Final = 5.0
 """From the signal to the end of the process."""
@@ -66,7 +66,7 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
     # A core dump would contain the validator key.
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     self_test()
-    compact_gently()
+    lower_compaction_priority()
     _ask_for_long_time_slices()
     _keep_large_pieces_out_of_the_heap()
     if not IS_NATIVE:

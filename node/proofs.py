@@ -63,7 +63,7 @@ class Prover:
         The first certified header that covers its block makes the smallest file; ``newest`` takes
         the last one, so that the file passes through all checkpoints up to now.
         """
-        location = self._chain.transaction(transaction_id)
+        location = self._chain.locate_transaction(transaction_id)
         if location is None:
             return None
         covering = self._covering(location.height, newest=newest)

@@ -22,7 +22,7 @@ POINTS: Final = {
     "malformed_message": 20,
     "non_canonical_encoding": 20,
     "unknown_message": 5,
-    "unsolicited_answer": 1,
+    "unsolicited_response": 1,
 }
 """What a fault costs a peer, by code; others cost nothing. All are explained in
 ``docs/protocol.md``, Faults, scores and bans."""

@@ -21,11 +21,11 @@ from ledger.values import PublicKey
 from p2p.errors import ChannelError, PeerLeft, RequestError
 from p2p.messages import (
     PROTOCOL_VERSION,
-    Answer,
     Hello,
     Message,
     Priority,
     Request,
+    Response,
     TransactionBatch,
 )
 from p2p.peers import REFUSED_FOR_GOOD, Peer, PeerConfig
@@ -224,9 +224,9 @@ class Network:
             now_s = monotonic()
             delay_s = max(0, self._batched_s + BATCH_SPACING_S - now_s)
             loop = asyncio.get_running_loop()
-            self._batch_timer = loop.call_later(delay_s, self.guard, self.send_batches)
+            self._batch_timer = loop.call_later(delay_s, self.guard, self.flush_gossip)
 
-    async def request(self, peer_id: PeerId, message: Request, timeout_s: float) -> Answer:
+    async def request(self, peer_id: PeerId, message: Request, timeout_s: float) -> Response:
         """Send a request under a fresh id and return its answer; the id in ``message`` is ignored.
 
         Raises:
@@ -237,7 +237,7 @@ class Network:
             raise RequestError(f"{peer_id.hex()} is not connected")
         return await peer.ask(message, timeout_s)
 
-    def penalise(self, peer_id: PeerId, reason: str, points: int) -> None:
+    def penalize(self, peer_id: PeerId, reason: str, points: int) -> None:
         """Charge a peer for a fault; at the limit it is banned for a while."""
         peer = self._peers.get(peer_id)
         if peer is None:
@@ -307,7 +307,7 @@ class Network:
             MessageError: nobody ever asked for this answer. One that is late is no fault.
         """
         peer = cast("Peer", channel.peer)
-        if isinstance(message, Answer):
+        if isinstance(message, Response):
             peer.take_answer(message)
         else:
             self._handler.on_message(peer.peer_id, message)
@@ -315,7 +315,7 @@ class Network:
     def refuse(self, channel: Channel, error: ChannelError) -> None:
         """Charge a peer for what it sent."""
         if channel.peer is not None and error.points:
-            self.penalise(channel.peer.peer_id, error.code, error.points)
+            self.penalize(channel.peer.peer_id, error.code, error.points)
 
     def forget(self, channel: Channel, error: ChannelError) -> None:
         """Take note that a channel is closed, and tell the node if it was the one that counted."""
@@ -352,7 +352,7 @@ class Network:
             if peer.channel is not None:
                 peer.channel.send(frame, priority)
 
-    def send_batches(self) -> None:
+    def flush_gossip(self) -> None:
         """Send now what waits for company."""
         if self._batch_timer is None:
             return

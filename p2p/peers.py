@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from p2p.errors import ChannelError, MessageError, RequestError
-from p2p.messages import ANSWER_OF, REQUEST_ID_MAX, Answer, Priority, Request
+from p2p.messages import REQUEST_ID_MAX, RESPONSE_TYPES, Priority, Request, Response
 from p2p.protocol import Limits, TokenBucket, Traffic, frame_of
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ class Peer:
         self._banned_until_s = 0.0
         self._request_id = 0
         """Of the last request."""
-        self._waiting: dict[int, tuple[type[Answer], asyncio.Future[Answer | None]]] = {}
+        self._waiting: dict[int, tuple[type[Response], asyncio.Future[Response | None]]] = {}
         """Requests without an answer."""
         self.dialling: asyncio.Task[None] | None = None
         self.last_error = ""
@@ -162,13 +162,13 @@ class Peer:
         self._banned_until_s = now_s + BAN_S
         return True
 
-    async def ask(self, message: Request, timeout_s: float) -> Answer:
+    async def ask(self, message: Request, timeout_s: float) -> Response:
         """Send a request under a fresh id and return its answer; raises RequestError."""
         if len(self._waiting) >= self._requests_max:
             raise RequestError(f"{len(self._waiting)} requests wait for this peer already")
         self._request_id = request_id = self._request_id % REQUEST_ID_MAX + 1
-        future: asyncio.Future[Answer | None] = asyncio.get_running_loop().create_future()
-        self._waiting[request_id] = ANSWER_OF[type(message)], future
+        future: asyncio.Future[Response | None] = asyncio.get_running_loop().create_future()
+        self._waiting[request_id] = RESPONSE_TYPES[type(message)], future
         numbered = msgspec.structs.replace(message, request_id=request_id)
         try:
             # Requests are small and somebody waits, so they do not queue behind answers.
@@ -184,7 +184,7 @@ class Peer:
             raise RequestError(f"the connection ended: {self.last_error}")
         return answer
 
-    def take_answer(self, answer: Answer) -> None:
+    def take_answer(self, answer: Response) -> None:
         """Hand an answer to whoever waits for it; one that is late is no fault.
 
         Raises:
@@ -194,6 +194,6 @@ class Peer:
         if answer.request_id > self._request_id or type(answer) is not expected:
             kind = type(answer).__name__
             detail = f"nobody asked for this {kind}, number {answer.request_id}"
-            raise MessageError("unsolicited_answer", detail)
+            raise MessageError("unsolicited_response", detail)
         if future is not None and not future.done():
             future.set_result(answer)

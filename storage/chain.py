@@ -31,12 +31,12 @@ from storage.schema import (
     EVIDENCE,
     EXECUTED,
     HEAD_KEY,
-    HISTORY_PAGE,
+    HISTORY_PAGE_PREFIX,
     INDEX,
     RECEIPTS,
     SCHEDULES,
     STATE,
-    TRANSACTION,
+    TRANSACTION_PREFIX,
     ExecutedBlock,
     Location,
     Table,
@@ -168,7 +168,7 @@ class ChainStore:
                 raise self._corrupt(f"block {executed.block_hash.hex()}", "its body is missing")
             yield block
 
-    def unfinished(self) -> list[Block]:
+    def unexecuted_blocks(self) -> list[Block]:
         """Return every whole block stored above the head, in order of heights."""
         above = BLOCKS.scan(self._store, encode_height(self.head().height + 1))
         return [self._checked(block, _split(key)[1]) for key, block in above]
@@ -183,9 +183,9 @@ class ChainStore:
             return decode_height(key), certificate
         return None
 
-    def transaction(self, transaction_id: Digest) -> Location | None:
+    def locate_transaction(self, transaction_id: Digest) -> Location | None:
         """Return where a final transaction is; None if it is in no executed block."""
-        data = self._store.get(TRANSACTION + transaction_id)
+        data = self._store.get(TRANSACTION_PREFIX + transaction_id)
         return None if data is None else decode_location(data)
 
     def receipts(self, height: int) -> list[Receipt]:
@@ -269,7 +269,7 @@ class ChainStore:
         RECEIPTS.put(batch, at, outcome.receipts)
         put = batch.put
         for receipt, index in zip(outcome.receipts, INDEX, strict=False):
-            put(TRANSACTION + receipt.transaction_id, at + index)
+            put(TRANSACTION_PREFIX + receipt.transaction_id, at + index)
         topics = self._topics()
         topics.add(height, block.transactions, outcome.receipts)
         topics.flush(batch, height)
@@ -359,7 +359,7 @@ class StateStore:
 
     def history_page(self, key: bytes) -> bytes | None:
         """Return a page of the tree over the executed blocks."""
-        return self._store.get(HISTORY_PAGE + key)
+        return self._store.get(HISTORY_PAGE_PREFIX + key)
 
 
 def put_state(batch: Batch, outcome: BlockOutcome) -> None:
@@ -368,7 +368,7 @@ def put_state(batch: Batch, outcome: BlockOutcome) -> None:
     for key, record in outcome.state_writes:
         put(prefix + key, encode(record))
     for key, page in outcome.history_writes:
-        put(HISTORY_PAGE + key, page)
+        put(HISTORY_PAGE_PREFIX + key, page)
     put_parts(batch, outcome)
 
 

@@ -200,7 +200,7 @@ class LevelDBStore(KeyValueStore):
         return "table " + " or ".join(names) if names else "a table file"
 
 
-def compact_gently() -> None:
+def lower_compaction_priority() -> None:
     """Start the library's one background thread with a low priority; call before any store opens.
 
     It inherits that of the thread which first gives it work. Without a directory for temporary

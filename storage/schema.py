@@ -184,11 +184,11 @@ SCHEDULES: Final = Table[tuple[Validator, ...]](b"u", tuple[Validator, ...], "sc
 EVIDENCE: Final = Table[tuple[Vote, Vote]](b"d", tuple[Vote, Vote], "evidence")
 
 BLOCK_HEIGHT: Final = b"n"
-TRANSACTION: Final = b"t"
+TRANSACTION_PREFIX: Final = b"t"
 TOPIC: Final = b"x"
-PART: Final = b"a"
+RELATION_PREFIX: Final = b"a"
 ACCOUNT_TOPIC: Final = TOPIC + bytes((1, ADDRESS_BYTES))
-HISTORY_PAGE: Final = b"p"
+HISTORY_PAGE_PREFIX: Final = b"p"
 
 INDEX: Final = tuple(index.to_bytes(2, "big") for index in range(BLOCK_TRANSACTIONS_MAX))
 """Encoding of each position in a block: a table is four times as fast as converting."""

@@ -24,8 +24,8 @@ from ledger.block import Block
 from ledger.validators import Vote
 from ledger.values import encode
 from p2p.messages import (
-    BlockAnswer,
-    ChainAnswer,
+    BlockResponse,
+    ChainResponse,
     Message,
     TransactionBatch,
     Transactions,
@@ -59,7 +59,7 @@ class Withholder(EngineActor):
     """Sends proposals, votes and answers to some nodes only, others in each view."""
 
     def filter(self, target: int, message: Message) -> Message | None:
-        if isinstance(message, BlockAnswer | TransactionBatch | CertificateMessage):
+        if isinstance(message, BlockResponse | TransactionBatch | CertificateMessage):
             return self._some(message, 0.3)
         if isinstance(message, Proposal | Vote):
             return self._some(message, 0.5)
@@ -93,7 +93,7 @@ class FalseServer(EngineActor):
     """Votes by the rules, but serves blocks, chains and transactions falsely or not at all."""
 
     def filter(self, target: int, message: Message) -> Message | None:
-        if not isinstance(message, BlockAnswer | ChainAnswer | Transactions):
+        if not isinstance(message, BlockResponse | ChainResponse | Transactions):
             return message
         self.world.count("false answer")
         return distort(message, self.random) if self.random.random() < 0.8 else None

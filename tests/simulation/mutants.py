@@ -32,7 +32,7 @@ from ledger.values import ZERO_DIGEST, Digest, StrictDecoder, View
 from node import blocks, fetching
 from node.blocks import Blocks, is_payload_of
 from node.fetching import BadAnswer, Want, WholeBlock
-from p2p.messages import BLOCK_WIRE_BYTES_MAX, Answer
+from p2p.messages import BLOCK_WIRE_BYTES_MAX, Response
 from storage.chain import ChainStore
 from tests.simulation import process
 from tests.simulation import test_scenarios as stories
@@ -173,7 +173,7 @@ def believe_body(chain_id: Digest, data: bytes) -> WholeBlock:
 take_answer = Want.answered
 
 
-def blame_silence(self: Want, peer: PeerId, answer: Answer | None, now_ms: int) -> Any:
+def blame_silence(self: Want, peer: PeerId, answer: Response | None, now_ms: int) -> Any:
     """Who does not have a block, or whose answer was lost, is penalised."""
     if answer is None and not self.is_over:
         self.refuse(peer, BadAnswer("none"), now_ms)

@@ -29,7 +29,7 @@ from ledger.transaction import wire_hash
 from ledger.validators import NULL_VALUE, Value, Vote, VoteKind, vote_signing_bytes
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, View, encode
 from p2p.messages import (
-    BlockAnswer,
+    BlockResponse,
     GetBlock,
     GetTransactions,
     Message,
@@ -320,7 +320,7 @@ class Puppet:
         elif isinstance(message, GetBlock):
             block = self.conspiracy.blocks.get(Digest(message.block_hash))
             data = None if block is None else encode(block)
-            self.send(source, BlockAnswer(message.request_id, data))
+            self.send(source, BlockResponse(message.request_id, data))
         elif isinstance(message, GetProposal):
             for proposal in self.conspiracy.proposals.get(message.view, []):
                 self.send(source, proposal)

@@ -303,7 +303,7 @@ async def transaction_proof(
 
     With `until=latest` it passes through every checkpoint up to now.
     """
-    if node.chain.transaction(id) is None:
+    if node.chain.locate_transaction(id) is None:
         raise NotFound("this transaction is not final, so there is nothing to prove")
     newest = until == "latest"
     return await _covered(node, lambda: node.prover.transaction(id, newest=newest))

@@ -56,8 +56,8 @@ from node.http.routing import (
     read_position,
 )
 from node.node import Node
-from storage.index import parts
-from storage.schema import TRANSACTION, Location, Topic
+from storage.index import related_ids
+from storage.schema import TRANSACTION_PREFIX, Location, Topic
 
 LOOKED_AT_MAX: Final = 1000
 """Transactions or accounts that one request goes through: some 0.1 s, in slices."""
@@ -121,7 +121,7 @@ def _balances(node: Node, address: Address, page: PageRequest, limit: int) -> li
 
 def _aside(node: Node, address: Address) -> list[Aside]:
     found = []
-    for id in islice(parts(node.home.store, Topic.account(address)), PAGE_ITEMS_MAX):
+    for id in islice(related_ids(node.home.store, Topic.account(address)), PAGE_ITEMS_MAX):
         terms = node.state.record(Settlement.key(id))
         assert isinstance(terms, Settlement)
         legs = [leg for leg in terms.legs if leg.giver == address and address not in terms.waiting]
@@ -314,7 +314,7 @@ class Holder(Party):
 async def holders(node: Node, id: str, page: PageRequest) -> Page[Holder]:
     """List who has how much of an asset, in the order of addresses."""
     topic, items = Topic.object(f"asset:{id}"), []
-    found = parts(node.home.store, topic, page.after, descending=page.order == "desc")
+    found = related_ids(node.home.store, topic, page.after, descending=page.order == "desc")
     for number, address in enumerate(map(Address, islice(found, LOOKED_AT_MAX)), 1):
         holding = node.state.holding(address, id)
         if holding is not None and holding.amount:
@@ -495,7 +495,7 @@ def _matches(node: Node, text: str) -> Iterator[tuple[str, str, str]]:
             if (address := format_address(Address(key[1:]))).startswith(text):
                 yield "Account", address, f"/account/{address}"
     if re.fullmatch("[0-9a-f]{6,64}", text):
-        low, high = (TRANSACTION + bytes.fromhex(text.ljust(64, digit)) for digit in "0f")
+        low, high = (TRANSACTION_PREFIX + bytes.fromhex(text.ljust(64, digit)) for digit in "0f")
         for key, _ in node.home.store.iterate(low, high + b"\0", limit=FOUND_MAX):
             yield "Transaction", key[1:].hex(), f"/tx/{key[1:].hex()}"
 

@@ -270,7 +270,7 @@ def _final(receipt: Receipt, at: Location) -> dict[str, Any]:
 
 def outcome_of(node: Node, id: Digest) -> Outcome:
     """Return what became of a transaction, cheaply."""
-    if (location := node.chain.transaction(id)) is not None:
+    if (location := node.chain.locate_transaction(id)) is not None:
         receipt = node.chain.receipt(location.height, location.index)
         if receipt is None:
             raise InvariantViolation("chain_index", f"height {location.height} lacks receipts")
@@ -476,7 +476,7 @@ async def pending_transactions(node: Node) -> dict[str, list[TransactionDetail]]
 @get("/v1/transactions/{id}")
 async def transaction(node: Node, id: Digest) -> TransactionDetail:
     """Return everything that this node knows about a transaction, also while it is pending."""
-    location, entry = node.chain.transaction(id), node.mempool.get_by_id(id)
+    location, entry = node.chain.locate_transaction(id), node.mempool.get_by_id(id)
     if location is None:
         return _waiting(node, entry) if entry else TransactionDetail.of(outcome_of(node, id))
     (found,) = final_transactions(node, location.height, [location.index])

@@ -32,12 +32,12 @@ from p2p import messages, protocol
 from p2p.errors import POINTS, MessageError
 from p2p.messages import (
     AGENT_CHARACTERS_MAX,
-    ANSWER_OF,
     BLOCK_WIRE_BYTES_MAX,
     CHAIN_BLOCKS_MAX,
     KNOWN_TAGS,
-    BlockAnswer,
-    ChainAnswer,
+    RESPONSE_TYPES,
+    BlockResponse,
+    ChainResponse,
     EvidenceMessage,
     GetBlock,
     GetChain,
@@ -75,10 +75,10 @@ EXAMPLES: list[Message] = [
     GetTransactions(2, DIGEST, (0, 7)),
     Transactions(2, (b"one",)),
     GetBlock(3, DIGEST),
-    BlockAnswer(3, b"block"),
-    BlockAnswer(3, None),
+    BlockResponse(3, b"block"),
+    BlockResponse(3, None),
     GetChain(4, 1, 64),
-    ChainAnswer(4, (b"one", b"two"), CERTIFICATE, 2),
+    ChainResponse(4, (b"one", b"two"), CERTIFICATE, 2),
     EvidenceMessage(VOTE, VOTE),
 ]
 ENCODINGS_HASH = "292a2d6b"
@@ -149,13 +149,13 @@ def test_tags_do_not_collide_and_leave_consensus_its_own() -> None:
     tags = [kind.__struct_config__.tag for kind in get_args(Message) if issubclass(kind, Struct)]
     assert len(tags) == len(set(tags)) == len(KNOWN_TAGS)
     ours = {Hello, Goodbye, Ping, Pong, TransactionBatch, EvidenceMessage}
-    ours |= {*ANSWER_OF, *ANSWER_OF.values()}
+    ours |= {*RESPONSE_TYPES, *RESPONSE_TYPES.values()}
     assert all((kind.__struct_config__.tag >= 32) == (kind in ours) for kind in get_args(Message))
 
 
 def test_every_request_has_its_own_answer() -> None:
-    assert set(ANSWER_OF) == set(get_args(Request))
-    assert len(set(ANSWER_OF.values())) == len(ANSWER_OF)
+    assert set(RESPONSE_TYPES) == set(get_args(Request))
+    assert len(set(RESPONSE_TYPES.values())) == len(RESPONSE_TYPES)
 
 
 @pytest.mark.parametrize(
@@ -255,7 +255,7 @@ def test_what_must_fit_into_a_frame_fits() -> None:
     largest = Certificate(
         VoteKind.FINALIZE, Epoch(0), View(2**40), NULL_VALUE, bytes(16), bytes(64 * 128)
     )
-    answer = ChainAnswer(1, (bytes(BLOCK_WIRE_BYTES_MAX),), largest, 2**40)
+    answer = ChainResponse(1, (bytes(BLOCK_WIRE_BYTES_MAX),), largest, 2**40)
     assert len(encode(answer)) <= FRAME_BYTES_MAX
     page = CertificateMessage((largest,) * 64)
     assert len(encode(page)) <= FRAME_BYTES_MAX

@@ -18,8 +18,8 @@ from ledger.values import Digest, Epoch, View
 from p2p.errors import RequestError
 from p2p.messages import (
     BLOCK_WIRE_BYTES_MAX,
-    BlockAnswer,
-    ChainAnswer,
+    BlockResponse,
+    ChainResponse,
     GetBlock,
     GetChain,
     Message,
@@ -82,13 +82,13 @@ async def test_a_request_is_answered_by_the_message_with_its_id(lab: Lab) -> Non
     def answer(peer: PeerId, message: Message) -> None:
         assert isinstance(message, GetChain)
         block = bytes([message.first]) * BLOCK_WIRE_BYTES_MAX
-        reply = ChainAnswer(message.request_id, (block,), LARGEST_CERTIFICATE, 9)
+        reply = ChainResponse(message.request_id, (block,), LARGEST_CERTIFICATE, 9)
         second.network.send(peer, reply, priority=Priority.FETCH)
 
     second.seen.answer = answer
     asked = [first.network.request(second.id, GetChain(0, i, 64), DEADLINE_S) for i in range(1, 4)]
     answers = await asyncio.gather(*asked)
-    blocks = [cast("ChainAnswer", answer).blocks[0] for answer in answers]
+    blocks = [cast("ChainResponse", answer).blocks[0] for answer in answers]
     assert [block[0] for block in blocks] == [1, 2, 3]
     assert first.seen.messages == []
 
@@ -128,13 +128,13 @@ async def test_an_answer_that_is_late_is_no_fault(lab: Lab) -> None:
     first, second = await lab.pair()
     with pytest.raises(RequestError):
         await first.network.request(second.id, CHAIN, 0.01)
-    second.network.send(first.id, ChainAnswer(1, (), None, 0), priority=Priority.FETCH)
+    second.network.send(first.id, ChainResponse(1, (), None, 0), priority=Priority.FETCH)
     second.network.gossip([b"later"])
     await until(lambda: bool(first.seen.messages))
     assert not first.info(second.id).traffic.dropped
 
 
-@pytest.mark.parametrize("answer", [BlockAnswer(4_000_000, None), Transactions(1, ())])
+@pytest.mark.parametrize("answer", [BlockResponse(4_000_000, None), Transactions(1, ())])
 async def test_an_answer_nobody_waits_for_is_refused(lab: Lab, answer: Message) -> None:
     """An unknown id, or the right id with another type of answer, resolves nothing."""
     first, second = await lab.pair()
@@ -142,7 +142,7 @@ async def test_an_answer_nobody_waits_for_is_refused(lab: Lab, answer: Message) 
     await until(lambda: bool(second.seen.messages))
     second.network.send(first.id, answer, priority=Priority.FETCH)
     refusals = first.info(second.id).traffic.dropped
-    await until(lambda: refusals["unsolicited_answer"] == 1)
+    await until(lambda: refusals["unsolicited_response"] == 1)
     assert not asked.done()
     assert first.seen.messages == []
     asked.cancel()
@@ -166,10 +166,10 @@ async def test_a_peer_penalised_by_the_node_is_banned_at_the_limit(
 ) -> None:
     monkeypatch.setattr("p2p.peers.monotonic", lambda: 1000.0)  # Points and bans do not fade.
     first, second = await lab.pair()
-    first.network.penalise(second.id, "wrong_block", 60)
+    first.network.penalize(second.id, "wrong_block", 60)
     assert first.info(second.id).points == 60
     assert first.info(second.id).is_connected
-    first.network.penalise(second.id, "wrong_block", 60)
+    first.network.penalize(second.id, "wrong_block", 60)
     assert not first.info(second.id).is_connected
     assert first.info(second.id).traffic.dropped["wrong_block"] == 2
     assert first.info(second.id).banned_for_s == BAN_S
@@ -354,7 +354,7 @@ async def test_an_answer_is_refused_when_too_many_wait_already(lab: Lab) -> None
     lab.limit(queue_bounds=SMALL_QUEUES)
     node, slow = await lab.by_hand()
     slow.transport.pause_reading()
-    answer = BlockAnswer(1, bytes(1_000_000))
+    answer = BlockResponse(1, bytes(1_000_000))
     accepted = 0
     while node.network.send(slow.id, answer, priority=Priority.FETCH):
         accepted += 1

@@ -55,7 +55,7 @@ def check_whole(store: KeyValueStore, world: Busy) -> int:
         assert chains.receipts(height) == receipts
         assert chains.transaction_ids(height) == [receipt.transaction_id for receipt in receipts]
         for index, receipt in enumerate(receipts):
-            assert chains.transaction(receipt.transaction_id) == Location(height, index)
+            assert chains.locate_transaction(receipt.transaction_id) == Location(height, index)
             assert chains.receipt(height, index) == receipt
     for later in (head + 1, 2**64 - 1, 2**64, 10**30):
         assert (chains.executed(later), chains.block(Height(later))) == (None, None)
@@ -64,7 +64,9 @@ def check_whole(store: KeyValueStore, world: Busy) -> int:
         assert chains.receipts(later) == []
         assert (chains.transaction_ids(later), chains.receipt(later, 0)) == ([], None)
     for step in world.steps[head + 1 :]:
-        assert all(chains.transaction(r.transaction_id) is None for r in step.outcome.receipts)
+        assert all(
+            chains.locate_transaction(r.transaction_id) is None for r in step.outcome.receipts
+        )
     history = [location for location in world.locations(TOPICS[0]) if location.height <= head]
     assert all_pages(chains, TOPICS[0], 1000) == history
     return head
@@ -73,7 +75,7 @@ def check_whole(store: KeyValueStore, world: Busy) -> int:
 def test_everything_about_a_block_is_found_after_a_restart_and_nothing_else() -> None:
     world = Busy(20)
     chains = world.chain
-    assert (check_whole(world.store, world), chains.unfinished()) == (20, [])
+    assert (check_whole(world.store, world), chains.unexecuted_blocks()) == (20, [])
     assert [block.header.height for block in chains.blocks(3, 7)] == [3, 4, 5, 6, 7]
     newest = chains.executed_blocks(0, 20, reverse=True)
     assert [executed.height for executed in newest] == list(range(20, -1, -1))
@@ -102,12 +104,12 @@ def test_a_block_stored_with_a_vote_is_kept_once_and_losers_are_dropped(
     with written(world.store) as batch:
         world.chain.add_block(batch, step.digest, step.block)
         world.chain.add_block(batch, other.digest, other.block)
-    assert len(world.chain.unfinished()) == 2
+    assert len(world.chain.unexecuted_blocks()) == 2
     assert world.chain.block(other.digest) == other.block
     world.save(step)
     if is_restarted:
         world.restart()
-    assert world.chain.unfinished() == []
+    assert world.chain.unexecuted_blocks() == []
     assert world.chain.block(step.digest) == step.block
     world.save(world.extend())
     assert world.chain.block(other.digest) is None
@@ -268,7 +270,7 @@ class Validator(Busy):
             self.vote(view, VoteKind.NOTARIZE, digest)
             with written(self.store) as batch:
                 notarization = make_certificate(view, digest, VoteKind.NOTARIZE)
-                self.records.votes.store(batch, Store((notarization,)))
+                self.records.votes.add_certificates(batch, Store((notarization,)))
             self.vote(view, VoteKind.FINALIZE, digest)
             with written(self.store) as batch:
                 self.chain.add_finalized(batch, *step)

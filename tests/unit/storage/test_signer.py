@@ -24,17 +24,16 @@ from storage.kv import KeyValueStore, MemoryStore
 from storage.leveldb import LevelDBStore
 from storage.schema import IDENTITY_KEY, SCHEMA_VERSION, VOTES, encode_round
 from storage.signer import (
-    CERTIFICATE_VIEWS_KEPT,
-    PRUNED_MAX,
     DatabaseIdentity,
     SignerSession,
     begin_session,
     create_database,
-    initialise,
+    initialize_store,
     note,
     open_database,
     read_marker,
 )
+from storage.votes import CERTIFICATE_VIEWS_KEPT, PRUNED_MAX
 from tests.unit.storage.builders import Busy, FailingStore, make_certificate, make_vote, refused
 from tests.world.chain import Chain, written
 from tests.world.engine import Net
@@ -95,7 +94,7 @@ def test_the_finalization_of_the_head_or_of_a_later_block_is_restored(node: Node
     certificate = make_certificate(2, step.digest)
     with written(node.store) as batch:
         node.chain.add_finalized(batch, step.digest, step.block, step.outcome, certificate)
-        node.records.votes.store(batch, Store((certificate,)))
+        node.records.votes.add_certificates(batch, Store((certificate,)))
     restored = node.restored()
     assert (restored.finalized, restored.finalization) == (step.block.header, certificate)
     assert restored.certificates == (certificate,)
@@ -125,7 +124,7 @@ def test_a_floor_on_its_way_to_the_disk_is_not_lowered_by_the_next_batch(node: N
 def test_only_a_new_sign_floor_ends_the_quarantine(node: Node) -> None:
     """A node that may have forgotten votes stays silent over restarts."""
     node.store = MemoryStore()
-    initialise(node.store, node.chain_id, node.base, node.steps[0].outcome, rejoin=True)
+    initialize_store(node.store, node.chain_id, node.base, node.steps[0].outcome, rejoin=True)
     node.restart()
     node.prune(at(3))
     node.persist(Persist(certificates=(make_certificate(4),)))
@@ -211,7 +210,7 @@ class Home:
 def vote(store: KeyValueStore, session: SignerSession) -> None:
     """Do what a node does before a vote leaves."""
     with written(store) as batch:
-        note = session.count_votes(batch)
+        note = session.count_signing_write(batch)
     note()
 
 
@@ -411,7 +410,7 @@ def test_no_crash_is_taken_for_a_loss(tmp_path: Path, monkeypatch: pytest.Monkey
     for first, second in itertools.product(range(LIFE_STEPS), repeat=2):
         marker.unlink(missing_ok=True)
         store = FailingStore()
-        initialise(store, CHAIN, *FIRST, rejoin=False)
+        initialize_store(store, CHAIN, *FIRST, rejoin=False)
         for steps in (first, second):
             store, is_cut = live(store, steps)
             cuts += is_cut

@@ -10,7 +10,7 @@ from ledger.values import format_address
 from mbi.wallet import operation
 from node.clock import now_ms
 from node.http.routes import records
-from storage.index import parts
+from storage.index import related_ids
 from storage.schema import Topic
 from tests.unit.node.http.conftest import Served
 
@@ -102,7 +102,7 @@ def test_all_that_holders_have_is_the_supply(served: Served) -> None:
     cancel = operation("cancel_settlement", {"settlement": name})
     served.submit(served.alice.sign([cancel]).wire)
     assert name not in {one for one, _, _ in aside()}
-    waiting_in = parts(served.node.home.store, Topic.account(served.alice.sender))
+    waiting_in = related_ids(served.node.home.store, Topic.account(served.alice.sender))
     assert bytes.fromhex(name) not in list(waiting_in), "what has ended would crowd out the rest"
 
 

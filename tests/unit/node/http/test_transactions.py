@@ -175,7 +175,7 @@ def test_no_answer_is_behind_an_earlier_one(
     """A block can be read from the disk before the loop has heard that it is written."""
     node, signed = served.node, served.alice.transfer("issuer/MYR", served.bob, 3)
     write, wait_above, is_awaited = node.writer.write, node.progress.wait_above, threading.Event()
-    location = partial(node.chain.transaction, Digest(bytes.fromhex(signed.id)))
+    location = partial(node.chain.locate_transaction, Digest(bytes.fromhex(signed.id)))
 
     async def write_and_tell_late(batch: Any, **named: Any) -> None:
         await write(batch, **named)
