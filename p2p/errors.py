@@ -1,20 +1,20 @@
-"""Errors of the network: what a peer did wrong, or what this node could not do.
+"""Exceptions of the peer-to-peer layer, and the penalty for each protocol violation.
 
 ::
 
     P2PError
-    ├── IdentityError     own key, certificate or CA file unusable: the node does not start
-    ├── RequestError      a request of ours got no answer; another peer may have one
-    └── ChannelError      why a connection was refused or ended; its ``code`` travels in Goodbye
-        ├── MessageError  one frame is refused, the conversation goes on
-        └── PeerLeft      the peer said Goodbye
+    ├── IdentityError     this node's key or certificates are unusable, so it cannot start
+    ├── RequestError      a request got no response; the caller may try another peer
+    └── ChannelError      a connection was rejected or closed; ``code`` is sent in the Goodbye
+        ├── MessageError  one message was rejected, and the connection stays open
+        └── PeerLeft      the peer closed the connection with a Goodbye
 """
 
 from __future__ import annotations
 
 from typing import ClassVar, Final
 
-POINTS: Final = {
+PENALTY_POINTS: Final = {
     "frame_empty": 100,
     "frame_too_large": 100,
     "hello_expected": 100,
@@ -24,40 +24,44 @@ POINTS: Final = {
     "unknown_message": 5,
     "unsolicited_response": 1,
 }
-"""What a fault costs a peer, by code; others cost nothing. All are explained in
-``docs/protocol.md``, Faults, scores and bans."""
+"""Penalty points by error code (protocol section 9.4). Other codes carry no penalty."""
 
 
 class P2PError(Exception):
-    """Expected failure on the network."""
+    """Base class of the expected failures in this package."""
 
 
 class IdentityError(P2PError):
-    """Own node key, certificate or CA certificate cannot be used."""
+    """This node's key, its certificate or the CA certificate cannot be used."""
 
     code: ClassVar[str] = "identity_unusable"
 
 
 class RequestError(P2PError):
-    """Not connected, no answer in time, or too many requests wait for this peer already."""
+    """A request failed: the peer is disconnected, timed out, or has too many pending requests."""
 
 
 class ChannelError(P2PError):
-    """Why a connection was refused or ended."""
+    """A connection was rejected or closed.
+
+    Attributes:
+        code: Stable identifier of the cause, such as ``wrong_genesis``.
+        points: Penalty points that the peer receives for this error.
+    """
 
     def __init__(self, code: str, detail: str) -> None:
         super().__init__(detail)
         self.code = code
-        self.points = POINTS.get(code, 0)
+        self.points = PENALTY_POINTS.get(code, 0)
 
 
 class MessageError(ChannelError):
-    """One frame is refused and counted; the connection stays until the peer's points run out."""
+    """One message was rejected. The connection stays open unless the penalty leads to a ban."""
 
 
 class PeerLeft(ChannelError):
-    """The peer said Goodbye: the code is its word, and costs it nothing."""
+    """The peer sent a Goodbye. The peer chose the code, so it carries no penalty."""
 
     def __init__(self, code: str, detail: str) -> None:
-        super().__init__(code, f'it says "{code}: {detail}"')
+        super().__init__(code, f'the peer closed the connection with "{code}: {detail}"')
         self.points = 0

@@ -1,9 +1,9 @@
-"""The network as the node sees it: peers come and go, messages arrive, messages are sent.
+"""The entry point of the package: connections to all listed peers behind one object.
 
-:class:`Network` knows every listed peer and owns the tasks: one accepts, one per configured address
-dials, one beats. Nothing here waits for a peer: sending queues, and everything received is handed
-to the handler on the loop at once. The handler's callbacks must be quick; a node posts into its own
-queues.
+:class:`Network` holds the peer list and runs the background tasks: one accepts connections, one
+sends heartbeats, and one per peer with a known address dials that peer. Sending only queues a
+message, so a slow peer never blocks the caller. Received messages are passed to the node's
+:class:`Handler` directly on the event loop.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import logging
 import socket
 from collections import Counter
 from contextlib import nullcontext
+from dataclasses import dataclass, field
 from secrets import SystemRandom
 from time import monotonic
 from typing import TYPE_CHECKING, Final, Protocol, TypeVarTuple, cast
@@ -28,9 +29,9 @@ from p2p.messages import (
     Response,
     TransactionBatch,
 )
-from p2p.peers import REFUSED_FOR_GOOD, Peer, PeerConfig
-from p2p.protocol import Limits, frame_of
-from p2p.transport import Channel, accept, dial
+from p2p.peers import CONFIGURATION_ERRORS, Peer, PeerConfig
+from p2p.protocol import Limits, frame_message
+from p2p.transport import accept_connections, dial
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
@@ -38,27 +39,36 @@ if TYPE_CHECKING:
 
     from consensus.ports import PeerId
     from ledger.values import Digest
+    from p2p.channel import Channel
     from p2p.identity import Identity
 
 AGENT: Final = "mbi"
-BACKLOG: Final = 128
+"""Software name that this node reports in its Hello."""
 
-STABLE_S: Final = 5.0
-"""A connection that lasted this long resets the back-off; a shorter one was no success."""
-GRACE_S: Final = 0.25
-"""Head start of the smaller node id, whose connection would be kept anyway."""
+LISTEN_BACKLOG: Final = 128
 
-REFUSALS_MAX: Final = 256
-"""Kinds of refused connections that are counted one by one, so that the table cannot grow."""
+STABLE_CONNECTION_S: Final = 5.0
+"""Time for which a connection must last in order to reset the redial backoff."""
+
+FIRST_DIAL_DELAY_S: Final = 0.25
+"""Delay before a node first dials a peer with a smaller node id. If both sides dial, the peer's
+connection is the one that is kept, so the delay usually avoids a duplicate."""
+
+REJECTION_COUNTERS_MAX: Final = 256
+"""Maximum number of separate rejection counters, so that clients cannot exhaust memory."""
 
 BATCH_BYTES: Final = 64 * 1024
-"""A batch leaves at this size; with the last transaction it stays below 128 KiB plus framing."""
-BATCH_WIRES: Final = 1024
-"""A batch leaves at this count: decoding one must not hold the event loop for more than a
-millisecond."""
-BATCH_SPACING_S: Final = 0.04
-"""Under load batches grow instead of multiplying: each wakes every peer, and is a group of
-signatures there. Less than blocks are apart; on an idle link nothing waits."""
+"""Size at which a gossip batch is sent immediately. Including the transaction that reaches this
+size, a batch holds less than 128 KiB of transactions."""
+
+BATCH_TRANSACTIONS: Final = 1024
+"""Transaction count at which a gossip batch is sent immediately. Decoding such a batch must not
+block the receiver's event loop for more than a millisecond."""
+
+BATCH_INTERVAL_S: Final = 0.04
+"""Minimum time between two timer-driven flushes of gossip, which is less than the block interval.
+Under load it gives fewer and larger batches, which wake the peers less often and make their batch
+signature verification cheaper. On an idle network, a transaction is sent without delay."""
 
 Arguments = TypeVarTuple("Arguments")
 
@@ -66,22 +76,40 @@ log = logging.getLogger("p2p")
 
 
 class Handler(Protocol):
-    """What the node does about network events; synchronous and quick, called on the loop."""
+    """The node's callbacks for network events. They run on the event loop and must not block."""
 
     def on_connected(self, peer: PeerId) -> None:
-        """Take note that the peer is up: its hello was accepted."""
+        """Handle a newly established connection to a peer."""
 
     def on_disconnected(self, peer: PeerId) -> None:
-        """Take note that the peer is down; follows every ``on_connected``."""
+        """Handle the loss of a connection. One such call follows every ``on_connected``."""
 
     def on_message(self, peer: PeerId, message: Message) -> None:
-        """Take a decoded consensus message, transaction batch or request of the peer."""
+        """Handle a consensus message, transaction batch, request or evidence from a peer."""
+
+
+@dataclass(slots=True)
+class _GossipBatch:
+    """Encoded transactions that are buffered for one set of recipients."""
+
+    wires: list[bytes] = field(default_factory=list)
+    size_bytes: int = 0
 
 
 class Network:
-    """Authenticated channels to all listed peers.
+    """Maintains an authenticated connection to every listed peer.
 
-    ``bind`` opens the port; ``run`` serves until it is cancelled, or the handler raises.
+    The peer list is initially empty. Call :meth:`update_peers` and :meth:`bind`, then :meth:`run`.
+
+    Args:
+        identity: This node's id and TLS contexts.
+        chain_id: Id of the network. Peers with another chain id are rejected.
+        host: Local address to listen on.
+        port: Local port to listen on; 0 selects a free port.
+        handler: Receiver of connection events and messages.
+        limits: Timeouts and resource limits, if they differ from the defaults.
+        measure: Factory of a context manager that wraps each of the network's event loop callbacks.
+            The node uses it to measure CPU time.
     """
 
     def __init__(
@@ -94,319 +122,391 @@ class Network:
         limits: Limits | None = None,
         measure: Callable[[], AbstractContextManager[None]] = nullcontext,
     ) -> None:
-        """Prepare, with nobody on the list of peers yet.
-
-        ``port`` 0 takes a free one; ``measure`` makes a context in which the network's work on the
-        loop is done.
-        """
-        self.height = 0
-        """Own executed height, told to peers for display; kept up to date by the node."""
-        self.limits = limits or Limits()
-        self.refusals: Counter[str] = Counter()
-        """Connections that never came up, by reason and host."""
-        self.channels: set[Channel] = set()
-        """All with an open socket."""
-        self._handler = handler
-        self._measure = measure
         self.identity = identity
         self.node_id = identity.node_id
+        self.port = port
+        """The listening port. If it is 0, :meth:`bind` replaces it with the selected port."""
+        self.height = 0
+        """Height that is reported to peers. The node sets it after it executes each block."""
+        self.limits = limits or Limits()
+        self.rejections: Counter[str] = Counter()
+        """Number of connections that failed before they were established, by reason and host."""
+        self.channels: set[Channel] = set()
+        """All channels with an open socket, including those that are not established."""
         self._chain_id = chain_id
         self._host = host
-        self.port = port
-        """Where this node listens, once :meth:`bind` has taken a free port for 0."""
+        self._handler = handler
+        self._measure = measure
         self._peers: dict[PeerId, Peer] = {}
-        self._socket: socket.socket | None = None
-        self._group: asyncio.TaskGroup | None = None
-        """Of the tasks; None unless the network runs."""
-        self._defects: asyncio.Queue[Exception] = asyncio.Queue()
-        """Raised in callbacks; the first one ends the network."""
-        self._batches: dict[tuple[Peer, ...], tuple[list[bytes], int]] = {}
-        """Transactions that wait for company, and their size, by who shall get them."""
+        self._listener: socket.socket | None = None
+        self._tasks: asyncio.TaskGroup | None = None
+        """The group of background tasks, or None while the network is not running."""
+        self._callback_errors: asyncio.Queue[Exception] = asyncio.Queue()
+        """Unexpected exceptions from callbacks. :meth:`run` raises the first of them."""
+        self._batches: dict[tuple[Peer, ...], _GossipBatch] = {}
+        """Buffered gossip, keyed by its recipients."""
         self._batch_timer: asyncio.TimerHandle | None = None
-        self._batched_s = 0.0
+        self._last_flush_s = 0.0
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- Lifecycle --------------------------------------------------------------------------------
 
     def bind(self) -> None:
-        """Open the port, so that a wrong address is known before anything else starts.
+        """Open the listening socket. This is separate from :meth:`run` to report errors early.
 
         Raises:
-            OSError: the address is in use or not ours.
+            OSError: The address is in use or does not belong to this machine.
         """
         family = socket.AF_INET6 if ":" in self._host else socket.AF_INET
-        address = self._host, self.port
-        self._socket = socket.create_server(address, family=family, backlog=BACKLOG)
-        self._socket.setblocking(False)
-        self.port = self._socket.getsockname()[1]
+        address = (self._host, self.port)
+        self._listener = socket.create_server(address, family=family, backlog=LISTEN_BACKLOG)
+        self._listener.setblocking(False)
+        self.port = self._listener.getsockname()[1]
 
     async def run(self) -> None:
-        """Serve until cancelled, then say Goodbye and close everything."""
-        listening = cast("socket.socket", self._socket)
+        """Run until cancelled, then send a Goodbye to every peer and close all sockets.
+
+        Raises:
+            ExceptionGroup: The handler or another callback raised an unexpected exception.
+        """
+        listener = cast("socket.socket", self._listener)
         try:
-            async with asyncio.TaskGroup() as group:
-                server = accept(self, listening, self.identity.server_context)
-                group.create_task(server, name="p2p listener")
-                group.create_task(self._beat(), name="p2p heartbeat")
-                self._group = group
+            async with asyncio.TaskGroup() as tasks:
+                server = accept_connections(self, listener, self.identity.server_context)
+                tasks.create_task(server, name="p2p listener")
+                tasks.create_task(self._send_heartbeats(), name="p2p heartbeat")
+                self._tasks = tasks
                 for peer in self._peers.values():
-                    self._start_dialling(peer)
+                    self._start_dialing(peer)
                 try:
-                    raise await self._defects.get()
+                    raise await self._callback_errors.get()
                 finally:
-                    self._group = None
+                    self._tasks = None
         finally:
-            listening.close()
+            listener.close()
             channels = list(self.channels)
             for channel in channels:
                 channel.close(ChannelError("shutting_down", "the node is stopping"))
             for channel in channels:
-                await channel.gone.wait()
+                await channel.socket_closed.wait()
 
-    def guard(self, callback: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
-        """Run a callback of the event loop: that would go on after a defect, a node must stop."""
-        try:
-            with self._measure():
-                callback(*arguments)
-        except Exception as error:
-            self._defects.put_nowait(error)
+    # --- Peers ------------------------------------------------------------------------------------
 
     def update_peers(self, configs: Iterable[PeerConfig]) -> None:
-        """Take a new list of peers: dial who is new, refuse and disconnect who is not on it."""
-        wanted = {config.node_id: config for config in configs if config.node_id != self.node_id}
-        for peer in [peer for peer in self._peers.values() if peer.peer_id not in wanted]:
-            del self._peers[peer.peer_id]
-            if peer.dialling is not None:
-                peer.dialling.cancel()
-            for channel in [channel for channel in self.channels if channel.peer is peer]:
-                channel.close(ChannelError("unknown_peer", "this node is not listed any more"))
-            log.info("peer unlisted", extra={"peer": peer.name})
-        for node_id, config in wanted.items():
-            known = self._peers.get(node_id)
-            if known is None:
-                self._start_dialling(self._peers.setdefault(node_id, Peer(config, self.limits)))
-            elif known.config != config:
-                known.config = config
-                self._start_dialling(known)
+        """Replace the peer list: disconnect removed peers, and dial new or changed ones.
 
-    # --- sending ----------------------------------------------------------------------------------
+        An entry with this node's own id is ignored. The list may change while the network runs.
+        """
+        listed = {config.node_id: config for config in configs if config.node_id != self.node_id}
+        for peer in self.peers():
+            if peer.peer_id not in listed:
+                self._remove_peer(peer)
+        for node_id, config in listed.items():
+            if node_id not in self._peers:
+                self._peers[node_id] = Peer(config, self.limits)
+                self._start_dialing(self._peers[node_id])
+            elif self._peers[node_id].config != config:
+                self._peers[node_id].config = config
+                self._start_dialing(self._peers[node_id])
+
+    def peers(self) -> list[Peer]:
+        """Return all listed peers, connected or not, in the order in which they were added."""
+        return list(self._peers.values())
+
+    def connected(self) -> list[PeerId]:
+        """Return the ids of the connected peers."""
+        return [peer.peer_id for peer in self._connected_peers()]
+
+    def penalize(self, peer_id: PeerId, reason: str, points: int) -> None:
+        """Add penalty points to a peer, and ban it temporarily if it reaches the limit.
+
+        Args:
+            peer_id: The offending peer. The call has no effect if the peer is not listed.
+            reason: Error code of the violation (protocol section 9.4), for logs and metrics.
+            points: Penalty points. A peer is banned at :data:`p2p.peers.BAN_POINTS`.
+        """
+        peer = self._peers.get(peer_id)
+        if peer is None:
+            return
+        is_banned = peer.add_penalty(reason, points)
+        if is_banned:
+            log.warning("peer banned", extra={"peer": peer.name, "reason": reason})
+            if peer.channel is not None:
+                detail = f"too many protocol violations, most recently {reason}"
+                peer.channel.close(ChannelError("misbehaved", detail))
+
+    # --- Sending ----------------------------------------------------------------------------------
 
     def send(self, peer_id: PeerId, message: Message, *, priority: Priority) -> bool:
-        """Queue a message for one peer; return False if it is not connected or its queue refuses.
+        """Queue a message for one peer.
+
+        Args:
+            peer_id: The recipient.
+            message: The message to send.
+            priority: The send queue to use.
+
+        Returns:
+            Whether the message was queued. It is False if the peer is not connected or the queue
+            is full. A queued message can still be lost if the connection closes.
 
         Raises:
-            ChannelError: no peer would accept so large a message.
+            ChannelError: The message is too large for a frame.
         """
         peer = self._peers.get(peer_id)
         if peer is None or peer.channel is None:
             return False
-        return peer.channel.send(frame_of(message), priority)
+        return peer.channel.send(frame_message(message), priority)
 
     def broadcast(
         self, message: Message, *, priority: Priority, exclude: Collection[PeerId] = ()
     ) -> None:
-        """Queue a message, encoded once, for every connected peer except some."""
-        self._send_to(self._up(exclude), message, priority)
+        """Queue a message for every connected peer. The message is encoded only once.
 
-    def gossip(self, wires: Sequence[bytes], *, exclude: Collection[PeerId] = ()) -> None:
-        """Send transactions to every connected peer except some, batched with others."""
-        peers = self._up(exclude)
-        if not peers:
-            return
-        waiting, size = self._batches.get(peers, ([], 0))
-        for wire in wires:
-            waiting.append(wire)
-            size += len(wire)
-            if size >= BATCH_BYTES or len(waiting) >= BATCH_WIRES:
-                self._send_to(peers, TransactionBatch(tuple(waiting)), Priority.TRANSACTIONS)
-                waiting, size = [], 0
-        self._batches[peers] = waiting, size
-        if waiting and self._batch_timer is None:
-            now_s = monotonic()
-            delay_s = max(0, self._batched_s + BATCH_SPACING_S - now_s)
-            loop = asyncio.get_running_loop()
-            self._batch_timer = loop.call_later(delay_s, self.guard, self.flush_gossip)
-
-    async def request(self, peer_id: PeerId, message: Request, timeout_s: float) -> Response:
-        """Send a request under a fresh id and return its answer; the id in ``message`` is ignored.
+        Args:
+            message: The message to send.
+            priority: The send queue to use.
+            exclude: Peers to skip.
 
         Raises:
-            RequestError: there is none.
+            ChannelError: The message is too large for a frame.
+        """
+        self._send_to_all(self._connected_peers(exclude), message, priority)
+
+    def gossip(self, wires: Sequence[bytes], *, exclude: Collection[PeerId] = ()) -> None:
+        """Send encoded transactions to every connected peer that is not in ``exclude``.
+
+        Transactions are buffered until a batch is full, for at most :data:`BATCH_INTERVAL_S`.
+        """
+        peers = self._connected_peers(exclude)
+        if not peers:
+            return
+        batch = self._batches.get(peers) or _GossipBatch()
+        for wire in wires:
+            batch.wires.append(wire)
+            batch.size_bytes += len(wire)
+            if batch.size_bytes >= BATCH_BYTES or len(batch.wires) >= BATCH_TRANSACTIONS:
+                self._send_batch(peers, batch)
+                batch = _GossipBatch()
+        self._batches[peers] = batch
+        if batch.wires and self._batch_timer is None:
+            delay_s = max(0, self._last_flush_s + BATCH_INTERVAL_S - monotonic())
+            loop = asyncio.get_running_loop()
+            self._batch_timer = loop.call_later(delay_s, self.run_callback, self.flush_gossip)
+
+    def flush_gossip(self) -> None:
+        """Send all buffered transactions without waiting for the batch timer."""
+        if self._batch_timer is None:
+            return
+        self._batch_timer.cancel()
+        self._batch_timer = None
+        self._last_flush_s = monotonic()
+        batches = self._batches
+        self._batches = {}
+        for peers, batch in batches.items():
+            if batch.wires:
+                self._send_batch(peers, batch)
+
+    async def request(self, peer_id: PeerId, message: Request, timeout_s: float) -> Response:
+        """Send a request to a peer and wait for the response.
+
+        Args:
+            peer_id: The peer to send the request to.
+            message: The request. Its ``request_id`` is replaced by a new id.
+            timeout_s: Longest time to wait for the response, in seconds.
+
+        Returns:
+            A response of the type that belongs to the request. The caller must verify its content.
+
+        Raises:
+            RequestError: The peer is not connected or has too many pending requests, the connection
+                closed, or the request timed out.
         """
         peer = self._peers.get(peer_id)
         if peer is None or peer.channel is None:
-            raise RequestError(f"{peer_id.hex()} is not connected")
-        return await peer.ask(message, timeout_s)
+            raise RequestError(f"peer {peer_id.hex()} is not connected")
+        return await peer.request(message, timeout_s)
 
-    def penalize(self, peer_id: PeerId, reason: str, points: int) -> None:
-        """Charge a peer for a fault; at the limit it is banned for a while."""
-        peer = self._peers.get(peer_id)
-        if peer is None:
-            return
-        if peer.charge(reason, points):
-            log.warning("peer banned", extra={"peer": peer.name, "reason": reason})
-            if peer.channel is not None:
-                peer.channel.close(ChannelError("misbehaved", f"too many faults, last {reason}"))
+    # --- Implementation of p2p.channel.ChannelOwner -----------------------------------------------
 
-    def peers(self) -> list[Peer]:
-        """Return every listed peer, connected or not, in the order of the list."""
-        return list(self._peers.values())
+    def run_callback(self, callback: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
+        """Run an event loop callback, and stop the network if it raises an exception.
 
-    def connected(self) -> list[PeerId]:
-        """Return the ids of the peers that are up."""
-        return [peer.peer_id for peer in self._up()]
-
-    # --- from the channels ------------------------------------------------------------------------
+        By default asyncio would log the exception and continue, but a node must stop after a bug.
+        """
+        try:
+            with self._measure():
+                callback(*arguments)
+        except Exception as error:
+            self._callback_errors.put_nowait(error)
 
     def hello(self) -> Hello:
-        """Return how this node introduces itself."""
-        own_id = PublicKey(self.node_id)
-        return Hello(PROTOCOL_VERSION, PROTOCOL_VERSION, self._chain_id, own_id, self.height, AGENT)
+        """Return the Hello that this node sends."""
+        return Hello(
+            version_min=PROTOCOL_VERSION,
+            version_max=PROTOCOL_VERSION,
+            chain_id=self._chain_id,
+            node_id=PublicKey(self.node_id),
+            height=self.height,
+            agent=AGENT,
+        )
 
-    def admit(self, channel: Channel, node_id: PeerId) -> Peer:
-        """Return the peer whose key TLS has proven, and make the channel its own.
+    def authorize(self, channel: Channel, node_id: PeerId) -> Peer:
+        """Return the peer with the node id that TLS authenticated, and assign it to the channel.
 
         Raises:
-            ChannelError: it is not welcome.
+            ChannelError: The node is not the peer that was dialed, is not listed, or is banned.
         """
         if channel.peer is not None and channel.peer.peer_id != node_id:
             detail = f"another node is at {channel.address}, with the id {node_id.hex()}"
             raise ChannelError("identity_mismatch", detail)
-        peer = channel.peer = self._peers.get(node_id)
+        peer = self._peers.get(node_id)
+        channel.peer = peer
         if peer is None:
-            raise ChannelError("unknown_peer", f"{node_id.hex()} is not on its list of peers")
+            raise ChannelError("unknown_peer", f"node {node_id.hex()} is not on the peer list")
         if peer.banned_for_s > 0:
-            raise ChannelError("peer_banned", f"refused for another {peer.banned_for_s:.0f} s")
+            raise ChannelError("peer_banned", f"banned for another {peer.banned_for_s:.0f} s")
         return peer
 
-    def welcome(self, channel: Channel, hello: Hello) -> None:
-        """Make this the connection of a peer that has said hello, unless another one is preferred.
+    def on_hello(self, channel: Channel, hello: Hello) -> None:
+        """Make the channel the peer's established connection, unless an existing one is preferred.
 
-        Two nodes that dial each other at the same moment make two connections, of which both keep
-        the one that the smaller node id has dialled. Of two in the same direction the older stays:
-        a second process with a copied key cannot push out the first, and a connection whose other
-        end died ends by silence within seconds.
+        If two nodes dial each other at the same time, both keep the connection that the node with
+        the smaller id dialed. If two connections have the same direction, the older one is kept, so
+        that a second process with a copied key cannot displace the first. If the older connection
+        is dead, the heartbeat closes it within seconds.
+
+        Raises:
+            ChannelError: The existing connection is kept, so this channel must close.
         """
         peer = cast("Peer", channel.peer)
         if peer.channel is not None:
             if peer.channel.is_inbound == channel.is_inbound:
-                raise ChannelError("duplicate_connection", "this node is connected already")
-            if (self.node_id < peer.peer_id) == channel.is_inbound:
-                detail = "the connection dialled by the smaller node id is kept"
-                raise ChannelError("duplicate_connection", detail)
-            peer.channel.close(ChannelError("duplicate_connection", "the other one is kept"))
-        peer.meet(channel)
-        channel.decided.set()
-        said = {"peer": peer.name, "inbound": channel.is_inbound, "agent": hello.agent}
-        log.info("peer connected", extra=said)
+                raise ChannelError("duplicate_connection", "this node is already connected")
+            duplicate = ChannelError(
+                "duplicate_connection", "keeping the connection dialed by the smaller node id"
+            )
+            dialer_id = peer.peer_id if channel.is_inbound else self.node_id
+            if dialer_id != min(self.node_id, peer.peer_id):
+                raise duplicate
+            peer.channel.close(duplicate)
+        peer.on_connected(channel)
+        channel.handshake_done.set()
+        fields = {"peer": peer.name, "inbound": channel.is_inbound, "agent": hello.agent}
+        log.info("peer connected", extra=fields)
         self._handler.on_connected(peer.peer_id)
 
-    def deliver(self, channel: Channel, message: Message) -> None:
-        """Pass answers to who asked, everything else to the node.
+    def on_message(self, channel: Channel, message: Message) -> None:
+        """Pass a response to its pending request, and any other message to the handler.
 
         Raises:
-            MessageError: nobody ever asked for this answer. One that is late is no fault.
+            MessageError: The message is a response that matches no request.
         """
         peer = cast("Peer", channel.peer)
         if isinstance(message, Response):
-            peer.take_answer(message)
+            peer.on_response(message)
         else:
             self._handler.on_message(peer.peer_id, message)
 
-    def refuse(self, channel: Channel, error: ChannelError) -> None:
-        """Charge a peer for what it sent."""
+    def on_error(self, channel: Channel, error: ChannelError) -> None:
+        """Penalize the channel's peer if the error carries penalty points."""
         if channel.peer is not None and error.points:
             self.penalize(channel.peer.peer_id, error.code, error.points)
 
-    def forget(self, channel: Channel, error: ChannelError) -> None:
-        """Take note that a channel is closed, and tell the node if it was the one that counted."""
+    def on_closed(self, channel: Channel, error: ChannelError) -> None:
+        """Record why a channel closed, and notify the handler if it had been established."""
         peer = channel.peer
         if peer is not None and peer.channel is channel:
-            peer.part(error)
-            said = {"peer": peer.name, "reason": error.code, "detail": str(error)}
-            log.info("peer disconnected", extra=said)
+            peer.on_disconnected(error)
+            fields = {"peer": peer.name, "reason": error.code, "detail": str(error)}
+            log.info("peer disconnected", extra=fields)
             self._handler.on_disconnected(peer.peer_id)
         else:
-            # A peer's own words never become the key of a counter.
+            # The peer chooses the code in a Goodbye, so that code must not become a counter's key.
             code = "peer_left" if isinstance(error, PeerLeft) else error.code
-            self.count_refusal(code, channel.address)
+            self.count_rejection(code, channel.address)
             if peer is not None and peer.channel is None:
-                peer.fail(error)
-        self.refuse(channel, error)
+                peer.record_failure(error)
+        self.on_error(channel, error)
 
-    def count_refusal(self, code: str, address: str) -> None:
-        """Count a connection that never came up."""
-        entry = f"{code} from {address.rpartition(':')[0] or address}"
-        if entry not in self.refusals and len(self.refusals) >= REFUSALS_MAX:
-            entry = "others"
-        self.refusals[entry] += 1
+    def count_rejection(self, code: str, address: str) -> None:
+        """Count a connection that failed before it was established."""
+        host = address.rpartition(":")[0] or address
+        key = f"{code} from {host}"
+        if key not in self.rejections and len(self.rejections) >= REJECTION_COUNTERS_MAX:
+            key = "others"
+        self.rejections[key] += 1
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- Internals --------------------------------------------------------------------------------
 
-    def _up(self, exclude: Collection[PeerId] = ()) -> tuple[Peer, ...]:
-        peers = self._peers.values()
-        return tuple(p for p in peers if p.channel is not None and p.peer_id not in exclude)
+    def _connected_peers(self, exclude: Collection[PeerId] = ()) -> tuple[Peer, ...]:
+        return tuple(
+            peer
+            for peer in self._peers.values()
+            if peer.channel is not None and peer.peer_id not in exclude
+        )
 
-    def _send_to(self, peers: Iterable[Peer], message: Message, priority: Priority) -> None:
-        frame = frame_of(message)
+    def _send_to_all(self, peers: Iterable[Peer], message: Message, priority: Priority) -> None:
+        frame = frame_message(message)
         for peer in peers:
             if peer.channel is not None:
                 peer.channel.send(frame, priority)
 
-    def flush_gossip(self) -> None:
-        """Send now what waits for company."""
-        if self._batch_timer is None:
-            return
-        self._batch_timer.cancel()
-        waiting, self._batches = self._batches, {}
-        self._batch_timer = None
-        self._batched_s = monotonic()
-        for peers, (wires, _) in waiting.items():
-            if wires:
-                self._send_to(peers, TransactionBatch(tuple(wires)), Priority.TRANSACTIONS)
+    def _send_batch(self, peers: Iterable[Peer], batch: _GossipBatch) -> None:
+        self._send_to_all(peers, TransactionBatch(tuple(batch.wires)), Priority.TRANSACTIONS)
 
-    def _start_dialling(self, peer: Peer) -> None:
-        """Begin, or begin anew, to keep a peer connected."""
-        if self._group is None:
+    def _remove_peer(self, peer: Peer) -> None:
+        del self._peers[peer.peer_id]
+        if peer.dial_task is not None:
+            peer.dial_task.cancel()
+        for channel in list(self.channels):
+            if channel.peer is peer:
+                detail = f"node {peer.peer_id.hex()} was removed from the peer list"
+                channel.close(ChannelError("unknown_peer", detail))
+        log.info("peer removed", extra={"peer": peer.name})
+
+    def _start_dialing(self, peer: Peer) -> None:
+        """Start or restart the peer's dial task, if the network is running."""
+        if self._tasks is None:
             return
-        if peer.dialling is not None:
-            peer.dialling.cancel()
+        if peer.dial_task is not None:
+            peer.dial_task.cancel()
         if peer.config.port is not None:
-            name = f"p2p dialler {peer.name}"
-            peer.dialling = self._group.create_task(self._keep_connected(peer), name=name)
+            name = f"p2p dialer {peer.name}"
+            peer.dial_task = self._tasks.create_task(self._keep_connected(peer), name=name)
 
     async def _keep_connected(self, peer: Peer) -> None:
-        """Dial whenever the peer is down, until cancelled.
+        """Dial the peer whenever it is disconnected, with exponential backoff and jitter.
 
-        The delay doubles up to a limit and is drawn from its upper half, so that nodes that lost
-        each other at the same moment do not return at the same moment.
+        The jitter keeps nodes that were disconnected together from redialing at the same moment.
         """
-        limits, draw = self.limits, SystemRandom().random
-        delay_s = limits.backoff_first_s
+        limits = self.limits
+        backoff_s = limits.backoff_first_s
         if self.node_id > peer.peer_id:
-            await asyncio.sleep(GRACE_S)
+            await asyncio.sleep(FIRST_DIAL_DELAY_S)
         while True:
             if peer.channel is None:
                 try:
                     channel = await dial(self, peer, self.identity.client_context)
-                    await channel.decided.wait()
+                    await channel.handshake_done.wait()
                 except ChannelError as error:
-                    peer.fail(error)
-            since_s = monotonic()
-            await peer.down.wait()
-            if monotonic() - since_s >= STABLE_S:
-                delay_s = limits.backoff_first_s
-            refused_s = limits.backoff_refused_s if peer.last_error in REFUSED_FOR_GOOD else 0.0
-            await asyncio.sleep(max(delay_s * (1 + draw()) / 2, refused_s, peer.banned_for_s))
-            delay_s = min(limits.backoff_max_s, delay_s * 2)
+                    peer.record_failure(error)
+            connected_since_s = monotonic()
+            await peer.disconnected.wait()
+            if monotonic() - connected_since_s >= STABLE_CONNECTION_S:
+                backoff_s = limits.backoff_first_s
+            delay_s = SystemRandom().uniform(backoff_s / 2, backoff_s)
+            if peer.last_error in CONFIGURATION_ERRORS:
+                delay_s = max(delay_s, limits.backoff_rejected_s)
+            await asyncio.sleep(max(delay_s, peer.banned_for_s))
+            backoff_s = min(limits.backoff_max_s, backoff_s * 2)
 
-    async def _beat(self) -> None:
-        """Ping every peer, find the silent ones, and sum up refusals in one line."""
-        logged = 0
+    async def _send_heartbeats(self) -> None:
+        """Ping all connected peers periodically, and log the rejection counters if they changed."""
+        logged_rejections = 0
         while True:
             await asyncio.sleep(self.limits.heartbeat_s)
-            for peer in self._up():
+            for peer in self._connected_peers():
                 if peer.channel is not None:
                     peer.channel.heartbeat(self.height)
-            if self.refusals.total() != logged:
-                logged = self.refusals.total()
-                log.warning("connections refused", extra=self.refusals)
+            if self.rejections.total() != logged_rejections:
+                logged_rejections = self.rejections.total()
+                log.warning("connections rejected", extra=self.rejections)

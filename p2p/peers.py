@@ -1,8 +1,10 @@
-"""What this node knows about one listed peer, whatever connections it makes.
+"""The state that a node keeps for each peer on its list, across connections.
 
-A peer that misbehaves loses points, which come back with time; without any left it is refused for
-:data:`BAN_S`. A ban is always temporary: the list of peers is the consortium's decision. Nothing in
-consensus depends on it.
+A :class:`Peer` holds the current connection, the pending requests, the reason for the last
+connection failure, and the peer's penalty points (protocol section 9.4). Protocol violations add
+points, and points decay over time. A peer that reaches :data:`BAN_POINTS` is banned for
+:data:`BAN_S` seconds. Bans are always temporary, because only the consortium decides on membership.
+The safety of consensus does not depend on them.
 """
 
 from __future__ import annotations
@@ -11,189 +13,230 @@ import asyncio
 import logging
 from dataclasses import dataclass
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import msgspec
 
 from p2p.errors import ChannelError, MessageError, RequestError
 from p2p.messages import REQUEST_ID_MAX, RESPONSE_TYPES, Priority, Request, Response
-from p2p.protocol import Limits, TokenBucket, Traffic, frame_of
+from p2p.protocol import Connection, Limits, TokenBucket, Traffic, frame_message
 
 if TYPE_CHECKING:
     from consensus.ports import PeerId
-    from p2p.transport import Channel
 
 BAN_POINTS: Final = 100
-FADE_POINTS_PER_S: Final = 1
+"""Number of penalty points at which a peer is banned."""
+
+DECAY_POINTS_PER_S: Final = 1
+"""Rate at which penalty points expire."""
+
 BAN_S: Final = 60.0
-"""Long enough to make a flood cheap to us, short enough that a validator that was repaired comes
-back without an operator."""
-REFUSED_FOR_GOOD: Final = frozenset(
+"""Duration of a ban. It is long enough to limit the cost of a flood, and short enough that a
+repaired validator reconnects without an operator's help."""
+
+CONFIGURATION_ERRORS: Final = frozenset(
     {"unknown_peer", "identity_mismatch", "wrong_genesis", "version_unsupported"}
 )
-"""Codes after which dialling again soon is useless, whichever side gave them."""
+"""Error codes, from either side, that will recur until an operator changes the configuration."""
 
-LASTING_S: Final = 3.0
-"""A peer that cannot be reached for so long deserves a line in the log: one that starts at the same
-moment as this node does not."""
-REASONS_MAX: Final = 8
-"""Lines about one peer while it is away: some words in them are its own."""
+UNREACHABLE_WARNING_DELAY_S: Final = 3.0
+"""Time for which a peer must be unreachable before a warning is logged. The delay avoids warnings
+when several nodes start at the same time."""
+
+LOGGED_REASONS_MAX: Final = 8
+"""Maximum number of warnings per peer and outage. A reason can quote the peer's Goodbye, so without
+this limit a peer could fill the log."""
 
 log = logging.getLogger("p2p")
 
 
 @dataclass(frozen=True, slots=True)
 class PeerConfig:
-    """One node this node talks to. Nobody else is admitted, and no address is ever learned."""
+    """An entry in the peer list. A node connects only to listed peers."""
 
     name: str
+    """Label for logs and metrics."""
     node_id: PeerId
-    """Ed25519 public key of its certificate."""
+    """The Ed25519 public key in the peer's certificate."""
     host: str
     port: int | None
-    """None if it cannot be dialled from here: it dials us."""
+    """The peer's listening port, or None if this node must wait for the peer to connect."""
+
+
+class PeerChannel(Protocol):
+    """The part of :class:`p2p.channel.Channel` that is used through :attr:`Peer.channel`."""
+
+    address: str
+    is_inbound: bool
+    connection: Connection
+
+    def send(self, frame: bytes, priority: Priority) -> bool:
+        """Queue a frame and return whether it was accepted."""
+
+    def heartbeat(self, height: int) -> None:
+        """Send a Ping, or close the channel if the peer is unresponsive."""
+
+    def close(self, error: ChannelError) -> None:
+        """Send a Goodbye that reports ``error``, and close the channel."""
+
+
+class _PendingRequest(NamedTuple):
+    response_type: type[Response]
+    future: asyncio.Future[Response | None]
+    """Future that receives the response, or None if the connection closes first."""
 
 
 class Peer:
-    """One listed node."""
+    """A node on the peer list, whether or not it is connected."""
 
     def __init__(self, config: PeerConfig, limits: Limits) -> None:
         self.config = config
         self.peer_id = config.node_id
-        self.channel: Channel | None = None
-        """The connection that counts; None while the peer is down."""
-        self.down = asyncio.Event()
-        """Set while there is none."""
-        self.down.set()
+        self.channel: PeerChannel | None = None
+        """The established connection, or None while the peer is disconnected."""
+        self.disconnected = asyncio.Event()
+        """Event that is set while the peer is disconnected."""
+        self.disconnected.set()
         self.traffic = Traffic(limits)
-        self._requests_max = limits.requests_max
-        self._patience = TokenBucket(FADE_POINTS_PER_S, BAN_POINTS)
-        """Points that are left before it is banned."""
-        self._banned_until_s = 0.0
-        self._request_id = 0
-        """Of the last request."""
-        self._waiting: dict[int, tuple[type[Response], asyncio.Future[Response | None]]] = {}
-        """Requests without an answer."""
-        self.dialling: asyncio.Task[None] | None = None
+        self.dial_task: asyncio.Task[None] | None = None
+        """The task that dials this peer whenever it is disconnected."""
         self.last_error = ""
-        """Code of what ended or refused the last connection."""
-        is_dialled = config.port is not None
-        self.reason = (
-            "not reached yet" if is_dialled else "no address is known here: it has to connect"
-        )
-        """Why there is no connection, and what to do; empty while there is one."""
+        """Error code of the last connection that failed or closed."""
+        self.reason = "not connected yet"
+        """Explanation for operators of why the peer is disconnected; empty while connected."""
+        if config.port is None:
+            self.reason = "no address is configured; waiting for the peer to connect"
+
+        self._points_until_ban = TokenBucket(DECAY_POINTS_PER_S, BAN_POINTS)
+        self._banned_until_s = 0.0
+        self._requests_max = limits.requests_max
+        self._last_request_id = 0
+        self._pending_requests: dict[int, _PendingRequest] = {}
         self._failing_since_s: float | None = None
-        """First failed attempt since the peer was up for the last time."""
-        self._logged: set[str] = set()
-        """Reasons that the log has had since then."""
+        """Time of the first failure in the current outage."""
+        self._logged_reasons: set[str] = set()
+        """Failure reasons that were logged in the current outage."""
 
     @property
     def name(self) -> str:
-        """As listed."""
+        """The peer's name in the peer list."""
         return self.config.name
 
     @property
     def is_connected(self) -> bool:
-        """Whether there is a connection that counts."""
+        """Whether a connection to the peer is established."""
         return self.channel is not None
 
     @property
     def address(self) -> str:
-        """Of the connection, or the configured one."""
+        """The connection's ``host:port``, else the configured address, else an empty string."""
         if self.channel is not None:
             return self.channel.address
         return f"{self.config.host}:{self.config.port}" if self.config.port else ""
 
     @property
     def height(self) -> int | None:
-        """Last claimed, while it is up; nothing depends on it."""
+        """The unverified height that the peer last reported, or None while it is disconnected."""
         return None if self.channel is None else self.channel.connection.peer_height
 
     @property
     def round_trip_s(self) -> float | None:
-        """Of the last answered heartbeat, while it is up."""
+        """The latest round-trip time of a Ping on the current connection, if there is one."""
         return None if self.channel is None else self.channel.connection.round_trip_s
 
     @property
     def points(self) -> int:
-        """For faults that have not faded yet."""
-        self._patience.take(0, monotonic())
-        return int(BAN_POINTS - self._patience.tokens)
+        """The peer's current penalty points."""
+        self._points_until_ban.take(0, monotonic())
+        return int(BAN_POINTS - self._points_until_ban.tokens)
 
     @property
     def banned_for_s(self) -> float:
-        """Seconds left of the present ban; 0 if there is none."""
+        """Seconds until the peer's ban ends, or 0 if it is not banned."""
         return max(0.0, self._banned_until_s - monotonic())
 
-    def fail(self, error: ChannelError) -> None:
-        """Remember why there is no connection; say it once in the log, if it lasts."""
-        now_s = monotonic()
-        self.last_error, self.reason = error.code, str(error)
-        self._failing_since_s = self._failing_since_s or now_s
-        lasts = error.code in REFUSED_FOR_GOOD or now_s - self._failing_since_s >= LASTING_S
-        if lasts and self.reason not in self._logged and len(self._logged) < REASONS_MAX:
-            self._logged.add(self.reason)
-            log.warning("peer unreachable", extra={"peer": self.config.name, "reason": self.reason})
-
-    def meet(self, channel: Channel) -> None:
-        """Take note that the peer is up."""
-        self.channel, self.reason = channel, ""
-        self.down.clear()
+    def on_connected(self, channel: PeerChannel) -> None:
+        """Make ``channel`` the peer's established connection."""
+        self.channel = channel
+        self.reason = ""
+        self.disconnected.clear()
         self._failing_since_s = None
-        self._logged.clear()
+        self._logged_reasons.clear()
 
-    def part(self, error: ChannelError) -> None:
-        """Take note that the peer is down: no answers will come."""
+    def on_disconnected(self, error: ChannelError) -> None:
+        """Record that the established connection has closed, and fail all pending requests."""
         self.channel = None
-        self.down.set()
-        self.fail(error)
-        for _, future in self._waiting.values():
-            if not future.done():
-                future.set_result(None)
+        self.disconnected.set()
+        self.record_failure(error)
+        for request in self._pending_requests.values():
+            if not request.future.done():
+                request.future.set_result(None)
 
-    def charge(self, reason: str, points: int) -> bool:
-        """Count a fault; return whether this is what bans the peer now."""
+    def record_failure(self, error: ChannelError) -> None:
+        """Record why the peer is disconnected. If the problem persists, log each reason once."""
+        now_s = monotonic()
+        self.last_error = error.code
+        self.reason = str(error)
+        if self._failing_since_s is None:
+            self._failing_since_s = now_s
+        outage_s = now_s - self._failing_since_s
+        persists = error.code in CONFIGURATION_ERRORS or outage_s >= UNREACHABLE_WARNING_DELAY_S
+        is_new = self.reason not in self._logged_reasons
+        if persists and is_new and len(self._logged_reasons) < LOGGED_REASONS_MAX:
+            self._logged_reasons.add(self.reason)
+            log.warning("peer unreachable", extra={"peer": self.name, "reason": self.reason})
+
+    def add_penalty(self, reason: str, points: int) -> bool:
+        """Add penalty points for a violation, and return whether they cause a ban."""
         now_s = monotonic()
         self.traffic.dropped[reason] += 1
-        self._patience.take(points, now_s)
-        if self._patience.tokens > 0:
+        self._points_until_ban.take(points, now_s)
+        if self._points_until_ban.tokens > 0:
             return False
-        self._patience = TokenBucket(FADE_POINTS_PER_S, BAN_POINTS)
+        self._points_until_ban = TokenBucket(DECAY_POINTS_PER_S, BAN_POINTS)
         self._banned_until_s = now_s + BAN_S
         return True
 
-    async def ask(self, message: Request, timeout_s: float) -> Response:
-        """Send a request under a fresh id and return its answer; raises RequestError."""
-        if len(self._waiting) >= self._requests_max:
-            raise RequestError(f"{len(self._waiting)} requests wait for this peer already")
-        self._request_id = request_id = self._request_id % REQUEST_ID_MAX + 1
-        future: asyncio.Future[Response | None] = asyncio.get_running_loop().create_future()
-        self._waiting[request_id] = RESPONSE_TYPES[type(message)], future
-        numbered = msgspec.structs.replace(message, request_id=request_id)
-        try:
-            # Requests are small and somebody waits, so they do not queue behind answers.
-            if self.channel is not None:
-                self.channel.send(frame_of(numbered), Priority.CONSENSUS)
-            async with asyncio.timeout(timeout_s):
-                answer = await future
-        except TimeoutError as error:
-            raise RequestError(f"no answer in {timeout_s:g} s") from error
-        finally:
-            self._waiting.pop(request_id, None)
-        if answer is None:
-            raise RequestError(f"the connection ended: {self.last_error}")
-        return answer
-
-    def take_answer(self, answer: Response) -> None:
-        """Hand an answer to whoever waits for it; one that is late is no fault.
+    async def request(self, message: Request, timeout_s: float) -> Response:
+        """Send a request with a new request id, and wait for the response.
 
         Raises:
-            MessageError: nobody ever asked for it, or for something of another type.
+            RequestError: Too many requests are pending, the connection closed, or no response
+                arrived within ``timeout_s`` seconds.
         """
-        expected, future = self._waiting.get(answer.request_id, (type(answer), None))
-        if answer.request_id > self._request_id or type(answer) is not expected:
-            kind = type(answer).__name__
-            detail = f"nobody asked for this {kind}, number {answer.request_id}"
+        if len(self._pending_requests) >= self._requests_max:
+            raise RequestError(f"{self._requests_max} requests to this peer are already pending")
+        request_id = self._last_request_id % REQUEST_ID_MAX + 1
+        self._last_request_id = request_id
+        future: asyncio.Future[Response | None] = asyncio.get_running_loop().create_future()
+        self._pending_requests[request_id] = _PendingRequest(RESPONSE_TYPES[type(message)], future)
+        numbered = msgspec.structs.replace(message, request_id=request_id)
+        try:
+            # Requests are small and urgent, so they must not queue behind large responses.
+            if self.channel is not None:
+                self.channel.send(frame_message(numbered), Priority.CONSENSUS)
+            async with asyncio.timeout(timeout_s):
+                response = await future
+        except TimeoutError as error:
+            raise RequestError(f"no response within {timeout_s:g} s") from error
+        finally:
+            self._pending_requests.pop(request_id, None)
+        if response is None:
+            raise RequestError(f"the connection closed: {self.last_error}")
+        return response
+
+    def on_response(self, response: Response) -> None:
+        """Complete the request that a response belongs to. A late response is ignored.
+
+        Raises:
+            MessageError: No request with this id was ever sent, or the pending request expects
+                another type of response.
+        """
+        request = self._pending_requests.get(response.request_id)
+        was_never_requested = response.request_id > self._last_request_id
+        has_wrong_type = request is not None and type(response) is not request.response_type
+        if was_never_requested or has_wrong_type:
+            detail = f"{type(response).__name__} with id {response.request_id} matches no request"
             raise MessageError("unsolicited_response", detail)
-        if future is not None and not future.done():
-            future.set_result(answer)
+        if request is not None and not request.future.done():
+            request.future.set_result(response)

@@ -1,21 +1,27 @@
-"""The conversation on one connection, without a socket: bytes and times in, events out.
+"""The protocol of a single connection, as a state machine without I/O (protocol section 9.2).
 
-    first a Hello that fits ──► up ──► Goodbye, a fault, silence ──► over
-          └──────────────── anything else, or the deadline ───────────▲
+:class:`Connection` takes received bytes and the current time and returns events::
 
-TLS has proven which key the other end holds before this begins; a hello must claim that same key. A
-peer counts as up only when its hello has been accepted: in TLS 1.3 a dialler learns late that its
-certificate was refused. Frames that cannot be delimited end the connection; a message that does not
-decode is refused alone. The rate limit stops taking frames out of the buffer: whoever owns the
-socket stops reading until :meth:`Traffic.pause_s` is over. Normative text: ``docs/protocol.md``,
-Connections.
+    waiting for Hello ──valid Hello──► established ──Goodbye, violation, silence──► closed
+            └───────────────────── any other message, or timeout ─────────────────────▲
+
+TLS has already authenticated the peer's key, and the peer's Hello must state the same key. A peer
+counts as connected only after its Hello, because in TLS 1.3 a client completes the handshake before
+it learns whether the server accepted its certificate.
+
+Each message is sent as a frame: a 4-byte big-endian length followed by the payload. An invalid
+length closes the connection, because the start of the next frame is then unknown. Once the
+connection is established, an invalid payload causes only that message to be rejected.
+
+A peer that exceeds its rate limit is slowed down and loses no messages. Its frames stay in the
+buffer, and the owner of the socket stops reading for :meth:`Traffic.pause_s` seconds.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from consensus.ports import PeerId
 from ledger.values import encode
@@ -30,225 +36,277 @@ from p2p.messages import (
     Priority,
     Request,
     decode_message,
-    goodbye,
+    make_goodbye,
 )
 
 LENGTH_BYTES: Final = 4
+"""Size of a frame's length prefix."""
 
 HELLO_BYTES_MAX: Final = 2 * 1024
-"""Until the peer is known it can make us hold no more than this."""
+"""Largest payload before the Hello is accepted. It limits the memory that a new connection uses."""
 
 FRAME_BYTES_MAX: Final = 1024 * 1024 + 64 * 1024
-"""The largest block with certificate and framing, see ``ledger.block.BLOCK_BYTES_MAX``."""
+"""Largest payload after the Hello. It fits a response with the largest block and a certificate."""
 
 
-QUEUE_BOUNDS: Final = {
-    # 20 messages per block and 20 blocks/s: ten seconds; 16 MiB hold as many of the largest
-    # proposals.
-    Priority.CONSENSUS: (4096, 16 * 1024 * 1024),
-    # Eight of the largest answers, about what a 100 Mbit/s link carries in a request's time-out.
-    Priority.FETCH: (256, 8 * 1024 * 1024),
-    # 8 MiB are 50,000 transfers: more than a mempool holds.
-    Priority.TRANSACTIONS: (1024, 8 * 1024 * 1024),
+class QueueLimit(NamedTuple):
+    """Capacity of one send queue."""
+
+    frames_max: int
+    bytes_max: int
+
+
+QUEUE_LIMITS: Final = {
+    # This holds ten seconds of traffic at 20 messages per block and 20 blocks per second.
+    Priority.CONSENSUS: QueueLimit(frames_max=4096, bytes_max=16 * 1024 * 1024),
+    # This holds about eight of the largest responses, which a 100 Mbit/s link can send before the
+    # requests time out.
+    Priority.FETCH: QueueLimit(frames_max=256, bytes_max=8 * 1024 * 1024),
+    # This holds 50,000 transfers, which is more than the mempool does.
+    Priority.TRANSACTIONS: QueueLimit(frames_max=1024, bytes_max=8 * 1024 * 1024),
 }
-"""Frames and bytes that may wait for one peer. Worst case is the sum, 32 MiB; with 40 peers that
-all stop reading, 1.3 GiB for the few seconds until they are found out."""
+"""Capacity of each peer's send queues, 32 MiB in total. If 40 peers all stop reading, the node
+holds at most 1.3 GiB for the few seconds until it disconnects them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Deadlines and bounds of connections. Times in seconds. Tests pass their own."""
+    """Timeouts, in seconds, and resource limits of connections. Only tests change the defaults."""
 
     dial_s: float = 3.0
-    """TCP connection to one address; longer means the host is away, and back-off repeats."""
+    """Timeout for a TCP connection to one address. A failed attempt is retried with backoff."""
     tls_handshake_s: float = 5.0
+    """Timeout for the TLS handshake."""
     hello_s: float = 5.0
-    """From the end of the TLS handshake to a complete hello."""
+    """Timeout from the end of the TLS handshake until the peer's Hello has arrived in full."""
     tls_close_s: float = 1.0
-    """How long a close waits for the peer's answer before the socket is dropped."""
+    """Timeout for the peer to acknowledge a TLS shutdown. The socket is then closed regardless."""
     handshakes_max: int = 128
-    """TLS handshakes in progress. One more ends the oldest: an honest one takes milliseconds, so
-    under a flood it is the stalled ones that go."""
+    """Maximum number of concurrent inbound TLS handshakes. A further one evicts the oldest."""
     heartbeat_s: float = 2.0
+    """Interval between Pings."""
     silent_heartbeats: int = 4
-    """Heartbeats without a byte received before the peer counts as gone. Counted in beats of our
-    own clock, so that a node that was suspended does not blame its peers."""
+    """Number of heartbeat intervals without a received byte after which a peer is disconnected.
+    Counting heartbeats instead of elapsed time keeps a node that was suspended from disconnecting
+    all its peers when it resumes."""
     write_stall_s: float = 10.0
-    """How long a peer may leave its socket unread."""
+    """Time for which a peer may leave its socket unread before it is disconnected."""
     messages_per_s: float = 1000.0
-    """Ten times what 20 blocks/s of 20 messages and full gossip need. More is read later, not
-    dropped."""
+    """Sustained message rate allowed per peer. It is well above the need of consensus and gossip at
+    20 blocks per second. Excess messages are delayed, not dropped."""
     messages_burst: float = 2000.0
     bytes_per_s: float = 16.0 * 1024 * 1024
-    """Five times the gossip and proposals of 20,000 transactions/s."""
+    """Sustained byte rate allowed per peer: five times the gossip and proposals at 20,000
+    transactions per second."""
     bytes_burst: float = 32.0 * 1024 * 1024
     request_cost: float = 10.0
-    """A request counts as this many messages: answering it costs up to one block."""
+    """Number of messages that a request counts as, because its response can be a whole block."""
     connection_cost: float = 250.0
-    """So is a new connection: the peer is told all that is pending here. Eight in a row are free,
-    more than a restart takes; then four come through a second."""
+    """Number of messages that a new connection counts as, because the node then sends the peer its
+    pending transactions. This allows a burst of eight connections and then four per second."""
     requests_max: int = 32
-    """Own requests that may wait for one peer's answers."""
+    """Maximum number of this node's requests that are pending at one peer."""
     backoff_first_s: float = 0.1
+    """Initial delay before redialing. It doubles with each failed attempt."""
     backoff_max_s: float = 5.0
-    """A restarted peer is found again within this time and a half."""
-    backoff_refused_s: float = 30.0
-    """After a refusal that repeating does not cure: other network, version or list."""
-    queue_bounds: dict[Priority, tuple[int, int]] = field(default_factory=lambda: QUEUE_BOUNDS)
+    """Upper limit of the doubling delay, which bounds the time to reconnect to a restarted peer."""
+    backoff_rejected_s: float = 30.0
+    """Delay before redialing after a configuration error, such as a peer on another network."""
+    queue_limits: dict[Priority, QueueLimit] = field(default_factory=lambda: QUEUE_LIMITS)
 
 
 class FrameParser:
-    """Cuts a byte stream into payloads; after an error it has no next one."""
+    """Splits a byte stream into frame payloads."""
 
     def __init__(self, payload_bytes_max: int) -> None:
         self.payload_bytes_max = payload_bytes_max
-        """May be changed between two payloads."""
+        """Largest accepted payload. The owner may change it between two payloads."""
         self._buffer = bytearray()
-        self._start = 0
+        self._offset = 0
+        """Position of the next frame in the buffer."""
 
     def feed(self, data: bytes) -> None:
-        """Add received bytes."""
+        """Append received bytes to the buffer."""
         self._buffer += data
 
     def next_payload(self) -> bytes | None:
-        """Return the next payload, None if more bytes are needed; raises ChannelError."""
-        body = self._start + LENGTH_BYTES
-        if len(self._buffer) >= body:
-            length = int.from_bytes(self._buffer[self._start : body], "big")
-            check_length(length, self.payload_bytes_max)
-            if len(self._buffer) >= body + length:
-                self._start = body + length
-                return bytes(memoryview(self._buffer)[body : self._start])
-        # Once per exhausted chunk, not once per frame.
-        del self._buffer[: self._start]
-        self._start = 0
+        """Return the next payload, or None if it has not arrived in full.
+
+        Raises:
+            ChannelError: The frame's length is invalid. The parser cannot continue after that.
+        """
+        start = self._offset + LENGTH_BYTES
+        if len(self._buffer) >= start:
+            length = int.from_bytes(self._buffer[self._offset : start], "big")
+            _validate_length(length, self.payload_bytes_max)
+            end = start + length
+            if len(self._buffer) >= end:
+                self._offset = end
+                return bytes(memoryview(self._buffer)[start:end])
+        # Consumed bytes are removed only here, so the buffer is moved once per read, not per frame.
+        del self._buffer[: self._offset]
+        self._offset = 0
         return None
 
 
 class TokenBucket:
-    """Holds up to ``burst`` tokens and gains ``rate`` per second.
+    """A rate limiter that holds up to ``burst`` tokens and gains ``rate`` tokens per second.
 
-    Payment comes after delivery: one message may overdraw the bucket, then nothing more is taken
-    until the debt is paid by time. So a message larger than the burst still passes, and the
-    long-run rate holds.
+    The balance may become negative. The caller takes tokens after doing the work, and then waits
+    until the balance has recovered. An item that costs more than ``burst`` therefore still passes,
+    and the long-term rate is still enforced.
     """
 
     def __init__(self, rate: float, burst: float) -> None:
         self.tokens = burst
-        """As of the last :meth:`take`; negative if overdrawn."""
+        """The balance at the time of the last :meth:`take`."""
         self._rate = rate
         self._burst = burst
         self._updated_s = 0.0
 
     def take(self, tokens: float, now_s: float) -> None:
-        """Pay; the balance may become negative."""
+        """Refill the bucket for the time that has passed, then subtract ``tokens``."""
         gained = max(0.0, now_s - self._updated_s) * self._rate
         self.tokens = min(self._burst, self.tokens + gained) - tokens
         self._updated_s = now_s
 
     def wait_s(self, now_s: float) -> float:
-        """Return the seconds until the balance is no longer negative; 0 if it is not."""
+        """Return the seconds until the balance is back at zero, or 0 if it is not negative."""
         self.take(0, now_s)
         return max(0.0, -self.tokens / self._rate)
 
 
 class Traffic:
-    """What one peer sends and is sent, over all its connections: to come again pays no debt."""
+    """Counters and rate limits of one peer.
+
+    All of the peer's connections share this object, so reconnecting does not reset the limits.
+    """
 
     def __init__(self, limits: Limits) -> None:
-        self.bytes_in = self.bytes_out = 0
+        self.bytes_in = 0
+        self.bytes_out = 0
         self.dropped: Counter[str] = Counter()
-        """Frames that were not sent or not taken, and other faults, by reason."""
-        self.messages = TokenBucket(limits.messages_per_s, limits.messages_burst)
-        self.bytes = TokenBucket(limits.bytes_per_s, limits.bytes_burst)
+        """Number of dropped outgoing frames and of the peer's violations, by reason."""
+        self.message_bucket = TokenBucket(limits.messages_per_s, limits.messages_burst)
+        self.byte_bucket = TokenBucket(limits.bytes_per_s, limits.bytes_burst)
 
     def pause_s(self, now_s: float) -> float:
-        """Return for how many seconds nothing is to be read from the peer."""
-        return max(self.messages.wait_s(now_s), self.bytes.wait_s(now_s))
+        """Return the seconds to wait before reading more from the peer; 0 means no wait."""
+        return max(self.message_bucket.wait_s(now_s), self.byte_bucket.wait_s(now_s))
 
 
 ChannelEvent = bytes | Message | ChannelError
-"""Bytes to send; a message, of which the peer's hello is the first; a MessageError that refuses one
-message; or any other error, the last event: the connection is over."""
+"""An output of :class:`Connection`, on which the owner of the socket must act:
+
+* ``bytes`` are a frame to send.
+* A ``Message`` was received from the peer. The first message is always its Hello.
+* A ``MessageError`` reports one rejected message.
+* Any other ``ChannelError`` is the last event: the owner must close the connection.
+"""
 
 
 class Connection:
-    """One side of one connection; not to be used any further once it is over."""
+    """Protocol state of this node's side of one connection. Discard it after its last event.
 
-    def __init__(self, own: Hello, peer_id: PeerId, limits: Limits, traffic: Traffic) -> None:
-        self.is_up = False
-        """Whether the peer's hello was accepted."""
+    Args:
+        own_hello: The Hello that this node sends. The peer's Hello must be compatible with it.
+        peer_id: The node id in the peer's TLS certificate.
+        limits: Heartbeat settings and message costs.
+        traffic: The peer's rate limits.
+    """
+
+    def __init__(self, own_hello: Hello, peer_id: PeerId, limits: Limits, traffic: Traffic) -> None:
+        self.is_established = False
+        """Whether the peer's Hello has been accepted."""
         self.round_trip_s: float | None = None
-        """Of the last answered heartbeat."""
+        """Round-trip time of the last Ping that the peer replied to."""
         self.peer_height = 0
-        """Last height the peer claimed; nothing depends on it."""
-        self._own = own
+        """The height that the peer last reported. It is unverified."""
+        self._own_hello = own_hello
         self._peer_id = peer_id
         self._limits = limits
         self._traffic = traffic
         self._parser = FrameParser(HELLO_BYTES_MAX)
-        self._quiet_heartbeats = 0
+        self._silent_heartbeats = 0
         self._ping_number = 0
         self._ping_sent_s: float | None = None
 
     def receive(self, data: bytes, now_s: float) -> list[ChannelEvent]:
-        """Take bytes from the peer, or none to go on after a pause."""
+        """Process received bytes, as far as the peer's rate limit allows.
+
+        Args:
+            data: Bytes from the socket. After a rate-limit pause, pass ``b""`` to process the
+                frames that remained in the buffer.
+            now_s: The current monotonic time.
+
+        Returns:
+            The resulting events, in order. Errors are returned as events and are never raised.
+        """
         events: list[ChannelEvent] = []
         if data:
-            self._quiet_heartbeats = 0
+            self._silent_heartbeats = 0
             self._parser.feed(data)
         try:
             while self._traffic.pause_s(now_s) == 0:
                 payload = self._parser.next_payload()
                 if payload is None:
                     break
-                event = self._take(payload, now_s)
+                event = self._on_payload(payload, now_s)
                 if event is not None:
                     events.append(event)
         except ChannelError as error:
-            events += farewell(error)
+            events += closing_events(error)
         return events
 
     def heartbeat(self, now_s: float, height: int) -> list[ChannelEvent]:
-        """Notice silence and send a Ping; to be called every ``heartbeat_s`` while it is up."""
+        """Check that the peer is alive. Call this every ``heartbeat_s`` once established.
+
+        Args:
+            now_s: The current monotonic time.
+            height: Height of this node's last executed block, which the Ping reports.
+
+        Returns:
+            A Ping to send, or the closing events if the peer has been silent for too long.
+        """
         if self._traffic.pause_s(now_s) > 0:
-            self._quiet_heartbeats = 0  # the silence is our own doing
-        if self._quiet_heartbeats >= self._limits.silent_heartbeats:
-            silence = f"nothing received for {self._quiet_heartbeats} heartbeats"
-            return farewell(ChannelError("peer_silent", silence))
-        self._quiet_heartbeats += 1
+            # This node has stopped reading, so the silence is not the peer's fault.
+            self._silent_heartbeats = 0
+        if self._silent_heartbeats >= self._limits.silent_heartbeats:
+            detail = f"no data received for {self._silent_heartbeats} heartbeats"
+            return closing_events(ChannelError("peer_silent", detail))
+        self._silent_heartbeats += 1
         self._ping_number = (self._ping_number + 1) % REQUEST_ID_MAX
         self._ping_sent_s = now_s
-        return [frame_of(Ping(self._ping_number, height))]
+        return [frame_message(Ping(number=self._ping_number, height=height))]
 
-    def _take(self, payload: bytes, now_s: float) -> ChannelEvent | None:
-        """Take one payload; an error that is raised ends the connection."""
+    def _on_payload(self, payload: bytes, now_s: float) -> ChannelEvent | None:
+        """Process one payload. Raise ChannelError if the connection must close."""
         traffic = self._traffic
-        traffic.bytes.take(len(payload), now_s)
+        traffic.byte_bucket.take(len(payload), now_s)
         try:
             message = decode_message(payload)
         except MessageError as error:
-            traffic.messages.take(1, now_s)
-            if self.is_up:
+            traffic.message_bucket.take(1, now_s)
+            if self.is_established:
                 return error
-            raise ChannelError("hello_expected", f"expected a hello: {error}") from error
-        traffic.messages.take(self._cost_of(message), now_s)
+            raise ChannelError("hello_expected", f"expected a Hello: {error}") from error
+        traffic.message_bucket.take(self._cost_of(message), now_s)
         match message:
             case Goodbye(reason=reason, detail=detail):
                 raise PeerLeft(reason, detail)
-            case Hello() if self.is_up:
-                raise ChannelError("hello_repeated", "expected one hello per connection")
+            case Hello() if self.is_established:
+                raise ChannelError("hello_repeated", "expected only one Hello per connection")
             case Hello(height=height):
-                self._check(message)
-                self.is_up = True
+                self._validate_hello(message)
+                self.is_established = True
                 self.peer_height = height
                 self._parser.payload_bytes_max = FRAME_BYTES_MAX
-            case _ if not self.is_up:
+            case _ if not self.is_established:
                 received = type(message).__name__
-                raise ChannelError("hello_expected", f"expected a hello, received {received}")
+                raise ChannelError("hello_expected", f"expected a Hello, received {received}")
             case Ping(number=number, height=height):
                 self.peer_height = height
-                return frame_of(Pong(number))
+                return frame_message(Pong(number))
             case Pong(number=number):
                 if number == self._ping_number and self._ping_sent_s is not None:
                     self.round_trip_s = now_s - self._ping_sent_s
@@ -257,54 +315,62 @@ class Connection:
         return message
 
     def _cost_of(self, message: Message) -> float:
+        """Return the number of tokens that a message takes from the peer's message rate limit."""
         if isinstance(message, Hello):
             return self._limits.connection_cost
-        return self._limits.request_cost if isinstance(message, Request) else 1.0
+        if isinstance(message, Request):
+            return self._limits.request_cost
+        return 1.0
 
-    def _check(self, hello: Hello) -> None:
-        """Raise ChannelError unless this is a hello of the certified peer on our network."""
-        own = self._own
+    def _validate_hello(self, hello: Hello) -> None:
+        """Raise ChannelError unless the Hello has the right chain id, node id and versions."""
+        own = self._own_hello
         if hello.chain_id != own.chain_id:
             raise ChannelError(
                 "wrong_genesis",
-                f"another network: genesis {own.chain_id.hex()[:16]} here, "
-                f"{hello.chain_id.hex()[:16]} there",
+                f"the nodes have different genesis files: expected chain id"
+                f" {own.chain_id.hex()[:16]}, received {hello.chain_id.hex()[:16]}",
             )
         if PeerId(hello.node_id) != self._peer_id:
             raise ChannelError(
                 "identity_mismatch",
-                f"expected node id {self._peer_id.hex()} as certified,"
+                f"expected the certificate's node id {self._peer_id.hex()},"
                 f" received {hello.node_id.hex()}",
             )
-        low, high = max(own.version_min, hello.version_min), min(own.version_max, hello.version_max)
-        if low > high:
+        common_min = max(own.version_min, hello.version_min)
+        common_max = min(own.version_max, hello.version_max)
+        if common_min > common_max:
             raise ChannelError(
                 "version_unsupported",
-                f"expected a version from {own.version_min} to {own.version_max},"
+                f"expected a protocol version from {own.version_min} to {own.version_max},"
                 f" received {hello.version_min} to {hello.version_max}",
             )
 
 
-def farewell(error: ChannelError) -> list[ChannelEvent]:
-    """End a conversation, telling the peer why unless it is the one who left."""
+def closing_events(error: ChannelError) -> list[ChannelEvent]:
+    """Return the events that close a connection: a Goodbye, unless the peer left, and the error."""
     if isinstance(error, PeerLeft):
         return [error]
-    return [frame_of(goodbye(error.code, str(error))), error]
+    return [goodbye_frame(error), error]
 
 
-def frame_of(message: Message) -> bytes:
-    """Return a message as it is sent."""
+def goodbye_frame(error: ChannelError) -> bytes:
+    """Return the frame of the Goodbye that reports an error to the peer."""
+    return frame_message(make_goodbye(error.code, str(error)))
+
+
+def frame_message(message: Message) -> bytes:
+    """Encode a message as a frame. Raises ChannelError if the message is too large."""
     return encode_frame(encode(message))
 
 
 def encode_frame(payload: bytes) -> bytes:
-    """Return the frame of one payload; raises ChannelError if no receiver would take it."""
-    check_length(len(payload), FRAME_BYTES_MAX)
+    """Prefix a payload with its length. Raises ChannelError if it is empty or too large."""
+    _validate_length(len(payload), FRAME_BYTES_MAX)
     return len(payload).to_bytes(LENGTH_BYTES, "big") + payload
 
 
-def check_length(length: int, limit: int) -> None:
-    """Raise ChannelError unless a payload may be this long."""
+def _validate_length(length: int, limit: int) -> None:
     if not 0 < length <= limit:
-        code = "frame_too_large" if length else "frame_empty"
+        code = "frame_empty" if length == 0 else "frame_too_large"
         raise ChannelError(code, f"expected a frame of 1 to {limit} bytes, received {length}")

@@ -1,10 +1,7 @@
-"""Connections: made, accepted, and carried between a socket and its conversation.
+"""Accepts and dials TCP connections, and performs their TLS handshakes.
 
-A :class:`Channel` takes bytes from its transport to a :class:`p2p.protocol.Connection` and acts on
-the events, and takes frames from a :class:`SendQueue` to the transport: everything queued in one
-turn of the loop leaves in one write, and nothing is written while the transport is full, so that
-the queue, which knows priorities, is the only place where much can wait. Who may connect and what a
-message means is decided by :class:`p2p.network.Network`.
+:func:`accept_connections` handles inbound connections, and :func:`dial` opens an outbound one. Each
+connection that completes the TLS handshake becomes a :class:`p2p.channel.Channel`.
 """
 
 from __future__ import annotations
@@ -13,341 +10,134 @@ import asyncio
 import errno
 import socket
 import ssl
-from collections import deque
+import sys
 from contextlib import suppress
 from threading import Thread
-from time import monotonic
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
-from p2p.errors import ChannelError, MessageError
-from p2p.identity import node_id_of
-from p2p.messages import Hello, Priority
-from p2p.protocol import ChannelEvent, Connection, Limits, Traffic, farewell, frame_of
+from p2p.channel import Channel, ChannelOwner
+from p2p.errors import ChannelError
 
 if TYPE_CHECKING:
-    from p2p.network import Network
     from p2p.peers import Peer
 
-WRITE_BYTES: Final = 128 * 1024
-"""Size of one coalesced write: eight full TLS records, below a millisecond of encryption."""
-
-TRANSPORT_BUFFER_BYTES: Final = 128 * 1024
-"""The transport reports itself full beyond this. What it holds can no longer be overtaken by a
-vote."""
-
 UNSENT_BYTES_MAX: Final = 128 * 1024
-"""The same for the kernel (TCP_NOTSENT_LOWAT); what is in flight is not counted, so far links stay
-fast."""
+"""Limit on unsent data in the kernel (TCP_NOTSENT_LOWAT), which a vote cannot overtake. Data that
+is sent but unacknowledged does not count, so links with high latency keep their throughput."""
 
-ACCEPT_PAUSE_S: Final = 0.1
-"""After the process has run out of file descriptors or memory for sockets."""
-_EXHAUSTED: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
+ACCEPT_RETRY_DELAY_S: Final = 0.1
+"""Delay before accepting again after the process has run out of file descriptors or memory."""
 
-
-class SendQueue:
-    """What waits to be sent to one peer: three bounded classes, consensus first."""
-
-    def __init__(self, limits: Limits, traffic: Traffic) -> None:
-        self._bounds = limits.queue_bounds
-        self._traffic = traffic
-        self._queues: dict[Priority, deque[bytes]] = {p: deque() for p in Priority}
-        self._bytes = dict.fromkeys(Priority, 0)
-
-    def __bool__(self) -> bool:
-        return any(self._queues.values())
-
-    def put(self, frame: bytes, priority: Priority) -> bool:
-        """Add a frame; return whether it was accepted.
-
-        Raises:
-            ChannelError: the peer has not read for so long that it is of no use; once it is back,
-                the engine repeats what matters.
-        """
-        queue = self._queues[priority]
-        frames_max, bytes_max = self._bounds[priority]
-        while queue and (
-            len(queue) >= frames_max or self._bytes[priority] + len(frame) > bytes_max
-        ):
-            self._traffic.dropped[f"{priority.name.lower()}_queue_full"] += 1
-            if priority is Priority.CONSENSUS:
-                raise ChannelError("slow_peer", f"{len(queue)} messages wait, and are not read")
-            if priority is Priority.FETCH:
-                return False  # the peer asks someone else
-            # The newest transactions are the likeliest to be still wanted.
-            self._bytes[priority] -= len(queue.popleft())
-        queue.append(frame)
-        self._bytes[priority] += len(frame)
-        return True
-
-    def take(self, bytes_target: int) -> bytes:
-        """Remove the next frames, most urgent first, up to about a size; return them joined.
-
-        Whole frames are taken, so the result may exceed the size by one.
-        """
-        taken: list[bytes] = []
-        size = 0
-        for priority, queue in self._queues.items():
-            while queue and size < bytes_target:
-                frame = queue.popleft()
-                taken.append(frame)
-                size += len(frame)
-                self._bytes[priority] -= len(frame)
-        self._traffic.bytes_out += size
-        return taken[0] if len(taken) == 1 else b"".join(taken)
+_OUT_OF_RESOURCES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
-class Channel(asyncio.Protocol):
-    """One connection over TLS."""
-
-    connection: Connection
-    """The conversation; there is one as soon as the peer is admitted."""
-    _transport: asyncio.Transport
-    _traffic: Traffic
-    _queue: SendQueue
-
-    def __init__(self, network: Network, address: str, dialled: Peer | None = None) -> None:
-        self.address = address
-        self.is_inbound = dialled is None
-        self.peer = dialled
-        """The peer that we meant to reach; then the one whose key TLS has proven."""
-        self.is_closed = False
-        self.decided = asyncio.Event()
-        """Set once the connection is up or over."""
-        self.gone = asyncio.Event()
-        """Set once the socket is closed."""
-        self._network = network
-        self._loop = asyncio.get_running_loop()
-        self._is_flush_scheduled = False
-        self._full_since_s: float | None = None
-
-    # --- from the transport -----------------------------------------------------------------------
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """TLS is up: learn who it is and introduce ourselves."""
-        self._transport = cast("asyncio.Transport", transport)
-        self._transport.set_write_buffer_limits(high=TRANSPORT_BUFFER_BYTES)
-        self._network.channels.add(self)
-        self._network.guard(self._introduce)
-
-    def data_received(self, data: bytes) -> None:
-        """Pass bytes to the conversation."""
-        if not self.is_closed:
-            self._traffic.bytes_in += len(data)
-            self._network.guard(self._converse, data)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        """Take note that the socket is gone."""
-        reason = "closed by the other side" if exc is None else type(exc).__name__
-        self._network.guard(self._end, ChannelError("connection_lost", reason))
-        self._network.channels.discard(self)
-        self.gone.set()
-
-    def pause_writing(self) -> None:
-        """Hold frames back in the queue, where they still have priorities."""
-        self._full_since_s = monotonic()
-
-    def resume_writing(self) -> None:
-        """Go on sending."""
-        self._full_since_s = None
-        self._network.guard(self._flush)
-
-    # --- from the network -------------------------------------------------------------------------
-
-    def send(self, frame: bytes, priority: Priority) -> bool:
-        """Queue a frame; return False if it was refused.
-
-        Ends the channel if consensus messages pile up, because then the peer does not read.
-        """
-        if self.is_closed:
-            return False
-        try:
-            accepted = self._queue.put(frame, priority)
-        except ChannelError as error:
-            self._abort(error)
-            return False
-        if not self._is_flush_scheduled and self._full_since_s is None:
-            self._is_flush_scheduled = True
-            self._loop.call_soon(self._network.guard, self._flush)
-        return accepted
-
-    def heartbeat(self, height: int) -> None:
-        """Send a Ping; end the channel if the peer is silent or does not read."""
-        now_s = monotonic()
-        stall_s = self._network.limits.write_stall_s
-        if self._full_since_s is not None and now_s - self._full_since_s > stall_s:
-            self._abort(ChannelError("slow_peer", f"nothing read for {stall_s:g} s"))
-        else:
-            self._act(self.connection.heartbeat(now_s, height))
-
-    def close(self, error: ChannelError) -> None:
-        """Say Goodbye and close."""
-        self._act(farewell(error))
-
-    # --- inside -----------------------------------------------------------------------------------
-
-    def _introduce(self) -> None:
-        tls = cast("ssl.SSLObject", self._transport.get_extra_info("ssl_object"))
-        try:
-            node_id = node_id_of(tls.getpeercert(binary_form=True) or b"")
-            peer = self._network.admit(self, node_id)
-        except ChannelError as error:
-            self._transport.write(cast("bytes", farewell(error)[0]))
-            self._end(error)
-            return
-        own = self._network.hello()
-        self._traffic = peer.traffic
-        self._queue = SendQueue(self._network.limits, peer.traffic)
-        self.connection = Connection(own, node_id, self._network.limits, peer.traffic)
-        self.send(frame_of(own), Priority.CONSENSUS)
-        self._loop.call_later(self._network.limits.hello_s, self._network.guard, self._expect_hello)
-
-    def _expect_hello(self) -> None:
-        if not self.connection.is_up:
-            limit = self._network.limits.hello_s
-            self.close(ChannelError("hello_timeout", f"no complete hello within {limit:g} s"))
-
-    def _converse(self, data: bytes) -> None:
-        now_s = monotonic()
-        self._act(self.connection.receive(data, now_s))
-        pause_s = self._traffic.pause_s(now_s)
-        if pause_s > 0 and not self.is_closed:
-            self._transport.pause_reading()
-            self._loop.call_later(pause_s, self._network.guard, self._resume_reading)
-
-    def _resume_reading(self) -> None:
-        if not self.is_closed:
-            self._transport.resume_reading()
-            self._converse(b"")
-
-    def _act(self, events: list[ChannelEvent]) -> None:
-        for event in events:
-            if self.is_closed:
-                return
-            match event:
-                case bytes():
-                    self.send(event, Priority.CONSENSUS)
-                case MessageError():
-                    self._network.refuse(self, event)
-                case ChannelError():
-                    self._flush()
-                    self._end(event)
-                case Hello():
-                    try:
-                        self._network.welcome(self, event)
-                    except ChannelError as error:
-                        self.close(error)
-                case _:
-                    try:
-                        self._network.deliver(self, event)
-                    except MessageError as error:
-                        self._network.refuse(self, error)
-
-    def _flush(self) -> None:
-        self._is_flush_scheduled = False
-        while self._full_since_s is None and not self.is_closed and self._queue:
-            self._transport.write(self._queue.take(WRITE_BYTES))
-
-    def _abort(self, error: ChannelError) -> None:
-        """Close without waiting for anything: the peer would not read a Goodbye."""
-        self._transport.abort()
-        self._end(error)
-
-    def _end(self, error: ChannelError) -> None:
-        if not self.is_closed:
-            self.is_closed = True
-            self._transport.close()
-            self._network.forget(self, error)
-            self.decided.set()
+# --- Inbound connections --------------------------------------------------------------------------
 
 
-# --- connections to us ----------------------------------------------------------------------------
+async def accept_connections(
+    owner: ChannelOwner, listener: socket.socket, context: ssl.SSLContext
+) -> None:
+    """Accept connections and run their TLS handshakes until the task is cancelled.
 
+    An attacker can cheaply start handshakes and leave them incomplete. Their number is therefore
+    limited, and at the limit the oldest handshake is evicted. An honest handshake completes within
+    milliseconds, so it is unlikely to be the oldest. The node processes no data from a client
+    before TLS has verified the client's certificate.
 
-async def accept(network: Network, listening: socket.socket, context: ssl.SSLContext) -> None:
-    """Accept connections and carry each through its TLS handshake, until cancelled.
-
-    Handshakes are cheap to start and can be left hanging, so their number is bounded and the
-    *oldest* one makes room: an honest handshake is over in milliseconds and is never the oldest of
-    many. Nothing of the node runs before TLS has accepted the certificate.
+    Args:
+        owner: Owner of the new channels. It also counts the failed handshakes.
+        listener: A non-blocking socket that is already listening.
+        context: This node's TLS server context.
     """
     loop = asyncio.get_running_loop()
-    handshakes: dict[asyncio.Task[None], None] = {}
+    handshakes: dict[asyncio.Task[None], None] = {}  # An ordered set, oldest first.
     async with asyncio.TaskGroup() as group:
         while True:
             try:
-                sock, remote = await loop.sock_accept(listening)
+                sock, remote = await loop.sock_accept(listener)
             except OSError as error:
-                # A client that was gone before we looked is nothing; want of resources needs a
-                # pause.
-                if error.errno in _EXHAUSTED:
-                    network.count_refusal("out_of_resources", "here")
-                    await asyncio.sleep(ACCEPT_PAUSE_S)
+                # Other errors concern a single client, such as one that has already disconnected.
+                if error.errno in _OUT_OF_RESOURCES:
+                    owner.count_rejection("out_of_resources", "listener")
+                    await asyncio.sleep(ACCEPT_RETRY_DELAY_S)
                 continue
-            if len(handshakes) >= network.limits.handshakes_max:
-                next(iter(handshakes)).cancel()
+            if len(handshakes) >= owner.limits.handshakes_max:
+                oldest = next(iter(handshakes))
+                oldest.cancel()
             address = f"{remote[0]}:{remote[1]}"
-            task = group.create_task(_shake_hands(network, sock, address, context))
+            task = group.create_task(_accept_tls(owner, sock, address, context))
             handshakes[task] = None
             task.add_done_callback(handshakes.pop)
 
 
-async def _shake_hands(
-    network: Network, sock: socket.socket, address: str, context: ssl.SSLContext
+async def _accept_tls(
+    owner: ChannelOwner, sock: socket.socket, address: str, context: ssl.SSLContext
 ) -> None:
     try:
-        _tune(sock)
+        _set_socket_options(sock)
         await asyncio.get_running_loop().connect_accepted_socket(
-            lambda: Channel(network, address),
+            lambda: Channel(owner, address),
             sock,
             ssl=context,
-            ssl_handshake_timeout=network.limits.tls_handshake_s,
-            ssl_shutdown_timeout=network.limits.tls_close_s,
+            ssl_handshake_timeout=owner.limits.tls_handshake_s,
+            ssl_shutdown_timeout=owner.limits.tls_close_s,
         )
     except OSError as error:
         sock.close()
-        reason = "timeout" if _is_late(error) else "failed"
-        network.count_refusal(f"tls_handshake_{reason}", address)
+        code = "tls_handshake_timeout" if _is_timeout(error) else "tls_handshake_failed"
+        owner.count_rejection(code, address)
     except asyncio.CancelledError:
-        network.count_refusal("tls_handshake_evicted", address)
+        owner.count_rejection("tls_handshake_evicted", address)
         raise
 
 
-# --- connections to others ------------------------------------------------------------------------
+# --- Outbound connections -------------------------------------------------------------------------
 
 
-async def dial(network: Network, peer: Peer, context: ssl.SSLContext) -> Channel:
-    """Return a channel to a peer whose TLS handshake is done.
+async def dial(owner: ChannelOwner, peer: Peer, context: ssl.SSLContext) -> Channel:
+    """Connect to a peer's configured address.
+
+    Args:
+        owner: Owner of the new channel.
+        peer: The peer to dial. Its configuration must include a port.
+        context: This node's TLS client context.
+
+    Returns:
+        A channel whose TLS handshake is complete. The exchange of Hellos is still to come.
 
     Raises:
-        ChannelError: says what a person can do about it.
+        ChannelError: The connection failed. The message tells an operator the likely cause.
     """
     address = f"{peer.config.host}:{peer.config.port}"
-    limits = network.limits
+    limits = owner.limits
     try:
+        sock = await _connect_tcp(peer, limits.dial_s)
         _, channel = await asyncio.get_running_loop().create_connection(
-            lambda: Channel(network, address, peer),
-            sock=await _connect(peer, limits.dial_s),
+            lambda: Channel(owner, address, peer),
+            sock=sock,
             ssl=context,
             server_hostname="",
             ssl_handshake_timeout=limits.tls_handshake_s,
             ssl_shutdown_timeout=limits.tls_close_s,
         )
     except OSError as error:
-        raise ChannelError("dial_failed", _explain(error, peer.config.host, address)) from error
+        detail = _describe_dial_error(error, peer.config.host, address)
+        raise ChannelError("dial_failed", detail) from error
     return channel
 
 
-async def _connect(peer: Peer, patience_s: float) -> socket.socket:
-    """Return a TCP connection to the first address of a peer's host that answers.
+async def _connect_tcp(peer: Peer, timeout_s: float) -> socket.socket:
+    """Open a TCP connection to the first reachable address of the peer's host.
 
-    Looking up a name cannot be taken back and may take half a minute. In a thread of the event
-    loop's own it would keep the process from ending for as long; this one ends with the process.
+    A DNS lookup cannot be cancelled and may block for half a minute. In asyncio's default executor
+    it would delay the exit of the process for that long, so it runs in a daemon thread instead.
     """
-    host, port = peer.config.host, peer.config.port
+    host = peer.config.host
+    port = peer.config.port
     loop = asyncio.get_running_loop()
     future: asyncio.Future[socket.socket] = loop.create_future()
 
-    def settle(outcome: socket.socket | OSError) -> None:
+    def complete(outcome: socket.socket | OSError) -> None:
         if isinstance(outcome, OSError):
             if not future.cancelled():
                 future.set_exception(outcome)
@@ -359,47 +149,54 @@ async def _connect(peer: Peer, patience_s: float) -> socket.socket:
     def connect() -> None:
         outcome: socket.socket | OSError
         try:
-            outcome = socket.create_connection((host, port), timeout=patience_s)
-            _tune(outcome)
+            outcome = socket.create_connection((host, port), timeout=timeout_s)
+            _set_socket_options(outcome)
         except OSError as error:
             outcome = error
-        with suppress(RuntimeError):  # the loop is closed: nobody waits any more
-            loop.call_soon_threadsafe(settle, outcome)
+        with suppress(RuntimeError):  # The event loop may have closed in the meantime.
+            loop.call_soon_threadsafe(complete, outcome)
 
-    Thread(target=connect, name=f"dialler of {host}", daemon=True).start()
-    silence = f"no answer yet to what the address of {host} is: does the name server run?"
-    complaint = loop.call_later(2 * patience_s, peer.fail, ChannelError("dial_failed", silence))
+    Thread(target=connect, name=f"dial {host}", daemon=True).start()
+    # The timeout does not cover the DNS lookup, so report a slow lookup while it is still running.
+    slow_lookup = ChannelError(
+        "dial_failed", f"the DNS lookup of {host} has not finished; check the name server"
+    )
+    slow_lookup_timer = loop.call_later(2 * timeout_s, peer.record_failure, slow_lookup)
     try:
         return await future
     finally:
-        complaint.cancel()
+        slow_lookup_timer.cancel()
 
 
-def _explain(error: OSError, host: str, address: str) -> str:
+def _describe_dial_error(error: OSError, host: str, address: str) -> str:
+    """Explain a failed connection attempt to an operator."""
     match error:
         case socket.gaierror():
-            return f"{host} has no address ({error.strerror}): correct p2p.peers or the name server"
+            return f"cannot resolve {host} ({error.strerror}); check p2p.peers and the name server"
         case ConnectionRefusedError():
-            return f"{address} refuses connections: does the node run, and on this port?"
+            return f"connection refused by {address}; check that the node is running on this port"
         case TimeoutError():
-            return f"no answer from {address}: is the machine up, and no firewall between?"
+            return f"no response from {address}; check that the host is up and not firewalled"
         case ssl.SSLCertVerificationError(verify_message=reason):
             return f"the certificate of {address} is not valid for this network: {reason}"
         case ssl.SSLError() | ConnectionError():
-            reason = "no answer in time" if _is_late(error) else error.strerror or str(error)
-            return f"{address} does not speak as a node does ({reason}): is it the right port?"
+            reason = "timed out" if _is_timeout(error) else (error.strerror or str(error))
+            return f"TLS handshake with {address} failed ({reason}); check that it is a p2p port"
         case _:
-            return f"no way to {address}: {error.strerror or error}"
+            return f"cannot reach {address}: {error.strerror or error}"
 
 
-def _tune(sock: socket.socket) -> None:
-    """Set what every connection wants from the kernel: no delay, and little unsent data."""
+# --- Shared helpers -------------------------------------------------------------------------------
+
+
+def _set_socket_options(sock: socket.socket) -> None:
+    """Configure a socket for low latency: no Nagle delay, and a small backlog of unsent data."""
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    if hasattr(socket, "TCP_NOTSENT_LOWAT"):
+    if sys.platform in ("linux", "darwin"):
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
 
 
-def _is_late(error: OSError) -> bool:
-    # asyncio reports a handshake that ran out of time as ConnectionAbortedError.
+def _is_timeout(error: OSError) -> bool:
+    # asyncio reports a TLS handshake timeout as ConnectionAbortedError.
     return isinstance(error, ConnectionAbortedError | TimeoutError)

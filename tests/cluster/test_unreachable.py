@@ -33,12 +33,12 @@ def test_each_peer_that_cannot_be_reached_has_a_reason(quiet: Cluster, tmp_path:
     closed = f"127.0.0.1:{free_port(1)}"
     with other, socket.create_server(("127.0.0.1", 0)) as silent:
         cases = {
-            "com-1": ("nowhere.invalid:26100", "nowhere.invalid has no address"),
-            "gov-2": (closed, f"{closed} refuses connections"),
-            "com-2": (f"127.0.0.1:{silent.getsockname()[1]}", "no answer"),
+            "com-1": ("nowhere.invalid:26100", "cannot resolve nowhere.invalid"),
+            "gov-2": (closed, f"connection refused by {closed}"),
+            "com-2": (f"127.0.0.1:{silent.getsockname()[1]}", "timed out"),
             "gov-3": (other.nodes[0].entry.p2p, "certificate"),
             "com-3": (reached.entry.p2p, "another node"),
-            "gov-1": (reached.entry.p2p, "is not on its list"),
+            "gov-1": (reached.entry.p2p, "is not on the peer list"),
         }
         for name, (address, _) in cases.items():
             node.configure(quiet.node(name).entry.p2p, address)

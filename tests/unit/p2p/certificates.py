@@ -1,4 +1,4 @@
-"""Makes certificates for tests: good ones, and each kind of bad one."""
+"""Issues valid and deliberately invalid certificates for tests."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ DAY = timedelta(days=1)
 
 
 @dataclass(frozen=True)
-class Files:
-    """Where one node's key and certificate were written."""
+class Credentials:
+    """A node's id and the paths of its key and certificate."""
 
     node_id: PeerId
     key_path: Path
@@ -49,8 +49,8 @@ class Authority:
         valid_from: timedelta = -DAY,
         valid_to: timedelta = DAY,
         self_signed: bool = False,
-    ) -> Files:
-        """Write NAME.pem and NAME.crt; times are relative to now."""
+    ) -> Credentials:
+        """Write ``NAME.pem`` and ``NAME.crt``. The validity period is relative to now."""
         key = Ed25519PrivateKey.generate()
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         now = datetime.now(UTC)
@@ -71,4 +71,4 @@ class Authority:
         key_path.chmod(0o600)
         certificate_path = directory / f"{name}.crt"
         certificate_path.write_bytes(certificate.public_bytes(Encoding.PEM))
-        return Files(PeerId(key.public_key().public_bytes_raw()), key_path, certificate_path)
+        return Credentials(PeerId(key.public_key().public_bytes_raw()), key_path, certificate_path)

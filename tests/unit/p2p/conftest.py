@@ -1,4 +1,4 @@
-"""Small networks on loopback for tests: real sockets, real TLS, frequent retries."""
+"""Fixtures that run small networks on the loopback interface, with real sockets and TLS."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from p2p.identity import load_identity
 from p2p.messages import Goodbye, Hello, Message, Ping, decode_message
 from p2p.network import Network
 from p2p.peers import Peer, PeerConfig
-from p2p.protocol import FRAME_BYTES_MAX, FrameParser, Limits, frame_of
-from tests.unit.p2p.certificates import Authority, Files
+from p2p.protocol import FRAME_BYTES_MAX, FrameParser, Limits, frame_message
+from tests.unit.p2p.certificates import Authority, Credentials
 from tests.unit.waiting import DEADLINE_S, NEVER_S, until
 
 GENESIS = Digest(b"\x11" * 32)
@@ -32,20 +32,20 @@ FAST = Limits(
     heartbeat_s=0.1,
     backoff_first_s=0.02,
     backoff_max_s=0.1,
-    backoff_refused_s=0.2,
+    backoff_rejected_s=0.2,
     silent_heartbeats=10_000,
 )
 """Limits under which no connection times out. A test of a timeout shortens only that one."""
 
 
 class Recorder:
-    """A handler that writes down what happened."""
+    """A network handler that records every event."""
 
     def __init__(self) -> None:
         self.connected: list[PeerId] = []
         self.disconnected: list[PeerId] = []
         self.messages: list[tuple[PeerId, Message]] = []
-        self.answer: Callable[[PeerId, Message], None] = lambda _peer, _message: None
+        self.respond: Callable[[PeerId, Message], None] = lambda _peer, _message: None
 
     def on_connected(self, peer: PeerId) -> None:
         self.connected.append(peer)
@@ -55,126 +55,131 @@ class Recorder:
 
     def on_message(self, peer: PeerId, message: Message) -> None:
         self.messages.append((peer, message))
-        self.answer(peer, message)
+        self.respond(peer, message)
 
 
 @dataclass
 class Node:
-    """A running network with what it has seen."""
+    """A running network and the events that it has reported."""
 
-    files: Files
+    credentials: Credentials
     network: Network
-    seen: Recorder
+    recorder: Recorder
     task: asyncio.Task[None]
 
     @property
     def id(self) -> PeerId:
-        return self.files.node_id
+        return self.credentials.node_id
 
     async def stop(self) -> None:
-        await asyncio.sleep(0)  # a task that has not begun would not close its port
+        await asyncio.sleep(0)  # A task that is cancelled before it starts never closes its port.
         self.task.cancel()
         with suppress(asyncio.CancelledError):
             await self.task
 
-    async def end(self) -> None:
+    async def stop_if_running(self) -> None:
         if not self.task.done():
             await self.stop()
 
-    def refused(self, code: str) -> int:
-        """Return how many connections ended for this reason before they were up."""
-        return self.network.refusals[f"{code} from 127.0.0.1"]
+    def rejection_count(self, code: str) -> int:
+        """Return how many connections failed with this code before they were established."""
+        return self.network.rejections[f"{code} from 127.0.0.1"]
 
-    def info(self, peer: PeerId) -> Peer:
-        return next(info for info in self.network.peers() if info.peer_id == peer)
+    def peer(self, peer_id: PeerId) -> Peer:
+        return next(peer for peer in self.network.peers() if peer.peer_id == peer_id)
 
 
 class Lab:
-    """A CA, its nodes and the connections between them."""
+    """A certificate authority and the nodes that a test starts with its certificates."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.limits = FAST
-        """Of the nodes that start from now on."""
+        """Limits for nodes that are started from now on."""
         self.measure: Callable[[], AbstractContextManager[None]] = nullcontext
         self.authority = Authority()
         self.ca_path = self.authority.write(directory)
-        self.ends = AsyncExitStack()
-        """Closes connections and stops nodes."""
+        self.cleanup = AsyncExitStack()
+        """Callbacks that close the connections and stop the nodes after the test."""
 
-    def issue(self, name: str) -> Files:
+    def issue(self, name: str) -> Credentials:
         return self.authority.issue(self.directory, name)
 
-    def start(self, files: Files, peers: list[PeerConfig], *, port: int = 0) -> Node:
-        seen = Recorder()
-        identity = load_identity(files.key_path, files.certificate_path, self.ca_path)
-        network = Network(identity, GENESIS, "127.0.0.1", port, seen, self.limits, self.measure)
+    def start(self, credentials: Credentials, peers: list[PeerConfig], *, port: int = 0) -> Node:
+        recorder = Recorder()
+        identity = load_identity(credentials.key_path, credentials.certificate_path, self.ca_path)
+        network = Network(identity, GENESIS, "127.0.0.1", port, recorder, self.limits, self.measure)
         network.update_peers(peers)
         network.bind()
-        node = Node(files, network, seen, asyncio.create_task(network.run()))
-        self.ends.push_async_callback(node.end)
+        node = Node(credentials, network, recorder, asyncio.create_task(network.run()))
+        self.cleanup.push_async_callback(node.stop_if_running)
         return node
 
-    def limit(self, **changes: Any) -> None:
+    def set_limits(self, **changes: Any) -> None:
         self.limits = replace(FAST, **changes)
 
-    async def pair(self) -> tuple[Node, Node]:
-        """Run two connected nodes; the second dials the first."""
+    async def start_pair(self) -> tuple[Node, Node]:
+        """Start two nodes and wait until they are connected. The second dials the first."""
         two = self.issue("two")
-        first = self.start(self.issue("one"), [listed(two)])
-        second = self.start(two, [at(first)])
-        await until(lambda: bool(first.seen.connected and second.seen.connected))
+        first = self.start(self.issue("one"), [inbound_config(two)])
+        second = self.start(two, [outbound_config(first)])
+        await until(lambda: bool(first.recorder.connected and second.recorder.connected))
         return first, second
 
-    async def connect(self, node: Node, files: Files, tls: ssl.SSLContext | None = None) -> RawPeer:
-        """Connect to a node with these files and no further behaviour."""
+    async def connect(
+        self, node: Node, credentials: Credentials, tls: ssl.SSLContext | None = None
+    ) -> RawPeer:
+        """Open a TLS connection to a node, without sending a Hello."""
         streams = await asyncio.open_connection(
             "127.0.0.1",
             node.network.port,
-            ssl=tls or self.client_context(files),
+            ssl=tls or self.client_context(credentials),
             ssl_shutdown_timeout=0.5,
         )
-        peer = RawPeer(files.node_id, *streams)
-        self.ends.push_async_callback(peer.close)
+        peer = RawPeer(credentials.node_id, *streams)
+        self.cleanup.push_async_callback(peer.close)
         return peer
 
-    async def by_hand(self, node: Node | None = None) -> tuple[Node, RawPeer]:
-        """Give a node, or a new one, a peer that is up and whose side a test plays from then on."""
-        node, files = node or self.start(self.issue("one"), []), self.issue("hand")
-        node.network.update_peers([*(peer.config for peer in node.network.peers()), listed(files)])
-        peer = await self.connect(node, files)
-        peer.send(hello_of(files))
+    async def attach_raw_peer(self, node: Node | None = None) -> tuple[Node, RawPeer]:
+        """Connect a manually driven peer to ``node``, or to a new node, and exchange Hellos."""
+        node = node or self.start(self.issue("one"), [])
+        credentials = self.issue("raw")
+        node.network.update_peers(
+            [*(peer.config for peer in node.network.peers()), inbound_config(credentials)]
+        )
+        peer = await self.connect(node, credentials)
+        peer.send(make_hello(credentials))
         assert isinstance(await peer.receive(), Hello)
         await until(lambda: peer.id in node.network.connected())
         return node, peer
 
-    def client_context(self, files: Files | None) -> ssl.SSLContext:
-        """Return a TLS client's context, with the certificate if one is given."""
+    def client_context(self, credentials: Credentials | None) -> ssl.SSLContext:
+        """Return a TLS client context that presents the given certificate, if any."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
-        if files is not None:
-            context.load_cert_chain(files.certificate_path, files.key_path)
+        if credentials is not None:
+            context.load_cert_chain(credentials.certificate_path, credentials.key_path)
         return context
 
 
-def listed(files: Files, name: str = "peer") -> PeerConfig:
-    """Return the entry of a node that dials us."""
-    return PeerConfig(name, files.node_id, "127.0.0.1", None)
+def inbound_config(credentials: Credentials, name: str = "peer") -> PeerConfig:
+    """Return a peer list entry without a port, for a peer that has to dial in."""
+    return PeerConfig(name, credentials.node_id, "127.0.0.1", None)
 
 
-def at(node: Node, name: str = "peer") -> PeerConfig:
-    """Return the entry of a node that we dial."""
+def outbound_config(node: Node, name: str = "peer") -> PeerConfig:
+    """Return a peer list entry that makes its owner dial ``node``."""
     return PeerConfig(name, node.id, "127.0.0.1", node.network.port)
 
 
-def hello_of(files: Files) -> Hello:
-    """Return a hello that fits the lab."""
-    return Hello(1, 1, GENESIS, PublicKey(files.node_id), 0, "test")
+def make_hello(credentials: Credentials) -> Hello:
+    """Return a Hello that the lab's nodes accept."""
+    return Hello(1, 1, GENESIS, PublicKey(credentials.node_id), 0, "test")
 
 
 class RawPeer:
-    """The other side by hand: TLS, then any bytes."""
+    """A TLS client that lets a test send arbitrary messages or bytes to a node."""
 
     def __init__(
         self, node_id: PeerId, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
@@ -186,10 +191,10 @@ class RawPeer:
         self._parser = FrameParser(FRAME_BYTES_MAX)
 
     def send(self, *messages: Message) -> None:
-        self.writer.write(b"".join(map(frame_of, messages)))
+        self.writer.write(b"".join(map(frame_message, messages)))
 
     async def receive(self) -> Message | None:
-        """Return the next message, None at the end of the stream."""
+        """Return the next message, or None at the end of the stream."""
         async with asyncio.timeout(DEADLINE_S):
             while (payload := self._parser.next_payload()) is None:
                 try:
@@ -202,13 +207,13 @@ class RawPeer:
         return decode_message(payload)
 
     async def receive_next(self) -> Message:
-        """Return the next message; the end of the stream is a failure."""
+        """Return the next message, and fail the test if the stream ends first."""
         message = await self.receive()
         assert message is not None, "the stream ended"
         return message
 
     async def receive_all(self) -> list[Message]:
-        """Return every message until the end of the stream, without heartbeats."""
+        """Return all messages except Pings until the end of the stream."""
         messages: list[Message] = []
         async with asyncio.timeout(DEADLINE_S):
             while (message := await self.receive()) is not None:
@@ -216,8 +221,8 @@ class RawPeer:
                     messages.append(message)
         return messages
 
-    async def farewell(self) -> str:
-        """Read to the end; return the reason of the Goodbye that must be the last message."""
+    async def receive_goodbye_reason(self) -> str:
+        """Read to the end of the stream and return the reason in the final Goodbye."""
         last = (await self.receive_all())[-1]
         assert isinstance(last, Goodbye)
         return last.reason
@@ -230,8 +235,9 @@ class RawPeer:
 
 @pytest.fixture
 async def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Lab]:
-    """A lab in which nothing runs yet, nor after the test."""
-    monkeypatch.setattr("p2p.network.GRACE_S", 0.0)  # only one side dials here
-    made = Lab(tmp_path)
-    async with made.ends:
-        yield made
+    """An empty lab. Its nodes are stopped after the test."""
+    # In these tests only one side dials.
+    monkeypatch.setattr("p2p.network.FIRST_DIAL_DELAY_S", 0.0)
+    new_lab = Lab(tmp_path)
+    async with new_lab.cleanup:
+        yield new_lab

@@ -1,4 +1,4 @@
-"""Strict decoding of messages, their limits, and the encodings other programs rely on."""
+"""Strict decoding of messages, their size limits, and the stability of their encodings."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from ledger.transaction import Transaction
 from ledger.validators import NULL_VALUE, Value, Vote, VoteKind
 from ledger.values import Digest, Epoch, Height, PublicKey, Signature, View, encode
 from p2p import messages, protocol
-from p2p.errors import POINTS, MessageError
+from p2p.errors import PENALTY_POINTS, MessageError
 from p2p.messages import (
     AGENT_CHARACTERS_MAX,
     BLOCK_WIRE_BYTES_MAX,
@@ -51,9 +51,9 @@ from p2p.messages import (
     TransactionBatch,
     Transactions,
     decode_message,
-    goodbye,
+    make_goodbye,
 )
-from p2p.protocol import FRAME_BYTES_MAX, HELLO_BYTES_MAX, QUEUE_BOUNDS, Limits
+from p2p.protocol import FRAME_BYTES_MAX, HELLO_BYTES_MAX, QUEUE_LIMITS, Limits
 from tests.world.engine import Net
 
 DIGEST = Digest(bytes(range(32)))
@@ -82,78 +82,82 @@ EXAMPLES: list[Message] = [
     EvidenceMessage(VOTE, VOTE),
 ]
 ENCODINGS_HASH = "292a2d6b"
-"""First bytes of the hash over all examples: a change here is a change of the protocol."""
+"""Prefix of the hash of all encoded examples. If it changes, the wire protocol has changed."""
 PROPOSAL = Net().proposal(Net().chain(2)[1], [CERTIFICATE])
 ODD_VALUES = [None, True, -(2**63), 2**64 - 1, 1.0, float("nan"), "é", b"", [], [[None]], {"a": 1}]
 
 
-def refusal(payload: bytes) -> str:
-    """Return the code with which a payload is refused."""
-    with pytest.raises(MessageError) as refused:
+def rejection_code(payload: bytes) -> str:
+    """Return the error code with which a payload is rejected."""
+    with pytest.raises(MessageError) as caught:
         decode_message(payload)
-    return refused.value.code
+    return caught.value.code
 
 
 @pytest.mark.parametrize("message", [*EXAMPLES, PROPOSAL], ids=lambda m: type(m).__name__)
-def test_every_message_survives_the_wire_and_damage_raises_nothing_else(message: Message) -> None:
-    """Another library writes the same bytes; whatever is accepted is its message's one encoding."""
+def test_messages_round_trip_and_corruption_raises_only_message_error(message: Message) -> None:
+    """A second msgpack library produces the same bytes, and only canonical bytes are accepted."""
     payload = encode(message)
     fields = msgpack.unpackb(payload)
     assert (decode_message(payload), msgpack.packb(fields)) == (message, payload)
     damaged = [payload[:length] for length in range(len(payload))]
-    for at, bit in product(range(len(payload)), range(8)):
-        damaged.append(payload[:at] + bytes([payload[at] ^ 1 << bit]) + payload[at + 1 :])
-    for at, value in product(range(len(fields) + 1), ODD_VALUES):
-        damaged.append(msgpack.packb([*fields[:at], value, *fields[at + 1 :]]))
+    for offset, bit in product(range(len(payload)), range(8)):
+        damaged.append(
+            payload[:offset] + bytes([payload[offset] ^ 1 << bit]) + payload[offset + 1 :]
+        )
+    for offset, value in product(range(len(fields) + 1), ODD_VALUES):
+        damaged.append(msgpack.packb([*fields[:offset], value, *fields[offset + 1 :]]))
     for data in damaged:
         with suppress(MessageError):
             assert encode(decode_message(data)) == data
 
 
-HOSTILE = [
+MALFORMED_PAYLOADS = [
     b"",
-    b"\x93\x22\xcc\x01\x00",  # number 1 in two bytes
-    b"\x92\x23\xce\x00\x00\x00\x01",  # in five
-    b"\x92\x24\xdc\x00\x01\xc4\x01x",  # array16 of one
-    b"\x92\x24\x91\xc5\x00\x01x",  # bin16 of one
-    b"\x93\x21\xd9\x01a\xa1b",  # str8 of one
-    b"\xdc\x00\x02\x23\x01",  # array16 on top
+    b"\x93\x22\xcc\x01\x00",  # the number 1 encoded in two bytes
+    b"\x92\x23\xce\x00\x00\x00\x01",  # the number 1 encoded in five bytes
+    b"\x92\x24\xdc\x00\x01\xc4\x01x",  # array16 with one element
+    b"\x92\x24\x91\xc5\x00\x01x",  # bin16 with one byte
+    b"\x93\x21\xd9\x01a\xa1b",  # str8 with one character
+    b"\xdc\x00\x02\x23\x01",  # array16 as the outer array
     b"\x92\xcc\x23\x01",  # tag in two bytes
     b"\x92\x23\x01\x00",  # trailing byte
     b"\x93\x21\xa1\xff\xa1b",  # invalid UTF-8
     b"\x92\x24\xdd\xff\xff\xff\xff",  # 2^32-1 wires announced
     b"\x92\x24\x91\xc6\xff\xff\xff\xff",  # 2^32-1 bytes announced
-    b"\x92\x24" + b"\x91" * 5000,  # deep
+    b"\x92\x24" + b"\x91" * 5000,  # deeply nested arrays
     b"\xd4\x01\x01",
     b"\xc1",
 ]
 
 
-def test_one_value_has_one_encoding_and_no_error_of_a_library_escapes() -> None:
-    for payload in HOSTILE:
+def test_malformed_and_non_canonical_payloads_raise_message_error() -> None:
+    for payload in MALFORMED_PAYLOADS:
         with pytest.raises(MessageError):
             decode_message(payload)
 
 
-def test_the_examples_show_every_message_but_the_proposal() -> None:
-    shown = {type(message).__name__ for message in EXAMPLES}
-    assert {kind.__name__ for kind in get_args(Message)} - shown == {"Proposal"}
+def test_the_examples_cover_every_message_type_except_the_proposal() -> None:
+    covered = {type(message).__name__ for message in EXAMPLES}
+    assert {kind.__name__ for kind in get_args(Message)} - covered == {"Proposal"}
 
 
-def test_encodings_are_frozen() -> None:
+def test_encodings_are_unchanged() -> None:
     encodings = b"".join(encode(message) for message in EXAMPLES)
     assert sha256(encodings).hexdigest()[:8] == ENCODINGS_HASH
 
 
-def test_tags_do_not_collide_and_leave_consensus_its_own() -> None:
+def test_tags_are_unique_and_only_consensus_uses_tags_below_32() -> None:
     tags = [kind.__struct_config__.tag for kind in get_args(Message) if issubclass(kind, Struct)]
     assert len(tags) == len(set(tags)) == len(KNOWN_TAGS)
-    ours = {Hello, Goodbye, Ping, Pong, TransactionBatch, EvidenceMessage}
-    ours |= {*RESPONSE_TYPES, *RESPONSE_TYPES.values()}
-    assert all((kind.__struct_config__.tag >= 32) == (kind in ours) for kind in get_args(Message))
+    p2p_types = {Hello, Goodbye, Ping, Pong, TransactionBatch, EvidenceMessage}
+    p2p_types |= {*RESPONSE_TYPES, *RESPONSE_TYPES.values()}
+    assert all(
+        (kind.__struct_config__.tag >= 32) == (kind in p2p_types) for kind in get_args(Message)
+    )
 
 
-def test_every_request_has_its_own_answer() -> None:
+def test_every_request_type_has_its_own_response_type() -> None:
     assert set(RESPONSE_TYPES) == set(get_args(Request))
     assert len(set(RESPONSE_TYPES.values())) == len(RESPONSE_TYPES)
 
@@ -196,9 +200,9 @@ def test_every_request_has_its_own_answer() -> None:
     ],
     ids=lambda m: repr(m)[:40],
 )
-def test_a_message_outside_the_limits_is_refused(message: object) -> None:
-    """Counts of 0 and 10^9, extra fields, wrong types."""
-    assert refusal(msgspec.msgpack.encode(message)) == "malformed_message"
+def test_a_message_outside_the_limits_is_rejected(message: object) -> None:
+    """The cases cover counts that are too small or too large, extra fields and wrong types."""
+    assert rejection_code(msgspec.msgpack.encode(message)) == "malformed_message"
 
 
 @pytest.mark.parametrize(
@@ -211,52 +215,54 @@ def test_a_message_outside_the_limits_is_refused(message: object) -> None:
         replace(VOTE, voter=128),
     ],
 )
-def test_a_number_that_no_vote_can_sign_is_refused_where_it_is_decoded(vote: Vote) -> None:
-    """Whoever lays such a number out in bytes would fail; nobody gets to see it."""
-    assert refusal(encode(vote)) == "malformed_message"
+def test_a_vote_with_an_out_of_range_number_is_rejected_by_the_decoder(vote: Vote) -> None:
+    """Such a number would raise an exception later, when the signed bytes are built."""
+    assert rejection_code(encode(vote)) == "malformed_message"
 
 
-def parts(kind: inspect.Type, place: str, seen: set[type]) -> Iterator[tuple[str, inspect.Type]]:
-    """Yield every type inside a type, named by the structure and field it is in."""
-    yield place, kind
+def nested_types(
+    kind: inspect.Type, path: str, visited: set[type]
+) -> Iterator[tuple[str, inspect.Type]]:
+    """Yield a type and all types nested in it, each with the name of its struct and field."""
+    yield path, kind
     match kind:
-        case inspect.StructType(cls=cls, fields=fields) if cls not in seen:
-            seen.add(cls)
+        case inspect.StructType(cls=cls, fields=fields) if cls not in visited:
+            visited.add(cls)
             for field in fields:
-                yield from parts(field.type, f"{cls.__name__}.{field.name}", seen)
+                yield from nested_types(field.type, f"{cls.__name__}.{field.name}", visited)
         case inspect.UnionType(types=types) | inspect.TupleType(item_types=types):
-            for one in types:
-                yield from parts(one, place, seen)
+            for member in types:
+                yield from nested_types(member, path, visited)
         case inspect.ListType(item_type=item) | inspect.VarTupleType(item_type=item):
-            yield from parts(item, f"{place}[]", seen)
+            yield from nested_types(item, f"{path}[]", visited)
 
 
-def test_everything_that_a_stranger_sends_is_bounded() -> None:
-    """Integers from below, and all that has a length: the decoder looks before it makes anything.
+def test_every_field_received_from_a_peer_is_bounded() -> None:
+    """Every integer has a lower bound, and every sequence or string has a maximum length.
 
-    Of messages, and of the blocks and transactions that travel as bytes in them.
+    This covers the messages and the blocks and transactions that they carry as bytes.
     """
-    seen: set[type] = set()
+    visited: set[type] = set()
     roots = [inspect.type_info(root) for root in (Message, Block, Transaction)]
-    found = [part for root in roots for part in parts(root, "", seen)]
-    integers = {place: kind for place, kind in found if isinstance(kind, inspect.IntType)}
+    found = [part for root in roots for part in nested_types(root, "", visited)]
+    integers = {path: kind for path, kind in found if isinstance(kind, inspect.IntType)}
     assert {"Value.parent_view", "Header.height", "Transaction.nonce"} <= integers.keys()
     assert [name for name, kind in integers.items() if kind.ge is None and kind.gt is None] == []
-    assert [place for place, kind in found if getattr(kind, "max_length", 0) is None] == []
+    assert [path for path, kind in found if getattr(kind, "max_length", 0) is None] == []
 
 
 @pytest.mark.parametrize("tag", [0, 10, 19, 31, 44, 99, 127])
-def test_an_unknown_tag_is_told_from_a_malformed_message(tag: int) -> None:
-    """A newer peer is not as bad as a broken one."""
-    assert refusal(msgspec.msgpack.encode([tag, 1, 2])) == "unknown_message"
+def test_an_unknown_tag_has_its_own_error_code(tag: int) -> None:
+    """The peer may run a newer version, so the penalty is lower than for a malformed message."""
+    assert rejection_code(msgspec.msgpack.encode([tag, 1, 2])) == "unknown_message"
 
 
-def test_what_must_fit_into_a_frame_fits() -> None:
+def test_the_largest_messages_fit_into_a_frame() -> None:
     largest = Certificate(
         VoteKind.FINALIZE, Epoch(0), View(2**40), NULL_VALUE, bytes(16), bytes(64 * 128)
     )
-    answer = ChainResponse(1, (bytes(BLOCK_WIRE_BYTES_MAX),), largest, 2**40)
-    assert len(encode(answer)) <= FRAME_BYTES_MAX
+    response = ChainResponse(1, (bytes(BLOCK_WIRE_BYTES_MAX),), largest, 2**40)
+    assert len(encode(response)) <= FRAME_BYTES_MAX
     page = CertificateMessage((largest,) * 64)
     assert len(encode(page)) <= FRAME_BYTES_MAX
     hello = Hello(65_535, 65_535, DIGEST, KEY, 2**63, "x" * AGENT_CHARACTERS_MAX)
@@ -264,34 +270,38 @@ def test_what_must_fit_into_a_frame_fits() -> None:
 
 
 @pytest.mark.parametrize("detail", ["", "x" * 1000, "tab\tnul\0 ünï‮code"])
-def test_any_text_makes_a_valid_goodbye(detail: str) -> None:
-    """What a peer wrote into an error cannot break the log of another."""
-    message = goodbye("slow_peer", detail)
+def test_any_error_text_makes_a_valid_goodbye(detail: str) -> None:
+    """Control characters are removed, so that an error text cannot corrupt the receiver's log."""
+    message = make_goodbye("slow_peer", detail)
     assert decode_message(encode(message)) == message
 
 
-# --- docs/protocol.md states the messages, limits and prices that the code has --------------------
+# --- docs/protocol.md agrees with the code --------------------------------------------------------
 
 
-TEXT = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text()
-OWN: list[type] = [kind for kind in get_args(Message) if kind.__module__ == "p2p.messages"]
+SPECIFICATION = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text()
+P2P_MESSAGE_TYPES: list[type] = [
+    kind for kind in get_args(Message) if kind.__module__ == "p2p.messages"
+]
 
 
-@pytest.mark.parametrize("kind", OWN, ids=lambda k: k.__name__)
+@pytest.mark.parametrize("kind", P2P_MESSAGE_TYPES, ids=lambda k: k.__name__)
 def test_every_message_is_described_with_its_tag_and_fields_in_order(kind: type) -> None:
     struct = msgspec.inspect.type_info(kind)
     assert isinstance(struct, msgspec.inspect.StructType)
-    row = re.search(rf"^\| {struct.tag} \| {kind.__name__} \| (.*) \|$", TEXT, re.MULTILINE)
+    row = re.search(
+        rf"^\| {struct.tag} \| {kind.__name__} \| (.*) \|$", SPECIFICATION, re.MULTILINE
+    )
     assert row is not None
     described = [part.split()[0] for part in re.split(r", (?=[a-z_]+(?: |$|,))", row.group(1))]
     assert described == [field.name for field in struct.fields]
 
 
-@pytest.mark.parametrize("code", POINTS)
-def test_every_fault_with_a_price_is_in_the_table(code: str) -> None:
-    row = re.search(rf"^\|.*`{code}`.*\| (\d+) \|", TEXT, re.MULTILINE)
+@pytest.mark.parametrize("code", PENALTY_POINTS)
+def test_every_penalty_is_documented(code: str) -> None:
+    row = re.search(rf"^\|.*`{code}`.*\| (\d+) \|", SPECIFICATION, re.MULTILINE)
     assert row is not None
-    assert int(row.group(1)) == POINTS[code]
+    assert int(row.group(1)) == PENALTY_POINTS[code]
 
 
 @pytest.mark.parametrize(
@@ -301,8 +311,8 @@ def test_every_fault_with_a_price_is_in_the_table(code: str) -> None:
         protocol.HELLO_BYTES_MAX,
         messages.BLOCK_WIRE_BYTES_MAX,
         int(Limits().messages_per_s),
-        *(frames_max for frames_max, _ in QUEUE_BOUNDS.values()),
+        *(limit.frames_max for limit in QUEUE_LIMITS.values()),
     ],
 )
-def test_limits_are_stated(number: int) -> None:
-    assert f"{number:,}" in TEXT or str(number) in TEXT
+def test_limits_are_documented(number: int) -> None:
+    assert f"{number:,}" in SPECIFICATION or str(number) in SPECIFICATION

@@ -1,4 +1,4 @@
-"""The conversation on one connection, without a socket; what it looks like is in test_handshake."""
+"""The protocol state machine of one connection. ``test_handshake`` covers real sockets."""
 
 from __future__ import annotations
 
@@ -13,12 +13,13 @@ from consensus.ports import PeerId
 from ledger.values import Digest, PublicKey
 from p2p.errors import ChannelError, MessageError
 from p2p.messages import Goodbye, Hello, Message, Ping, Pong, TransactionBatch, decode_message
-from p2p.protocol import ChannelEvent, Connection, Limits, Traffic, encode_frame, frame_of
+from p2p.protocol import ChannelEvent, Connection, Limits, Traffic, encode_frame, frame_message
 
 GENESIS = Digest(b"\x11" * 32)
-OWN, PEER = PublicKey(b"o" * 32), PublicKey(b"p" * 32)
+OWN = PublicKey(b"o" * 32)
+PEER = PublicKey(b"p" * 32)
 LIMITS = Limits()
-REQUEST = StatusRequest(bytes(16))
+STATUS_REQUEST = StatusRequest(bytes(16))
 
 
 def hello(
@@ -34,26 +35,27 @@ def make_connection(
     return Connection(own, PeerId(PEER), limits, traffic or Traffic(limits))
 
 
-def make_open(limits: Limits = LIMITS) -> Connection:
+def make_established(limits: Limits = LIMITS) -> Connection:
     connection = make_connection(limits)
     assert connection.receive(frames(hello()), 0.0) == [hello()]
     return connection
 
 
 def frames(*messages: Message) -> bytes:
-    return b"".join(map(frame_of, messages))
+    return b"".join(map(frame_message, messages))
 
 
 def sent(events: list[ChannelEvent]) -> list[Message]:
     return [decode_message(event[4:]) for event in events if isinstance(event, bytes)]
 
 
-def end(events: list[ChannelEvent]) -> str:
-    """Return why the conversation ended; the peer was told the same."""
-    error, farewell = events[-1], sent(events)[-1]
+def closing_code(events: list[ChannelEvent]) -> str:
+    """Return the code that closed the connection, and check that the Goodbye has the same code."""
+    error = events[-1]
+    goodbye = sent(events)[-1]
     assert isinstance(error, ChannelError)
-    assert isinstance(farewell, Goodbye)
-    assert farewell.reason == error.code
+    assert isinstance(goodbye, Goodbye)
+    assert goodbye.reason == error.code
     return error.code
 
 
@@ -66,71 +68,73 @@ def end(events: list[ChannelEvent]) -> str:
         (frames(hello(versions=(3, 4))), "version_unsupported"),
         (frames(hello(versions=(2, 1))), "version_unsupported"),
         (frames(Ping(1, 1), hello()), "hello_expected"),
-        (frames(REQUEST, hello()), "hello_expected"),
+        (frames(STATUS_REQUEST, hello()), "hello_expected"),
         (encode_frame(b"\x92\x63\x01"), "hello_expected"),
         ((2049).to_bytes(4, "big"), "frame_too_large"),
     ],
 )
-def test_nothing_but_a_hello_that_fits_opens_a_connection(first: bytes, code: str) -> None:
+def test_only_a_valid_hello_establishes_a_connection(first: bytes, code: str) -> None:
     connection = make_connection()
-    assert end(connection.receive(first, 0.0)) == code
-    assert not connection.is_up
+    assert closing_code(connection.receive(first, 0.0)) == code
+    assert not connection.is_established
 
 
 @pytest.mark.parametrize(("ours", "theirs"), [((1, 3), (2, 5)), ((2, 2), (1, 4)), ((4, 6), (1, 4))])
-def test_ranges_of_versions_that_meet_are_enough(
+def test_overlapping_version_ranges_are_accepted(
     ours: tuple[int, int], theirs: tuple[int, int]
 ) -> None:
-    """A rolling upgrade."""
+    """This allows a rolling upgrade."""
     connection = make_connection(versions=ours)
     assert connection.receive(frames(hello(versions=theirs)), 0.0) == [hello(versions=theirs)]
 
 
-def test_nothing_after_the_end_is_delivered() -> None:
-    """A message behind a repeated hello in the same chunk is not looked at."""
-    events = make_open().receive(frames(Ping(1, 1), hello(), Ping(2, 1)), 1.0)
+def test_no_message_is_processed_after_a_closing_error() -> None:
+    events = make_established().receive(frames(Ping(1, 1), hello(), Ping(2, 1)), 1.0)
     assert [type(m) for m in sent(events)] == [Pong, Goodbye]
-    assert end(events) == "hello_repeated"
+    assert closing_code(events) == "hello_repeated"
 
 
 @pytest.mark.parametrize("length", [0, 2**20 + 2**16 + 1, 2**31, 2**32 - 1])
-def test_an_impossible_frame_length_ends_the_connection(length: int) -> None:
-    """Refused from the four bytes of the length, before anything else arrives."""
+def test_an_invalid_frame_length_closes_the_connection(length: int) -> None:
+    """The length prefix is rejected before any of the payload arrives."""
     code = "frame_too_large" if length else "frame_empty"
-    assert end(make_open().receive(length.to_bytes(4, "big"), 1.0)) == code
+    assert closing_code(make_established().receive(length.to_bytes(4, "big"), 1.0)) == code
 
 
-def test_a_goodbye_is_not_answered() -> None:
-    [error] = make_open().receive(frames(Goodbye("shutting_down", "later")), 1.0)
-    assert str(error) == 'it says "shutting_down: later"'
+def test_a_goodbye_gets_no_reply() -> None:
+    [error] = make_established().receive(frames(Goodbye("shutting_down", "later")), 1.0)
+    assert str(error) == 'the peer closed the connection with "shutting_down: later"'
 
 
-def test_silence_ends_the_connection_and_any_byte_prevents_it() -> None:
-    """Counted in our own beats, so a suspended node does not blame its peers."""
-    connection = make_open()
+def test_silence_closes_the_connection_and_any_byte_resets_the_count() -> None:
+    """Silence is counted in heartbeats, so a long suspension of this node disconnects no peer."""
+    connection = make_established()
     slow_frame = frames(TransactionBatch((bytes(50),)))
-    for beat in range(20):
-        assert sent(connection.heartbeat(beat * 1000.0, 7)) == [Ping(beat + 1, 7)]
-        connection.receive(slow_frame[beat : beat + 1], beat * 1000.0)
+    for heartbeat_number in range(20):
+        assert sent(connection.heartbeat(heartbeat_number * 1000.0, 7)) == [
+            Ping(heartbeat_number + 1, 7)
+        ]
+        connection.receive(
+            slow_frame[heartbeat_number : heartbeat_number + 1], heartbeat_number * 1000.0
+        )
     for _ in range(LIMITS.silent_heartbeats):
         assert len(connection.heartbeat(20_000.0, 7)) == 1
-    assert end(connection.heartbeat(20_000.0, 7)) == "peer_silent"
+    assert closing_code(connection.heartbeat(20_000.0, 7)) == "peer_silent"
 
 
 def test_a_round_trip_is_measured_by_the_last_ping_only() -> None:
-    connection = make_open()
+    connection = make_established()
     connection.heartbeat(10.0, 7)
     for number, now_s, measured_s in [(99, 10.2, None), (1, 10.5, 0.5), (1, 99.0, 0.5)]:
         connection.receive(frames(Pong(number)), now_s)
         assert connection.round_trip_s == measured_s
 
 
-def test_the_rate_limit_leaves_frames_in_the_buffer() -> None:
-    """Inline, and nothing is lost."""
+def test_the_rate_limit_delays_frames_without_dropping_them() -> None:
     limits = Limits(messages_per_s=10, messages_burst=5, connection_cost=1)
     traffic = Traffic(limits)
     connection = make_connection(limits, traffic=traffic)
-    received = connection.receive(frames(hello(), *[REQUEST] * 20), 0.0)
+    received = connection.receive(frames(hello(), *[STATUS_REQUEST] * 20), 0.0)
     assert 4 <= len(received) <= 6
     assert connection.receive(b"", 0.0) == []
     now_s = 0.0
@@ -142,8 +146,7 @@ def test_the_rate_limit_leaves_frames_in_the_buffer() -> None:
     assert now_s == pytest.approx(1.5, abs=0.2)
 
 
-def test_a_new_connection_pays_the_debt_of_the_last() -> None:
-    """Limits belong to the peer, or coming again would be cheaper than waiting."""
+def test_reconnecting_does_not_reset_the_rate_limit() -> None:
     limits = Limits(messages_per_s=10, messages_burst=5, connection_cost=4)
     traffic = Traffic(limits)
     for _ in range(2):
@@ -153,7 +156,7 @@ def test_a_new_connection_pays_the_debt_of_the_last() -> None:
     assert make_connection(limits, traffic=traffic).receive(frames(hello()), 0.0) == []
 
 
-def test_bytes_are_limited_too_but_a_large_message_passes() -> None:
+def test_a_message_larger_than_the_byte_burst_passes_and_causes_a_pause() -> None:
     limits = Limits(bytes_per_s=1000, bytes_burst=1000)
     traffic = Traffic(limits)
     connection = make_connection(limits, traffic=traffic)
@@ -162,22 +165,22 @@ def test_bytes_are_limited_too_but_a_large_message_passes() -> None:
     assert traffic.pause_s(0.0) == pytest.approx(9.1, abs=0.2)
 
 
-def test_a_paused_peer_is_not_called_silent() -> None:
+def test_a_rate_limited_peer_is_not_treated_as_silent() -> None:
     limits = Limits(messages_per_s=0.001, messages_burst=1, connection_cost=1)
-    connection = make_open(limits)
+    connection = make_established(limits)
     connection.receive(frames(*[Ping(1, 1)] * 9), 0.0)
-    for beat in range(20):
-        assert len(connection.heartbeat(beat * 2.0, 0)) == 1
+    for heartbeat_number in range(20):
+        assert len(connection.heartbeat(heartbeat_number * 2.0, 0)) == 1
 
 
-# --- Any stream, in any chunks --------------------------------------------------------------------
+# --- Arbitrary byte streams, split into arbitrary chunks ------------------------------------------
 
 
 # Without rate limits the outcome must not depend on time at all.
 UNLIMITED = Limits(messages_per_s=1e12, messages_burst=1e12, bytes_per_s=1e12, bytes_burst=1e12)
 
 
-GOOD_MESSAGES: list[Message] = [
+WELL_FORMED_MESSAGES: list[Message] = [
     hello(),
     hello(Digest(bytes(32))),
     Goodbye("slow_peer", ""),
@@ -188,43 +191,45 @@ GOOD_MESSAGES: list[Message] = [
 ]
 
 pieces = st.one_of(
-    st.sampled_from(GOOD_MESSAGES).map(frame_of),
+    st.sampled_from(WELL_FORMED_MESSAGES).map(frame_message),
     st.binary(min_size=1, max_size=40).map(encode_frame),
     st.binary(max_size=8),
 )
 streams = st.one_of(
     st.lists(pieces, max_size=10),
-    st.lists(pieces, max_size=10).map(lambda rest: [frame_of(hello()), *rest]),
+    st.lists(pieces, max_size=10).map(lambda rest: [frame_message(hello()), *rest]),
 ).map(b"".join)
 cuts = st.lists(st.integers(0, 10_000), max_size=40)
 
 
-def cut(stream: bytes, places: list[int]) -> list[bytes]:
-    edges = [0, *sorted(place % (len(stream) + 1) for place in places), len(stream)]
+def split_stream(stream: bytes, offsets: list[int]) -> list[bytes]:
+    edges = [0, *sorted(offset % (len(stream) + 1) for offset in offsets), len(stream)]
     return [stream[a:b] for a, b in pairwise(edges)]
 
 
-def converse(chunks: list[bytes]) -> list[ChannelEvent]:
+def receive_chunks(chunks: list[bytes]) -> list[ChannelEvent]:
     connection = make_connection(UNLIMITED)
     events: list[ChannelEvent] = []
     for number, chunk in enumerate(chunks):
         events += connection.receive(chunk, number * 1.0)
-        if events and is_end(events[-1]):
+        if events and is_closing_event(events[-1]):
             break
     return events
 
 
-def is_end(event: ChannelEvent) -> bool:
+def is_closing_event(event: ChannelEvent) -> bool:
     return isinstance(event, ChannelError) and not isinstance(event, MessageError)
 
 
 @given(streams, cuts)
-def test_events_do_not_depend_on_chunks(stream: bytes, places: list[int]) -> None:
-    """In random pieces and byte by byte; nothing comes before the hello, nothing after the end."""
-    events = converse([stream])
-    # Repr, because errors compare by identity.
-    assert repr(converse(cut(stream, places))) == repr(events)
-    assert repr(converse([bytes([byte]) for byte in stream])) == repr(events)
-    assert not any(map(is_end, events[:-1]))
+def test_events_do_not_depend_on_how_the_stream_is_split(stream: bytes, offsets: list[int]) -> None:
+    """In addition, the Hello is the first message, and a closing error is the last event."""
+    events = receive_chunks([stream])
+    # Exceptions compare by identity, so their reprs are compared instead.
+    assert repr(receive_chunks(split_stream(stream, offsets))) == repr(events)
+    assert repr(receive_chunks([bytes([byte]) for byte in stream])) == repr(events)
+    assert not any(map(is_closing_event, events[:-1]))
     messages = [event for event in events if not isinstance(event, bytes | ChannelError)]
-    assert [each for each in messages if isinstance(each, Hello)] == messages[:1] in ([], [hello()])
+    hellos = [message for message in messages if isinstance(message, Hello)]
+    assert hellos == messages[:1]
+    assert hellos in ([], [hello()])

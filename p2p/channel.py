@@ -1,0 +1,320 @@
+"""One TLS connection to a peer, and its queue of outgoing frames.
+
+A :class:`Channel` passes received bytes to a :class:`p2p.protocol.Connection` and acts on the
+resulting events. Outgoing frames wait in a :class:`SendQueue`, and the frames queued during one
+iteration of the event loop are written together. The buffers of asyncio and of the kernel are kept
+small, so a backlog builds up only in the send queue, where a vote can still overtake gossip.
+
+A channel makes no policy decisions. Its :class:`ChannelOwner` decides which nodes may connect, and
+handles their messages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from time import monotonic
+from typing import TYPE_CHECKING, Final, Protocol, TypeVarTuple, cast
+
+from p2p.errors import ChannelError, MessageError
+from p2p.identity import node_id_of
+from p2p.messages import Hello, Message, Priority
+from p2p.protocol import (
+    ChannelEvent,
+    Connection,
+    Limits,
+    Traffic,
+    closing_events,
+    frame_message,
+    goodbye_frame,
+)
+
+if TYPE_CHECKING:
+    import ssl
+    from collections.abc import Callable
+
+    from consensus.ports import PeerId
+    from p2p.peers import Peer
+
+WRITE_BYTES: Final = 128 * 1024
+"""Target size of one write: eight full TLS records, which take under a millisecond to encrypt."""
+
+TRANSPORT_BUFFER_BYTES: Final = 128 * 1024
+"""High-water mark of asyncio's write buffer. A vote cannot overtake data in that buffer."""
+
+QUEUE_FULL_REASONS: Final = {
+    Priority.CONSENSUS: "consensus_queue_full",
+    Priority.FETCH: "fetch_queue_full",
+    Priority.TRANSACTIONS: "transactions_queue_full",
+}
+"""The key in ``Traffic.dropped`` that counts the overflows of each send queue."""
+
+Arguments = TypeVarTuple("Arguments")
+
+
+class SendQueue:
+    """The frames waiting to be sent to one peer, in one bounded queue per priority."""
+
+    def __init__(self, limits: Limits, traffic: Traffic) -> None:
+        self._limits = limits.queue_limits
+        self._traffic = traffic
+        self._queues = {priority: deque[bytes]() for priority in sorted(Priority)}
+        """The queues in the order in which they are sent."""
+        self._queued_bytes = dict.fromkeys(Priority, 0)
+
+    def __bool__(self) -> bool:
+        return any(self._queues.values())
+
+    def put(self, frame: bytes, priority: Priority) -> bool:
+        """Add a frame and return whether it was accepted (protocol section 9.5).
+
+        A full fetch queue rejects the new frame, and the peer then requests the data elsewhere. A
+        full transaction queue drops its oldest frames, which are the least likely to be needed.
+
+        Raises:
+            ChannelError: The consensus queue is full, which means that the peer has stopped
+                reading. The consensus engine retransmits its messages when the peer reconnects.
+        """
+        queue = self._queues[priority]
+        while queue and not self._has_room(priority, len(frame)):
+            self._traffic.dropped[QUEUE_FULL_REASONS[priority]] += 1
+            if priority is Priority.CONSENSUS:
+                detail = f"the peer is not reading: {len(queue)} consensus messages are queued"
+                raise ChannelError("slow_peer", detail)
+            if priority is Priority.FETCH:
+                return False
+            self._queued_bytes[priority] -= len(queue.popleft())
+        queue.append(frame)
+        self._queued_bytes[priority] += len(frame)
+        return True
+
+    def take(self, target_bytes: int) -> bytes:
+        """Remove about ``target_bytes`` of frames, highest priority first, and concatenate them.
+
+        Frames are never split, so the last frame may extend beyond ``target_bytes``.
+        """
+        frames: list[bytes] = []
+        size = 0
+        for priority, queue in self._queues.items():
+            while queue and size < target_bytes:
+                frame = queue.popleft()
+                frames.append(frame)
+                size += len(frame)
+                self._queued_bytes[priority] -= len(frame)
+        self._traffic.bytes_out += size
+        return b"".join(frames)
+
+    def _has_room(self, priority: Priority, frame_bytes: int) -> bool:
+        limit = self._limits[priority]
+        if len(self._queues[priority]) >= limit.frames_max:
+            return False
+        return self._queued_bytes[priority] + frame_bytes <= limit.bytes_max
+
+
+class ChannelOwner(Protocol):
+    """The interface through which channels and listeners use :class:`p2p.network.Network`."""
+
+    limits: Limits
+    channels: set[Channel]
+    """All channels with an open socket. Each channel adds and removes itself."""
+
+    def run_callback(self, callback: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
+        """Run an event loop callback, and stop the network if it raises an exception."""
+
+    def hello(self) -> Hello:
+        """Return the Hello that this node sends."""
+
+    def authorize(self, channel: Channel, node_id: PeerId) -> Peer:
+        """Return the peer that TLS authenticated, or raise ChannelError to reject it."""
+
+    def on_hello(self, channel: Channel, hello: Hello) -> None:
+        """Handle the peer's valid Hello, or raise ChannelError to close the channel."""
+
+    def on_message(self, channel: Channel, message: Message) -> None:
+        """Handle a message, or raise MessageError to reject it."""
+
+    def on_error(self, channel: Channel, error: ChannelError) -> None:
+        """Handle a rejected message."""
+
+    def on_closed(self, channel: Channel, error: ChannelError) -> None:
+        """Handle the end of a channel. This is called once per channel."""
+
+    def count_rejection(self, code: str, address: str) -> None:
+        """Count a connection that failed before it was established."""
+
+
+class Channel(asyncio.Protocol):
+    """One TLS connection.
+
+    Args:
+        owner: Receiver of the channel's events.
+        address: The remote ``host:port``.
+        dialed: The peer that this node dialed, or None for an inbound connection.
+    """
+
+    # The transport exists after the TLS handshake; the others exist once the peer is authorized.
+    _transport: asyncio.Transport
+    connection: Connection
+    _traffic: Traffic
+    _queue: SendQueue
+
+    def __init__(self, owner: ChannelOwner, address: str, dialed: Peer | None = None) -> None:
+        self.address = address
+        self.is_inbound = dialed is None
+        self.peer = dialed
+        """The remote peer. For an inbound connection, it is None until it is authenticated."""
+        self.is_closed = False
+        self.handshake_done = asyncio.Event()
+        """Event that is set once the connection is either established or closed."""
+        self.socket_closed = asyncio.Event()
+        """Event that is set once the socket is closed, which can be later than ``is_closed``."""
+        self._owner = owner
+        self._loop = asyncio.get_running_loop()
+        self._is_flush_scheduled = False
+        self._write_paused_since_s: float | None = None
+        """Time at which asyncio's write buffer became full, or None if it has room."""
+
+    # --- Callbacks of asyncio.Protocol ------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Authorize the peer and send the Hello, now that the TLS handshake is complete."""
+        self._transport = cast("asyncio.Transport", transport)
+        self._transport.set_write_buffer_limits(high=TRANSPORT_BUFFER_BYTES)
+        self._owner.channels.add(self)
+        self._owner.run_callback(self._start_handshake)
+
+    def data_received(self, data: bytes) -> None:
+        """Process bytes from the peer."""
+        if not self.is_closed:
+            self._traffic.bytes_in += len(data)
+            self._owner.run_callback(self._receive, data)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Finish the channel after its socket has closed."""
+        reason = "closed by the peer" if exc is None else type(exc).__name__
+        self._owner.run_callback(self._finish, ChannelError("connection_lost", reason))
+        self._owner.channels.discard(self)
+        self.socket_closed.set()
+
+    def pause_writing(self) -> None:
+        """Keep frames in the send queue while the write buffer is full."""
+        self._write_paused_since_s = monotonic()
+
+    def resume_writing(self) -> None:
+        """Continue sending, now that the write buffer has room."""
+        self._write_paused_since_s = None
+        self._owner.run_callback(self._flush)
+
+    # --- Methods for the owner --------------------------------------------------------------------
+
+    def send(self, frame: bytes, priority: Priority) -> bool:
+        """Queue a frame and return whether it was accepted.
+
+        If the consensus queue is full, the peer has stopped reading, and the channel is closed.
+        """
+        if self.is_closed:
+            return False
+        try:
+            is_accepted = self._queue.put(frame, priority)
+        except ChannelError as error:
+            self._abort(error)
+            return False
+        if not self._is_flush_scheduled and self._write_paused_since_s is None:
+            self._is_flush_scheduled = True
+            self._loop.call_soon(self._owner.run_callback, self._flush)
+        return is_accepted
+
+    def heartbeat(self, height: int) -> None:
+        """Send a Ping, or close the channel if the peer is silent or has stopped reading."""
+        now_s = monotonic()
+        timeout_s = self._owner.limits.write_stall_s
+        paused_since_s = self._write_paused_since_s
+        if paused_since_s is not None and now_s - paused_since_s > timeout_s:
+            self._abort(ChannelError("slow_peer", f"the peer has read no data for {timeout_s:g} s"))
+        else:
+            self._handle_events(self.connection.heartbeat(now_s, height))
+
+    def close(self, error: ChannelError) -> None:
+        """Send a Goodbye that reports ``error``, and close the channel."""
+        self._handle_events(closing_events(error))
+
+    # --- Internals --------------------------------------------------------------------------------
+
+    def _start_handshake(self) -> None:
+        tls = cast("ssl.SSLObject", self._transport.get_extra_info("ssl_object"))
+        try:
+            node_id = node_id_of(tls.getpeercert(binary_form=True) or b"")
+            peer = self._owner.authorize(self, node_id)
+        except ChannelError as error:
+            # The send queue does not exist yet, so the Goodbye is written directly.
+            self._transport.write(goodbye_frame(error))
+            self._finish(error)
+            return
+        limits = self._owner.limits
+        own_hello = self._owner.hello()
+        self._traffic = peer.traffic
+        self._queue = SendQueue(limits, peer.traffic)
+        self.connection = Connection(own_hello, node_id, limits, peer.traffic)
+        self.send(frame_message(own_hello), Priority.CONSENSUS)
+        self._loop.call_later(limits.hello_s, self._owner.run_callback, self._on_hello_timeout)
+
+    def _on_hello_timeout(self) -> None:
+        if not self.connection.is_established:
+            timeout_s = self._owner.limits.hello_s
+            self.close(ChannelError("hello_timeout", f"no complete Hello within {timeout_s:g} s"))
+
+    def _receive(self, data: bytes) -> None:
+        """Process received bytes, and pause reading if the peer has exceeded its rate limit."""
+        now_s = monotonic()
+        self._handle_events(self.connection.receive(data, now_s))
+        pause_s = self._traffic.pause_s(now_s)
+        if pause_s > 0 and not self.is_closed:
+            self._transport.pause_reading()
+            self._loop.call_later(pause_s, self._owner.run_callback, self._resume_reading)
+
+    def _resume_reading(self) -> None:
+        if not self.is_closed:
+            self._transport.resume_reading()
+            self._receive(b"")
+
+    def _handle_events(self, events: list[ChannelEvent]) -> None:
+        for event in events:
+            if self.is_closed:
+                return
+            match event:
+                case bytes():
+                    self.send(event, Priority.CONSENSUS)
+                case MessageError():
+                    self._owner.on_error(self, event)
+                case ChannelError():
+                    self._flush()
+                    self._finish(event)
+                case Hello():
+                    try:
+                        self._owner.on_hello(self, event)
+                    except ChannelError as error:
+                        self.close(error)
+                case _:
+                    try:
+                        self._owner.on_message(self, event)
+                    except MessageError as error:
+                        self._owner.on_error(self, error)
+
+    def _flush(self) -> None:
+        """Write queued frames until the queue is empty or the write buffer is full."""
+        self._is_flush_scheduled = False
+        while self._write_paused_since_s is None and not self.is_closed and self._queue:
+            self._transport.write(self._queue.take(WRITE_BYTES))
+
+    def _abort(self, error: ChannelError) -> None:
+        """Close immediately, without a Goodbye, because the peer is not reading."""
+        self._transport.abort()
+        self._finish(error)
+
+    def _finish(self, error: ChannelError) -> None:
+        """Close the transport and notify the owner. Only the first call has an effect."""
+        if not self.is_closed:
+            self.is_closed = True
+            self._transport.close()
+            self._owner.on_closed(self, error)
+            self.handshake_done.set()
