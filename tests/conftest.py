@@ -19,10 +19,10 @@ from xdist.scheduler import LoadScopeScheduling
 
 UNDER_LOAD = "tests/cluster/test_{}.py"
 LOADED = (
-    *("benchmark", "crash", "hostile", "intake", "last_word", "lost_disk"),
+    *("benchmark", "crash", "hostile", "admission", "expiry", "lost_disk"),
     *("set_changes", "settlements", "transactions"),
 )
-"""Modules whose tests share a network, load the machine, or measure time."""
+"""Modules whose tests share a network or load the machine."""
 MEMORY = Path("/dev/shm")
 """Where Linux keeps files in memory."""
 MEMORY_FREE_BYTES = 1 << 30
@@ -43,13 +43,6 @@ settings.register_profile(
     print_blob=True,
 )
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "dev"))
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Show what the cluster tests measured: it is in the reports of their teardown."""
-    for report in terminalreporter.getreports(""):
-        for name, value in report.user_properties:
-            terminalreporter.write_line(f"measured: {name}: {value}")
 
 
 def scope_of(nodeid: str) -> str:

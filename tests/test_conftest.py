@@ -11,7 +11,7 @@ from tests.conftest import LOADED, UNDER_LOAD, LoadTogether, scope_of
 
 def test_tests_under_load_share_one_worker() -> None:
     first = scope_of("tests/cluster/test_crash.py::test_a[uvloop]")
-    assert first == scope_of("tests/cluster/test_intake.py::TestB::test_c") == UNDER_LOAD
+    assert first == scope_of("tests/cluster/test_admission.py::TestB::test_c") == UNDER_LOAD
     for name in LOADED:
         assert Path(UNDER_LOAD.format(name)).exists()
 

@@ -22,12 +22,12 @@ PAGE: Final = 100
 NO_ANSWER: Final = (OSError, http.client.HTTPException)
 
 
-class NoAnswer(OSError):
+class NoResponse(OSError):
     """The node closed the connection, refused it, or did not answer in time."""
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class Response:
     """Status and body of one answer."""
 
     status: int
@@ -61,33 +61,35 @@ class Api:
         self._watch = watch
         self._connection: http.client.HTTPConnection | None = None
 
-    def request(self, method: str, path: str, body: bytes | None = None, **headers: str) -> Answer:
+    def request(
+        self, method: str, path: str, body: bytes | None = None, **headers: str
+    ) -> Response:
         """Send one request and return its answer; header names use ``_`` for ``-``.
 
-        Raises :class:`NoAnswer`. What met a kept connection that the node has closed since is sent
+        Raises :class:`NoResponse`. A request on a connection that the node has closed is sent
         once more: the same signed bytes do nothing twice.
         """
         was_kept = self._connection is not None
         try:
             return self._exchange(method, path, body, headers)
-        except NoAnswer as error:
+        except NoResponse as error:
             if not (was_kept and isinstance(error.__cause__, ConnectionError)):
                 raise
         return self._exchange(method, path, body, headers)
 
     def _exchange(
         self, method: str, path: str, body: bytes | None, headers: dict[str, str]
-    ) -> Answer:
+    ) -> Response:
         if self._connection is None:
             self._connection = http.client.HTTPConnection(self.host, self.port, self._timeout_s)
         names = {name.replace("_", "-"): value for name, value in headers.items()}
         try:
             self._connection.request(method, path, body, names)
             response = self._connection.getresponse()
-            answer = Answer(response.status, response.headers.get_content_type(), response.read())
+            answer = Response(response.status, response.headers.get_content_type(), response.read())
         except NO_ANSWER as error:
             self.close()
-            raise NoAnswer(f"{method} {path} on port {self.port}: {error!r}") from error
+            raise NoResponse(f"{method} {path} on port {self.port}: {error!r}") from error
         if self._watch is not None:
             self._watch(answer.body)
         return answer
@@ -117,7 +119,7 @@ class Api:
         """Return the executed height."""
         return int(self.status()["height"])
 
-    def submit(self, wire: bytes, query: str = "") -> Answer:
+    def submit(self, wire: bytes, query: str = "") -> Response:
         """Post one signed transaction."""
         return self.request("POST", f"/v1/transactions{query}", wire, Content_Type=MSGPACK)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-SITE: Final = Path(__file__).with_name("sabotage")
+SITE: Final = Path(__file__).with_name("fault_injection")
 
 
 class WallClock:

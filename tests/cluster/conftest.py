@@ -9,9 +9,6 @@ import pytest
 
 from tests.cluster.cluster import Cluster
 
-Figures = dict[str, float | str]
-"""Name, with unit, and value."""
-
 SEED: Final = "cluster tests"
 """A network with the same seed but another topology has the same accounts on another chain."""
 
@@ -19,7 +16,7 @@ SEED: Final = "cluster tests"
 def pytest_itemcollected(item: pytest.Item) -> None:
     """Mark every test of this folder, and give it the time that real processes may take."""
     item.add_marker(pytest.mark.cluster)
-    item.add_marker(pytest.mark.timeout(240))
+    item.add_marker(pytest.mark.timeout(900))
 
 
 @pytest.fixture(scope="session")
@@ -47,11 +44,3 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, Any]:
                 report.sections.append(("nodes", value.describe()))
                 break
     return report
-
-
-@pytest.fixture
-def figures(request: pytest.FixtureRequest) -> Iterator[Figures]:
-    """What a test has measured; shown at the end of the run, whatever its result."""
-    measured: Figures = {}
-    yield measured
-    request.node.user_properties += measured.items()

@@ -17,7 +17,7 @@ from tests.cluster.waiting import wait_until
 RATE: Final = 500
 """Transactions per second of every test that runs under load."""
 BATCH: Final = 50
-ANSWER_TIMEOUT_S: Final = 2.0
+ANSWER_TIMEOUT_S: Final = 5.0
 """A paused node answers nobody; the next one is asked then."""
 FOLLOW_INTERVAL_S: Final = 0.05
 SENDERS: Final = ("alice", "bob", "carol", "dave")
@@ -34,11 +34,9 @@ class Load:
         """``rate``: transactions per second."""
         self.finalized: dict[str, int] = {}
         """Height at which a node called each transaction final."""
-        self.growth: list[tuple[float, int]] = []
-        """When each greater height was first seen."""
         self.paused: set[str] = set()
         """Names of nodes to leave alone."""
-        self._cluster = cluster
+        self.cluster = cluster
         self._rate = rate
         self._stop = threading.Event()
 
@@ -48,28 +46,23 @@ class Load:
         with ThreadPoolExecutor() as pool:
             threads = [pool.submit(self._send), pool.submit(self._follow)]
             try:
-                self.wait_more(BATCH, 15.0)
+                self.wait_more(BATCH)
                 yield self
             finally:
                 self._stop.set()
         for thread in threads:
             thread.result()
 
-    def wait_more(self, transactions: int, deadline_s: float = 20.0) -> None:
+    def wait_more(self, transactions: int) -> None:
         """Wait until so many more are final than now."""
         goal = len(self.finalized) + transactions
-        wait_until(f"{transactions} more final", deadline_s, lambda: len(self.finalized) >= goal)
-
-    def longest_gap_s(self, since: float) -> float:
-        """Return the longest time without a new block after ``since`` (monotonic), until now."""
-        times = [since, *(at for at, _ in self.growth if at > since), time.monotonic()]
-        return max(later - earlier for earlier, later in itertools.pairwise(times))
+        wait_until(f"{transactions} more final", lambda: len(self.finalized) >= goal)
 
     # ------------------------------------------------------------------ threads
 
     def _targets(self) -> Iterator[Api]:
         """Yield connections to the nodes that can answer, in turn, until the end."""
-        apis = {node: Api(node.entry.http, ANSWER_TIMEOUT_S) for node in self._cluster.nodes}
+        apis = {node: Api(node.entry.http, ANSWER_TIMEOUT_S) for node in self.cluster.nodes}
         turns = itertools.cycle(apis)
         while not self._stop.wait(0.001):
             if (node := next(turns)).is_running and node.name not in self.paused:
@@ -78,7 +71,7 @@ class Load:
             api.close()
 
     def _send(self) -> None:
-        cluster, due = self._cluster, time.monotonic()
+        cluster, due = self.cluster, time.monotonic()
         pairs = itertools.pairwise(itertools.cycle(SENDERS))
         for api, (sender, to) in zip(self._targets(), pairs, strict=False):
             self._stop.wait(max(0.0, due - time.monotonic()))
@@ -89,12 +82,11 @@ class Load:
                 api.submit_batch([wallet.sign(pay).wire for _ in range(BATCH)])
 
     def _follow(self) -> None:
-        seen = self._cluster.began
+        seen = self.cluster.began
         for api in self._targets():
             with suppress(OSError):
                 for height in range(seen + 1, api.height() + 1):
                     for identifier in api.block_ids(height):
                         self.finalized.setdefault(identifier, height)
                     seen = height
-                    self.growth.append((time.monotonic(), height))
                 self._stop.wait(FOLLOW_INTERVAL_S)

@@ -10,19 +10,16 @@ from typing import Final
 import psutil
 
 from mbi.localnet.processes import child_environment
-from tests.cluster.waiting import PATIENCE
+from tests.cluster.waiting import DEADLINE_S
 
 MBI: Final = (sys.executable, "-m", "mbi")
 NODE: Final = (sys.executable, "-m", "node")
-COMMAND_S: Final = 30.0
-"""More than any command takes that does no work for a stated time."""
 
 
 def run(
     *command: str,
     directory: Path | None = None,
     settings: dict[str, str] | None = None,
-    limit_s: float = COMMAND_S,
 ) -> subprocess.CompletedProcess[str]:
     """Run a program to its end; return its exit code and what it printed.
 
@@ -34,7 +31,7 @@ def run(
         env=child_environment(exit_with_parent=True) | (settings or {}),
         capture_output=True,
         text=True,
-        timeout=limit_s * PATIENCE,
+        timeout=DEADLINE_S,
         check=False,
     )
 

@@ -5,17 +5,17 @@ from __future__ import annotations
 import shutil
 import signal
 import subprocess
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import pytest
 
 from mbi.localnet.genesis import DEV_ASSET
-from mbi.localnet.processes import state_of
 from storage.leveldb import LevelDBStore
 from tests.cluster.cluster import Cluster, free_port
-from tests.cluster.programs import COMMAND_S, MBI, run
-from tests.cluster.waiting import PATIENCE, wait_until
+from tests.cluster.programs import MBI, run
+from tests.cluster.waiting import DEADLINE_S, wait_until
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 
 pytestmark = pytest.mark.usefixtures("user")
@@ -34,11 +34,19 @@ def test_the_process_ends_with_the_code_of_the_command(cluster: Cluster) -> None
         ("block show --nonsense", 2),
         ("keys new alice --unencrypted --key-dir /dev/null/keys", 2),
         ("node status --node http://127.0.0.1:1", 3),
-        ("wait --height 999999 --timeout 0.5", 4),
     ):
         done = run(*MBI, "--node", cluster.nodes[0].entry.http, *line.split())
         assert done.returncode == code, line
         assert "Traceback" not in done.stderr
+
+    def times_out() -> bool:
+        line = f"wait --height 999999 --timeout 0.5 --node {cluster.nodes[0].entry.http}"
+        done = run(*MBI, *line.split())
+        assert done.returncode == 4, done.stderr
+        return "Traceback" not in done.stderr
+
+    # The timeout also applies to each request, so a slow response gives exit code 3 instead.
+    wait_until("the command exits with code 4", times_out)
 
 
 def test_output_that_cannot_be_written_is_a_failure() -> None:
@@ -63,7 +71,7 @@ def test_interrupted_commands_exit_with_130(cluster: Cluster) -> None:
         assert process.stdout is not None
         assert process.stdout.readline()
         process.send_signal(signal.SIGINT)
-        _, errors = process.communicate(timeout=COMMAND_S * PATIENCE)
+        _, errors = process.communicate(timeout=DEADLINE_S)
     assert process.returncode == 130
     assert errors.strip() == "error: interrupted"
 
@@ -105,14 +113,17 @@ def test_a_node_that_ends_at_once_is_no_success(cluster: Cluster) -> None:
 
 
 def test_one_node_is_frozen_and_killed_while_the_others_go_on(cluster: Cluster) -> None:
-    entry, directory = cluster.nodes[-1].entry, cluster.network.directory
-    for act, state in (("pause", "paused"), ("start", "ready"), ("kill", "stopped")):
-        mbi(f"localnet node {act} {entry.name} --dir {directory}")
-        if state == "paused":
-            wait_until("the signal has come", 5, lambda: state_of(entry) == "paused")
-        found = mbi_json(f"localnet status {directory}")
-        assert found["nodes"][-1]["state"] == state
-        assert {node["state"] for node in found["nodes"][:-1]} == {"ready"}
+    name = cluster.nodes[-1].name
+    directory = cluster.network.directory
+
+    def status_shows(state: str) -> bool:
+        states = [node["state"] for node in mbi_json(f"localnet status {directory}")["nodes"]]
+        assert states == [*["ready"] * len(cluster.validators), state]
+        return True
+
+    for action, state in (("pause", "paused"), ("start", "ready"), ("kill", "stopped")):
+        mbi(f"localnet node {action} {name} --dir {directory}")
+        wait_until(f"{name} is {state}", partial(status_shows, state))
         cluster.finalize_one(cluster.nodes[0])
 
 

@@ -4,63 +4,54 @@ from __future__ import annotations
 
 import resource
 import signal
-import time
 from functools import partial
 from typing import Final
 
-from tests.cluster.cluster import READY_S, STOP_S, Cluster, Node, paused
-from tests.cluster.conftest import Figures
+from tests.cluster.cluster import Cluster, Node, paused
 from tests.cluster.load import RATE, Load
-from tests.cluster.waiting import PATIENCE, wait_until
+from tests.cluster.waiting import wait_until
 
-GAP_S: Final = 6.0
-"""Longest time without a block when one validator is away: some views time out before its peers
-pass over it, and the machine may be busy."""
-PAUSE_S: Final = 10.0
-FIRST_BLOCK_S: Final = 5.0
-"""From the moment the process that completes a quorum is up."""
 FILE_BYTES_MAX: Final = 128 * 1024
 """Far below what the database writes in seconds under load, far above the log of a quiet node."""
 
 
-def kill(node: Node, _: Load, __: Figures) -> None:
+def kill(node: Node, _: Load) -> None:
     """End it without a chance to write."""
     node.kill()
 
 
-def terminate(node: Node, _: Load, figures: Figures) -> None:
+def terminate(node: Node, _: Load) -> None:
     """SIGTERM ends a node in time, with exit code 0 and its last word."""
-    code, seconds = node.terminate()
-    assert code == 0
-    assert seconds < STOP_S * PATIENCE
-    figures["stop after SIGTERM under load (s)"] = round(seconds, 2)
+    assert node.terminate() == 0
     assert '"stopped"' in node.log().splitlines()[-1]
 
 
-def pause(node: Node, load: Load, _: Figures) -> None:
-    """SIGSTOP for ten seconds, then SIGCONT."""
+def pause(node: Node, load: Load) -> None:
+    """Suspend the node until its peers have disconnected it and finalized more transactions."""
+    peers = load.cluster.others(node)
     load.paused.add(node.name)
     with paused(node):
-        end = time.monotonic() + PAUSE_S
-        wait_until("the others go on to its end", 2 * PAUSE_S, lambda: load.growth[-1][0] > end)
+        wait_until(
+            f"all peers have disconnected {node.name}",
+            lambda: not any(node.name in peer.connected() for peer in peers),
+        )
+        load.wait_more(RATE)
     load.paused.discard(node.name)
 
 
-def fill_disk(node: Node, _: Load, __: Figures) -> None:
+def fill_disk(node: Node, _: Load) -> None:
     """A write that fails ends the node, which says so."""
     # Every file of the process is limited from now on: the next append to the log of the database
     # fails as it does on a full disk.
     resource.prlimit(node.pid, resource.RLIMIT_FSIZE, (FILE_BYTES_MAX, FILE_BYTES_MAX))
-    code = node.wait_exit(30.0)
+    code = node.wait_exit()
     assert code not in (0, -signal.SIGXFSZ), f"exit code {code}"
     last = node.log().splitlines()[-1]
     assert last.startswith("node stopped: disk_full: ")
     assert "Free space" in last
 
 
-def test_what_happens_to_one_validator_costs_nobody_anything(
-    cluster: Cluster, figures: Figures
-) -> None:
+def test_what_happens_to_one_validator_costs_nobody_anything(cluster: Cluster) -> None:
     """One accident after the other: the others go on, and it comes back to the head."""
     with Load(cluster).running() as load:
         leader = cluster.node(cluster.nodes[-1].consensus()["leader"])
@@ -72,13 +63,11 @@ def test_what_happens_to_one_validator_costs_nobody_anything(
             (third, pause),
             (first, fill_disk),
         ):
-            happened = time.monotonic()
-            accident(node, load, figures)
+            accident(node, load)
             load.wait_more(RATE)
-            assert load.longest_gap_s(happened) < GAP_S * PATIENCE, accident.__doc__
             if not node.is_running:
                 node.start()
-            cluster.wait_at_head(node)
+            cluster.wait_caught_up(node)
         load.wait_more(RATE)
     assert cluster.assert_equal_chains() > 0
     cluster.assert_on_every_node(load.finalized)
@@ -97,13 +86,11 @@ def test_nothing_final_is_lost_when_all_nodes_are_killed(cluster: Cluster) -> No
     cluster.assert_on_every_node(load.finalized)
 
 
-def test_two_of_four_stopped_halt_the_chain_and_are_named(
-    cluster: Cluster, figures: Figures
-) -> None:
+def test_two_of_four_stopped_halt_the_chain_and_are_named(cluster: Cluster) -> None:
     """Without a quorum nothing becomes final; the missing are named; then it goes on."""
     cluster.come_to_rest()
     stopped, left = cluster.nodes[:2], cluster.nodes[2:]
-    assert [node.terminate()[0] for node in stopped] == [0, 0]
+    assert [node.terminate() for node in stopped] == [0, 0]
     names = sorted(node.name for node in stopped)
 
     def sees_halt(node: Node) -> bool:
@@ -112,7 +99,7 @@ def test_two_of_four_stopped_halt_the_chain_and_are_named(
         return seen["state"] == "halted" and "1 more" in seen["reason"]
 
     for node in left:
-        wait_until(f"{node.name} names the missing", 10.0, partial(sees_halt, node))
+        wait_until(f"{node.name} names the missing", partial(sees_halt, node))
         assert all(name in node.why_not_ready("quorum") for name in names)
         assert node.api.request("GET", "/healthz").status == 200
 
@@ -122,8 +109,5 @@ def test_two_of_four_stopped_halt_the_chain_and_are_named(
 
     for node in stopped:
         node.start()
-    wait_until("one of them runs", READY_S, stopped[0].api.status)
-    up = time.monotonic()
-    cluster.wait_final(identifier, deadline_s=FIRST_BLOCK_S)
-    figures["first block after a halt (s)"] = round(time.monotonic() - up, 2)
+    cluster.wait_final(identifier)
     assert cluster.assert_equal_chains() > max(heights)

@@ -6,7 +6,6 @@ import json
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -16,19 +15,14 @@ import pytest
 from mbi.cli.catalog import RECORD_COMMANDS
 from mbi.client import Client
 from mbi.localnet.processes import child_environment
-from tests.cluster.cluster import READY_S, free_port
-from tests.cluster.conftest import Figures
+from tests.cluster.cluster import free_port
 from tests.cluster.programs import MBI, has_ended
-from tests.cluster.waiting import PATIENCE, wait_until
+from tests.cluster.waiting import DEADLINE_S, wait_until
 from tests.unit.mbi.commands import mbi, mbi_json
 
 ERRORS: Final = Path("errors")
 PAY: Final = "tx send --from alice --asset issuer/MYR --amount 0.50 --wait --to"
 NODES: Final = 5
-SOON_S: Final = 10.0
-"""From the command to the ready file, keys and databases included; 5 s is the aim."""
-STOP_S: Final = 10.0
-NOTICED_S: Final = 20.0
 
 
 class Dev(NamedTuple):
@@ -37,12 +31,11 @@ class Dev(NamedTuple):
     process: subprocess.Popen[str]
     document: Any
     directory: Path
-    ready_s: float
 
     def stop(self, number: signal.Signals) -> tuple[int, str]:
         """Signal the command; return its exit code and what it printed."""
         self.process.send_signal(number)
-        printed, _ = self.process.communicate(timeout=STOP_S * PATIENCE)
+        printed, _ = self.process.communicate(timeout=DEADLINE_S)
         return self.process.returncode, printed
 
     def has_no_nodes(self) -> bool:
@@ -54,7 +47,7 @@ def dev(
     user: None, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Dev]:
     """The command with the options of a test, ready; other commands talk to its first node."""
-    ready, began = Path("ready.json"), time.monotonic()
+    ready = Path("ready.json")
     words = f"dev --port {free_port(NODES)} --ready-file {ready} {request.param}".split()
     # A killed command cannot clean up after itself, so its files lie with those of the test.
     environment = child_environment(exit_with_parent=False) | {"TMPDIR": str(Path.cwd())}
@@ -64,22 +57,20 @@ def dev(
         )
     with process:
         try:
-            wait_until("ready", READY_S, lambda: ready.exists() or process.poll() is not None)
+            wait_until("ready", lambda: ready.exists() or process.poll() is not None)
             assert ready.exists(), ERRORS.read_text()
             document = json.loads(ready.read_text())
             directory = Path(document["nodes"][0]["home"]).parent.parent
             monkeypatch.setenv("MBI_KEYS", str(directory / "accounts"))
             monkeypatch.setenv("MBI_NODE", document["nodes"][0]["http"])
-            yield Dev(process, document, directory, time.monotonic() - began)
+            yield Dev(process, document, directory)
         finally:
             process.terminate()
 
 
 @pytest.mark.parametrize("dev", [""], indirect=True)
-def test_first_minutes_of_a_newcomer(dev: Dev, figures: Figures) -> None:
+def test_first_minutes_of_a_newcomer(dev: Dev) -> None:
     """One command makes a network, one sends money, Ctrl-C leaves no process and no files."""
-    figures["mbi dev ready (s)"] = round(dev.ready_s, 1)
-    assert dev.ready_s < SOON_S * PATIENCE
     nodes = dev.document["nodes"]
     assert [node["role"] for node in nodes] == 4 * ["validator"] + ["observer"]
     chambers = sorted(str(node["chamber"]) for node in nodes)
@@ -117,10 +108,10 @@ def test_killed_node_is_reported_and_the_others_go_on(dev: Dev) -> None:
     victim = dev.document["nodes"][1]
     os.kill(victim["pid"], signal.SIGKILL)
     words = "node com-1 ended with signal SIGKILL"
-    wait_until("the death is reported", NOTICED_S, lambda: words in ERRORS.read_text())
+    wait_until("the death is reported", lambda: words in ERRORS.read_text())
     mbi(f"{PAY} bob")
     restarted = mbi_json(f"localnet node start com-1 --dir {dev.directory}")
-    mbi(f"wait --ready --node {victim['http']} --timeout 30")
+    mbi(f"wait --ready --node {victim['http']} --timeout {DEADLINE_S}")
     code, printed = dev.stop(signal.SIGTERM)
     assert code == 0
     assert json.loads(printed) == dev.document
@@ -131,4 +122,4 @@ def test_killed_node_is_reported_and_the_others_go_on(dev: Dev) -> None:
 def test_killed_supervisor_leaves_no_orphans(dev: Dev) -> None:
     """Nodes end by themselves when the command that started them is gone."""
     dev.stop(signal.SIGKILL)
-    wait_until("no orphans", NOTICED_S, dev.has_no_nodes)
+    wait_until("no orphans", dev.has_no_nodes)

@@ -21,15 +21,12 @@ from ledger.genesis import chain_id, parse_genesis
 from ledger.validators import ValidatorSet
 from ledger.values import Epoch, View
 from mbi.localnet.network import LOOPBACK, make_node_entry
-from tests.cluster.cluster import READY_S, Cluster, Node, free_port, paused
-from tests.cluster.membership import EPOCH_S, Membership, epoch, wait_members
+from tests.cluster.cluster import Cluster, Node, free_port, paused
+from tests.cluster.membership import Membership, epoch, wait_members
 from tests.cluster.waiting import wait_until
 
 SEED: Final = "double signing"
 FIRST_VIEW: Final = View(1)
-PROPOSED_S: Final = 1.0
-"""Of the two seconds after which a view is given up."""
-PROVEN_S: Final = 5.0
 
 
 def first_leader(cluster: Cluster) -> str:
@@ -88,18 +85,22 @@ def test_a_key_in_two_processes_is_proven_and_removed(tmp_path: Path) -> None:
         cluster.start()
         # The neighbours of the twin are no quorum, so it is never ready.
         sides = {near.name, observer.name}, {node.name for node in far}
-        wait_until("connected", READY_S, lambda: (twin.connected(), original.connected()) == sides)
+        wait_until("connected", lambda: (twin.connected(), original.connected()) == sides)
 
         with paused(far[0]):  # without it neither block gets a quorum
             with paused(near, observer):
                 for node in (twin, original):
                     assert not has_vote(node, culprit)
                     assert node.api.submit(cluster.transfer()[1]).status == 202
-                    wait_until("it has proposed", PROPOSED_S, partial(has_vote, node, culprit))
-            wait_until("the twin is heard", PROPOSED_S, partial(has_vote, near, culprit))
+                    wait_until("it has proposed", partial(has_vote, node, culprit))
+            # On a busy machine the first view may time out before the vote is observed.
+            wait_until(
+                "the twin's neighbor has processed the proposal",
+                lambda: near.consensus()["view"] > FIRST_VIEW or has_vote(near, culprit),
+            )
 
         for node in honest:
-            wait_until(f"{node.name} has the evidence", PROVEN_S, partial(is_proven, node, culprit))
+            wait_until(f"{node.name} has the evidence", partial(is_proven, node, culprit))
         Membership(cluster).dismiss(culprit)
         wait_members(honest, [node.name for node in (near, *far)])
 
@@ -109,5 +110,5 @@ def test_a_key_in_two_processes_is_proven_and_removed(tmp_path: Path) -> None:
             assert not list(node.home.glob("halt-*.json"))
             assert epoch(node) == 1
         for node in (twin, original):
-            wait_until("the key votes no more", EPOCH_S, partial(is_silent, node))
+            wait_until("the key votes no more", partial(is_silent, node))
         cluster.assert_equal_chains()

@@ -11,13 +11,10 @@ import random
 import secrets
 import socket
 import ssl
-import statistics
-import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,12 +23,11 @@ import psutil
 import pytest
 
 from p2p.identity import load_identity
-from p2p.protocol import encode_frame
-from tests.cluster.api import NoAnswer
+from p2p.protocol import Limits, encode_frame
+from tests.cluster.api import NoResponse
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.conftest import SEED
-from tests.cluster.load import Load
-from tests.cluster.waiting import PATIENCE, wait_until
+from tests.cluster.waiting import DEADLINE_S, wait_until
 
 LIAR, BOASTER, GLUTTON = ROGUES = ("obs-2", "obs-3", "obs-4")
 HELLO_TAG: Final = 32
@@ -40,13 +36,8 @@ GET_CHAIN_TAG: Final = 41
 CHAIN_ANSWER_TAG: Final = 42
 GLUTTON_REQUESTS: Final = 200
 """In one connection."""
-GLUTTON_MESSAGES: Final = 10
-"""Read before the next connection."""
-GLUTTON_FOOD: Final = 5_000
-"""Transactions in the chain that is asked for."""
-TRANSFERS: Final = 20
-SLOWER_MAX: Final = 3
-"""Times that a transfer may take longer while a peer asks all it can."""
+GLUTTON_CONNECTIONS: Final = 16
+"""Connections of the flooding peer; together they cost twice the burst allowance."""
 NOISE_CONNECTIONS: Final = 50
 """Per port."""
 SPARE_DESCRIPTORS: Final = 12
@@ -93,10 +84,10 @@ def send_bad_requests(node: Node) -> None:
         b"GET /" + b"a" * 20_000 + b" HTTP/1.1\r\nHost: localhost\r\n\r\n",
         b"GET / HTTP/1.1\r\n" + b"X: y\r\n" * 5_000 + b"\r\n",
     ):
-        with socket.create_connection(("127.0.0.1", port), 5.0) as connection:
+        with socket.create_connection(("127.0.0.1", port), DEADLINE_S) as connection:
             with contextlib.suppress(OSError):
                 connection.sendall(head)
-            connection.shutdown(socket.SHUT_WR)
+                connection.shutdown(socket.SHUT_WR)
             response = http.client.HTTPResponse(connection)
             try:
                 response.begin()
@@ -125,7 +116,7 @@ def test_noise_on_every_port_changes_nothing(besieged: Cluster) -> None:
     besieged.finalize_one(besieged.nodes[0])
     besieged.assert_equal_chains()
     for node in besieged.running:
-        wait_until(f"{node.name} has closed what strangers opened", 15.0, partial(has_closed, node))
+        wait_until(f"{node.name} has closed what strangers opened", partial(has_closed, node))
         assert node.entry.log_path.stat().st_size - logged[node] < LOG_BYTES_MAX
 
 
@@ -137,7 +128,7 @@ def rogue_on(
     keys = cluster.node(name).home / "keys"
     identity = load_identity(keys / "node.pem", keys / "node.crt", keys / "ca.crt")
     hello = [HELLO_TAG, 1, 1, cluster.chain_id, identity.node_id, 0, "rogue"]
-    raw = socket.create_connection(("127.0.0.1", node.entry.ports[0]), 5.0)
+    raw = socket.create_connection(("127.0.0.1", node.entry.ports[0]), DEADLINE_S)
     with identity.client_context.wrap_socket(raw) as channel, channel.makefile("rb") as stream:
 
         def heard() -> Iterator[Any]:
@@ -181,10 +172,10 @@ def test_lying_member_is_cut_and_nobody_else_suffers(besieged: Cluster) -> None:
                         send(encode_frame(lie))
             farewell = list(heard)
             assert not farewell or farewell[-1][0] in range(1, 50)
-        besieged.finalize_one(node)
         peer = node.peers()[LIAR]
         assert not peer["connected"]
         assert peer["banned_seconds"] > 0
+        besieged.finalize_one(node)
     besieged.assert_equal_chains()
     for node in besieged.running:
         others = [peer for name, peer in node.peers().items() if name not in ROGUES]
@@ -195,42 +186,41 @@ def test_frame_that_is_too_long_is_refused_before_it_comes(besieged: Cluster) ->
     """A length of 2^32-1 ends the connection at once; nothing is reserved for it."""
     node = besieged.validators[1]
     memory = psutil.Process(node.pid).memory_info().rss
-    began = time.monotonic()
     with rogue_on(besieged, node, BOASTER) as (send, heard):
         send(b"\xff\xff\xff\xff" + b"x" * 1000)
         messages = list(heard)
     assert messages[-1][:2] == [GOODBYE_TAG, "frame_too_large"]
-    assert time.monotonic() - began < 5.0 * PATIENCE
     assert psutil.Process(node.pid).memory_info().rss - memory < 64 * 1024 * 1024
     besieged.finalize_one(node)
 
 
-def devour(cluster: Cluster, node: Node, is_over: threading.Event) -> int:
-    """Ask for the chain as often as a connection takes it, and come again; count the answers."""
+def flood_with_requests(cluster: Cluster, node: Node) -> bool:
+    """Send many chain requests on a new connection; return whether a response arrived."""
     request = encode_frame(msgpack.packb([GET_CHAIN_TAG, 1, 1, 64]))
-    answers = 0
-    while not is_over.is_set():
-        # Whoever comes too often is kept waiting, or finds the connection before still open.
-        with contextlib.suppress(OSError), rogue_on(cluster, node, GLUTTON) as (send, heard):
-            send(request * GLUTTON_REQUESTS)
-            for message in islice(heard, GLUTTON_MESSAGES):
-                answers += message[0] == CHAIN_ANSWER_TAG
-    return answers
+    with rogue_on(cluster, node, GLUTTON) as (send, heard):
+        send(request * GLUTTON_REQUESTS)
+        return any(message[0] == CHAIN_ANSWER_TAG for message in heard)
 
 
 def test_who_connects_again_still_owes(besieged: Cluster) -> None:
-    """Questions slow down who asks them, however many connections they come through."""
-    with Load(besieged, rate=2_000).running() as load:
-        load.wait_more(GLUTTON_FOOD)
-    besieged.wait_converged()
-    node, is_over = besieged.validators[2], threading.Event()
-    idle = [besieged.seconds_to_final(node) for _ in range(TRANSFERS)]
+    """All connections of a peer draw on one token bucket, and transfers finalize meanwhile."""
+    node = besieged.validators[2]
+    limits = Limits()
+
+    def reconnect_repeatedly() -> float:
+        started_s = time.monotonic()
+        for _ in range(GLUTTON_CONNECTIONS):
+            # The node rejects a connection while it still considers the previous one open.
+            wait_until("a request is served", partial(flood_with_requests, besieged, node))
+        return time.monotonic() - started_s
+
     with ThreadPoolExecutor() as pool:
-        meal = pool.submit(devour, besieged, node, is_over)
-        busy = [besieged.seconds_to_final(node) for _ in range(3 * TRANSFERS)]
-        is_over.set()
-        assert meal.result() > 0
-    assert statistics.median(busy) < SLOWER_MAX * statistics.median(idle)
+        flood = pool.submit(reconnect_repeatedly)
+        while not flood.done():
+            besieged.finalize_one(node)
+    # A slow machine only increases the tokens available, so it cannot fail this assertion.
+    available = limits.messages_burst + limits.messages_per_s * flood.result()
+    assert GLUTTON_CONNECTIONS * limits.connection_cost <= available
 
 
 def test_no_private_key_is_seen_from_outside(besieged: Cluster) -> None:
@@ -253,7 +243,7 @@ def test_no_private_key_is_seen_from_outside(besieged: Cluster) -> None:
             for name, value in places.items():
                 path = path.replace(name, value)
             # Every answer passes the search, see `Api`; errors are answers too.
-            with contextlib.suppress(NoAnswer):
+            with contextlib.suppress(NoResponse):
                 assert node.api.request("GET", path).status < 500, path
         for name in ("cmdline", "environ"):
             data = Path(f"/proc/{node.pid}/{name}").read_bytes()

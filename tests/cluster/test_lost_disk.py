@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import os
 import shutil
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster import READY_S, Cluster, Node, paused
-from tests.cluster.conftest import Figures
+from tests.cluster.cluster import Cluster, Node, paused
 from tests.cluster.load import RATE, Load
 from tests.cluster.programs import MBI, run
 from tests.cluster.waiting import wait_until
@@ -31,9 +29,7 @@ def is_voting_allowed(node: Node) -> bool:
     return not node.consensus()["quarantined"]
 
 
-def test_wiped_validator_syncs_from_genesis_and_votes_again(
-    cluster: Cluster, figures: Figures
-) -> None:
+def test_wiped_validator_syncs_from_genesis_and_votes_again(cluster: Cluster) -> None:
     """Under load, refused until it rejoins; then, verified from genesis to head."""
     node, witness = cluster.validators[1], cluster.validators[0]
     with Load(cluster).running() as load:
@@ -50,11 +46,9 @@ def test_wiped_validator_syncs_from_genesis_and_votes_again(
         assert not (node.home / "data").exists()
 
         mbi(f"node rejoin --home {node.home}")
-        began = time.monotonic()
         node.start()
-        cluster.wait_at_head(node)
-        figures["wiped validator at the head (s)"] = round(time.monotonic() - began, 1)
-        wait_until("out of quarantine", 10.0, lambda: is_voting_allowed(node))
+        cluster.wait_caught_up(node)
+        wait_until("out of quarantine", lambda: is_voting_allowed(node))
         witness.wait_vote_of(node)
     assert cluster.assert_equal_chains() > 0
     cluster.assert_on_every_node(load.finalized)
@@ -67,7 +61,7 @@ def test_every_validator_rejoins_in_turn_on_an_idle_network(cluster: Cluster) ->
         node.terminate()
         node.rejoin()
         node.wait_ready()
-    cluster.finalize_one(node)  # whose connection is fresh: a node closes one that rests for 30 s
+    cluster.finalize_one(node)
     cluster.assert_equal_chains()
 
 
@@ -82,15 +76,15 @@ def test_wiped_validator_does_not_vote_before_a_quorum_has_answered(cluster: Clu
     for node in (wiped, away):
         node.kill()
     wiped.rejoin()
-    wiped.wait_for("/v1/consensus", 15.0, missing=[away.name])
+    wiped.wait_for("/v1/consensus", missing=[away.name])
 
     identifier = cluster.submit_in_vain(others[0])
     assert not is_voting_allowed(wiped)
     assert wiped.why_not_ready("voting")
 
     away.start()
-    cluster.wait_final(identifier, deadline_s=15.0)
-    wait_until("out of quarantine", 10.0, lambda: is_voting_allowed(wiped))
+    cluster.wait_final(identifier)
+    wait_until("out of quarantine", lambda: is_voting_allowed(wiped))
     cluster.assert_equal_chains()
 
 
@@ -131,14 +125,14 @@ def test_validator_whose_votes_are_lost_is_silent(
     lose(data, tmp_path / "copy")
 
     loser.start()
-    wait_until("it answers", READY_S, loser.api.height)
+    wait_until("it answers", loser.api.height)
     assert not is_voting_allowed(loser)
     said = next(line for line in loser.log().splitlines() if '"quarantined"' in line)
     assert "older than its marker" in said
     cluster.submit_in_vain(others[0])
 
     away.start()
-    wait_until("out of quarantine", 15.0, lambda: is_voting_allowed(loser))
+    wait_until("out of quarantine", lambda: is_voting_allowed(loser))
     assert cluster.assert_equal_chains() > 0
 
 
@@ -151,7 +145,7 @@ def test_validator_that_is_killed_again_and_again_goes_on_voting(cluster: Cluste
         killed.api.submit(cluster.transfer()[1])
         killed.kill()
         killed.start()
-        wait_until("it answers", READY_S, killed.api.height)
+        wait_until("it answers", killed.api.height)
         assert is_voting_allowed(killed)
         assert '"quarantined"' not in killed.log()
 
@@ -173,7 +167,7 @@ def test_home_restored_whole_from_a_copy_stops_voting(cluster: Cluster, tmp_path
     shutil.copytree(tmp_path / "copy", loser.home)
 
     loser.start()
-    reason = wait_until("halted", 15.0, lambda: loser.consensus()["halted"])
+    reason = wait_until("halted", lambda: loser.consensus()["halted"])
     assert "restored from an old copy" in reason
 
     loser.kill()

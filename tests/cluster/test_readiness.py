@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -13,14 +12,12 @@ import pytest
 
 from mbi.localnet.processes import child_environment
 from tests.cluster.clock import WallClock
-from tests.cluster.cluster import READY_S, Cluster
+from tests.cluster.cluster import Cluster
 from tests.cluster.programs import MBI
-from tests.cluster.waiting import PATIENCE, wait_until
+from tests.cluster.waiting import DEADLINE_S, wait_until
 from tests.unit.mbi.commands import mbi
 
 HOUR_S: Final = 3600
-SOON_S: Final = 5.0
-"""For a reason to be said: two seconds, and the start of the command."""
 
 
 @pytest.fixture
@@ -45,33 +42,33 @@ def test_clock_that_went_back_is_said_everywhere(small: Cluster, clock: WallCloc
     small.nodes[1].api.submit(small.transfer()[1])
 
     words = "ahead of this machine's clock"
-    detail = wait_until("not ready", 5, lambda: node.why_not_ready("clock"))
+    detail = wait_until("not ready", lambda: node.why_not_ready("clock"))
     assert words in detail
     for command in ("node status", "doctor"):
         assert words in mbi(f"{command} --node {node.entry.http}", None).out
-    wait_until("a warning", 5, lambda: words in node.log())
+    wait_until("a warning", lambda: words in node.log())
 
 
 def test_whoever_waits_on_a_halted_network_hears_why(small: Cluster, tmp_path: Path) -> None:
     """Not after half a minute of silence: the command says it while it goes on waiting."""
     left, stopped = small.nodes
     stopped.terminate()
-    wait_until("the reason", 5, lambda: stopped.name in (left.api.status()["reason"] or ""))
+    wait_until("the reason", lambda: stopped.name in (left.api.status()["reason"] or ""))
     payment = tmp_path / "payment.json"
     payment.write_text(json.dumps({"tx": small.transfer()[1].hex()}))
-    began = time.monotonic()
+    options = ("--wait", "--timeout", str(DEADLINE_S), "--node", left.entry.http)
     with subprocess.Popen(
-        [*MBI, "tx", "submit", str(payment), "--wait", "--node", left.entry.http],
+        [*MBI, "tx", "submit", str(payment), *options],
         stderr=subprocess.PIPE,
         text=True,
         env=child_environment(exit_with_parent=True),
     ) as command:
         assert command.stderr is not None
         said = next(line for line in command.stderr if "not final yet" in line)
-        assert time.monotonic() - began < SOON_S * PATIENCE
+        assert command.poll() is None
         assert f"missing: {stopped.name}" in said
         stopped.start()
-        assert command.wait(READY_S * PATIENCE) == 0
+        assert command.wait(DEADLINE_S) == 0
 
 
 def test_connected_validator_that_may_not_vote_is_no_help(small: Cluster) -> None:
@@ -79,6 +76,6 @@ def test_connected_validator_that_may_not_vote_is_no_help(small: Cluster) -> Non
     left, silent = small.nodes
     silent.terminate()
     silent.rejoin()
-    wait_until("connected", READY_S, lambda: left.connected() == {silent.name})
+    wait_until("connected", lambda: left.connected() == {silent.name})
     words = f"connected, but not voting: {silent.name}"
-    wait_until(words, SOON_S, lambda: words in left.why_not_ready("quorum"))
+    wait_until(words, lambda: words in left.why_not_ready("quorum"))

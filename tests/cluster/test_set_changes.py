@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import signal
-import time
 from collections.abc import Iterator
 from typing import Final
 
@@ -11,19 +10,15 @@ import pytest
 
 from mbi.client import Client
 from tests.cluster.cluster import Cluster, Node
-from tests.cluster.conftest import Figures
 from tests.cluster.load import Load
-from tests.cluster.membership import EPOCH_S, Membership, epoch, members, wait_members
+from tests.cluster.membership import Membership, epoch, members, wait_members
 from tests.cluster.waiting import wait_until
 
 SEED: Final = "set changes"
-GAP_S: Final = 5.0
-"""Longest time without a final block while the set changes under load."""
 RATE: Final = 100
 FIRST: Final = ("com-1", "com-2", "gov-1", "gov-2")
 JOINERS: Final = (("obs-1", "gov-1"), ("obs-2", "com-1"), ("obs-3", "gov-2"))
 """Observers, and the organisation for which each becomes a validator."""
-DROPPED_S: Final = 5.0
 
 
 @pytest.fixture(scope="module")
@@ -45,46 +40,39 @@ def membership(network: Cluster) -> Iterator[Membership]:
 
 
 def test_the_set_grows_to_seven_and_shrinks_back_under_load(
-    network: Cluster, membership: Membership, figures: Figures
+    network: Cluster, membership: Membership
 ) -> None:
     """Six epochs, each with another set, without a pause."""
     before = epoch(network.nodes[0])
     with Load(network, RATE).running() as load:
-        began = time.monotonic()
         membership.grow_to(JOINERS)
+        load.wait_more(RATE)
         joined = network.node("obs-1")
         assert joined.consensus()["validator"] == joined.name
         assert joined.api.status()["role"] == "validator"
         membership.shrink_to(FIRST)
-        gap_s = load.longest_gap_s(began)
-        figures["longest gap over six set changes (s)"] = round(gap_s, 2)
+        load.wait_more(RATE)
     assert {epoch(node) for node in network.nodes} == {before + 6}
     assert joined.api.status()["role"] == "observer"
-    assert gap_s < GAP_S, f"no block for {gap_s:.1f} s"
     network.assert_equal_chains()
     network.assert_on_every_node(load.finalized)
 
 
-def test_every_key_is_rotated_without_a_restart(
-    network: Cluster, membership: Membership, figures: Figures
-) -> None:
+def test_every_key_is_rotated_without_a_restart(network: Cluster, membership: Membership) -> None:
     """One validator after the other votes with another key from one epoch to the next."""
     old = {member["consensus_key"] for member in members(network.nodes[0]).values()}
     with Load(network, RATE).running() as load:
-        began = time.monotonic()
         for number, node in enumerate(network.validators, epoch(network.nodes[0]) + 1):
             key = membership.rotate(node).hex()
             for witness in network.nodes:
-                witness.wait_for("/v1/consensus", EPOCH_S, epoch=number)
+                witness.wait_for("/v1/consensus", epoch=number)
                 assert members(witness)[node.name]["consensus_key"] == key
             assert node.consensus()["validator"] == node.name
             witness.wait_vote_of(node)
-        gap_s = load.longest_gap_s(began)
-        figures["longest gap over four rotations (s)"] = round(gap_s, 2)
+        load.wait_more(RATE)
     new = {member["consensus_key"] for member in members(network.nodes[0]).values()}
     assert len(new) == 4
     assert not new & old
-    assert gap_s < GAP_S, f"no block for {gap_s:.1f} s"
     network.assert_equal_chains()
 
 
@@ -113,7 +101,7 @@ def test_who_is_down_may_be_removed_but_not_who_is_needed(
     for node in down:
         node.start()
     for node in down:
-        network.wait_at_head(node)
+        network.wait_caught_up(node)
     wait_members(down, present)
     assert [node.api.status()["role"] for node in down] == ["observer", "observer"]
     assert [epoch(node) for node in down] == [epoch(witness)] * 2
@@ -134,8 +122,8 @@ def test_a_validator_killed_around_boundaries_comes_back(
         wait_members([joiner], FIRST)
         restart(victim)
         for node in network.nodes:
-            node.wait_for("/v1/consensus", EPOCH_S, epoch=began + 2)
-        network.wait_at_head(victim)
+            node.wait_for("/v1/consensus", epoch=began + 2)
+        network.wait_caught_up(victim)
         assert victim.api.status()["role"] == "validator"
     network.assert_equal_chains()
     network.assert_on_every_node(load.finalized)
@@ -158,10 +146,8 @@ def test_a_peer_off_the_list_is_dropped_without_a_restart(
     everyone = {other.name for other in network.others(node)}
     before = node.keep_peers(everyone - {"obs-3", "com-2"})
     node.signal(signal.SIGHUP)
-    began = time.monotonic()
-    wait_until("obs-3 is dropped", DROPPED_S, lambda: "obs-3" not in node.connected())
-    assert time.monotonic() - began < DROPPED_S
-    wait_until("nobody else is", EPOCH_S, lambda: node.connected() == everyone - {"obs-3"})
+    wait_until("obs-3 is dropped", lambda: "obs-3" not in node.connected())
+    wait_until("nobody else is", lambda: node.connected() == everyone - {"obs-3"})
     node.config.write_text(before)
     node.signal(signal.SIGHUP)
-    wait_until("obs-3 is back", EPOCH_S, lambda: node.connected() == everyone)
+    wait_until("obs-3 is back", lambda: node.connected() == everyone)

@@ -1,42 +1,39 @@
-"""Waiting for conditions of processes that tell nobody: look again until it holds or time is up."""
+"""Polling for conditions of other processes, with one deadline for all tests."""
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-LOOK_AGAIN_S: Final = 0.05
-
-PATIENCE_MAX: Final = 6.0
-
-PATIENCE: Final = min(max(1.0, os.getloadavg()[0] / (os.cpu_count() or 1)), PATIENCE_MAX)
-"""Factor on every deadline: 1 unless more programs than processors wanted to run just before.
-
-The limits are promises about a machine that has nothing else to do.
-"""
+DEADLINE_S: Final = 120.0
+"""Longest wait for an expected event. It only ends a hung test and never asserts speed."""
+POLL_S: Final = 0.05
 
 
-def wait_until(what: str, deadline_s: float, condition: Callable[[], T | None]) -> T:
-    """Return the first value of ``condition`` that is true; fail, saying ``what``, at the deadline.
+def wait_until(description: str, condition: Callable[[], T | None]) -> T:
+    """Poll ``condition`` and return its first truthy result.
 
-    The deadline is for an idle machine, see :data:`PATIENCE`.
-    A condition that raises AssertionError or OSError does not hold yet; the last one is reported.
+    A condition that raises ``AssertionError`` or ``OSError`` counts as not yet true.
+
+    Raises:
+        AssertionError: ``DEADLINE_S`` has passed. The message contains the description and the
+            last result or error of the condition.
     """
-    deadline_s *= PATIENCE
-    end = time.monotonic() + deadline_s
-    reason: object = None
+    deadline_s = time.monotonic() + DEADLINE_S
+    last: object = None
     while True:
         try:
             value = condition()
             if value:
                 return value
-            reason = value
+            last = value
         except (AssertionError, OSError) as error:
-            reason = error
-        if time.monotonic() >= end:
-            raise AssertionError(f"not within {deadline_s:g} s: {what} (last: {reason!r})")
-        time.sleep(LOOK_AGAIN_S)
+            last = error
+        if time.monotonic() >= deadline_s:
+            raise AssertionError(
+                f"timed out after {DEADLINE_S:g} s waiting until {description} (last: {last!r})"
+            )
+        time.sleep(POLL_S)

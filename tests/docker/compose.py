@@ -13,7 +13,7 @@ import subprocess
 from pathlib import Path
 from typing import Any, Final
 
-from tests.cluster.api import Answer, Api
+from tests.cluster.api import Api, Response
 from tests.cluster.cluster import free_port
 
 ROOT: Final = Path(__file__).parent.parent.parent
@@ -21,12 +21,12 @@ IMAGE: Final = "mbi-node:compose-test"
 VALIDATORS: Final = ("gov-1", "com-1", "gov-2", "com-2")
 OBSERVER: Final = "obs-1"
 NODES: Final = (*VALIDATORS, OBSERVER)
-COMMAND_TIMEOUT_S: Final = 120.0
+COMMAND_TIMEOUT_S: Final = 300.0
 BUILD_TIMEOUT_S: Final = 900.0
 
 ASK: Final = """
 import http.client, sys
-connection = http.client.HTTPConnection("127.0.0.1", 26101, timeout=5)
+connection = http.client.HTTPConnection("127.0.0.1", 26101, timeout=60)
 connection.request("GET", sys.argv[1])
 answer = connection.getresponse()
 print(answer.status, answer.read().decode())
@@ -59,7 +59,12 @@ def run(
 def answers(*words: str) -> bool:
     """Tell whether a command is there and succeeds."""
     try:
-        return subprocess.run(words, capture_output=True, timeout=30, check=False).returncode == 0
+        return (
+            subprocess.run(
+                words, capture_output=True, timeout=COMMAND_TIMEOUT_S, check=False
+            ).returncode
+            == 0
+        )
     except (OSError, subprocess.TimeoutExpired):
         return False
 
@@ -149,18 +154,18 @@ class ComposeNetwork:
         container = self.container(service)
         return run("docker", "exec", *options, container, "python", "-c", program, *words)
 
-    def ask(self, service: str, path: str) -> Answer:
+    def ask(self, service: str, path: str) -> Response:
         """Get a path of a node's HTTP API from inside its container."""
         status, _, body = self.python(service, ASK, path).partition(" ")
-        return Answer(int(status), "application/json", body.encode())
+        return Response(int(status), "application/json", body.encode())
 
     def is_ready(self, service: str) -> bool:
         """Tell whether a node says that it is ready."""
         return self.ask(service, "/readyz").status == 200
 
-    def get(self, path: str) -> Answer:
+    def get(self, path: str) -> Response:
         """Get a path of the observer's HTTP API through the published port."""
-        with contextlib.closing(Api(f"http://127.0.0.1:{self.port}", 5)) as api:
+        with contextlib.closing(Api(f"http://127.0.0.1:{self.port}")) as api:
             return api.request("GET", path)
 
     def network_file(self) -> Any:

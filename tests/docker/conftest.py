@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Generator, Iterator
-from typing import Any, Final
+from typing import Any
 
 import pytest
 
 from tests.cluster.waiting import wait_until
 from tests.docker.compose import ComposeNetwork, missing_tools
-
-READY_S: Final = 30.0
-"""From `up` with the image there until the published port says ready."""
 
 
 @pytest.fixture(scope="session")
@@ -29,7 +26,7 @@ def shared_network(image: None) -> Iterator[ComposeNetwork]:
     network = ComposeNetwork(f"mbi-test-{os.getpid()}")
     try:
         network.up()
-        wait_until("ready", READY_S, lambda: network.get("/readyz").status == 200)
+        wait_until("ready", lambda: network.get("/readyz").status == 200)
         yield network
     finally:
         network.down()
@@ -44,7 +41,7 @@ def network(shared_network: ComposeNetwork) -> ComposeNetwork:
         complete = False
     if not complete:
         shared_network.up()
-        wait_until("complete", READY_S, shared_network.is_complete)
+        wait_until("complete", shared_network.is_complete)
     return shared_network
 
 

@@ -16,7 +16,6 @@ import yaml
 
 from tests.cluster.waiting import wait_until
 from tests.docker.compose import ASK, IMAGE, ROOT, run
-from tests.docker.conftest import READY_S
 
 pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.timeout(1200)]
 
@@ -127,7 +126,7 @@ def test_a_pod_becomes_ready_after_the_job(volumes: Volumes) -> None:
             assert said.startswith("200 "), said
             return True
 
-        wait_until("ready", READY_S, is_ready)
+        wait_until("ready", is_ready)
         modes = run("docker", "exec", container_id, "python", "-c", MODES)
         assert set(json.loads(modes)) == {0o600}
     finally:

@@ -9,13 +9,10 @@ import pytest
 
 from tests.cluster.waiting import wait_until
 from tests.docker.compose import NODES, ComposeNetwork
-from tests.docker.conftest import READY_S
-from tests.docker.transactions import FINAL_S, finalise, has_final, wait_final
+from tests.docker.transactions import finalise, has_final, wait_final
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
 
-HEALTHY_S: Final = 60.0
-"""The engine looks every ten seconds, and may have looked just before the node was ready."""
 
 CHANGE_SCHEMA: Final = """
 import sys
@@ -42,7 +39,7 @@ def is_healthy(network: ComposeNetwork, service: str) -> bool:
 
 def test_every_node_is_healthy_for_the_engine(network: ComposeNetwork) -> None:
     for service in NODES:
-        wait_until(f"{service} is healthy", HEALTHY_S, partial(is_healthy, network, service))
+        wait_until(f"{service} is healthy", partial(is_healthy, network, service))
 
 
 def test_transaction_posted_to_the_published_port_is_final_on_every_node(
@@ -70,10 +67,10 @@ def test_older_version_refuses_the_data_of_a_newer_one_and_leaves_it_whole(
         return "other_schema" in network.compose("logs", "--no-color", "--tail", "3", "com-2")
 
     change_schema(1)
-    wait_until("refused", FINAL_S, says_why)
+    wait_until("refused", says_why)
     identifier = finalise(network)
     change_schema(-1)
-    wait_final(network, identifier, "com-2", deadline_s=READY_S)
+    wait_final(network, identifier, "com-2")
 
 
 def test_chain_and_keys_survive_the_removal_of_the_containers(network: ComposeNetwork) -> None:
@@ -82,7 +79,7 @@ def test_chain_and_keys_survive_the_removal_of_the_containers(network: ComposeNe
     before = network.network_file()
     network.compose("down")
     network.up()
-    wait_until("all ready", READY_S, network.all_ready)
+    wait_until("all ready", network.all_ready)
     assert network.network_file() == before
     for service in NODES:
         assert has_final(network, identifier, service)
@@ -97,7 +94,7 @@ def test_network_that_was_killed_as_a_whole_goes_on_from_the_same_block(
     before = network.get(f"/v1/blocks/{height}").document["hash"]
     network.compose("kill")
     network.compose("start", *NODES)
-    wait_until("all ready", READY_S, network.all_ready)
+    wait_until("all ready", network.all_ready)
     wait_final(network, identifier, *NODES)
     for service in NODES:
         assert network.ask(service, f"/v1/blocks/{height}").document["hash"] == before, service

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
 
 from ledger.crypto import SigningKey
 from ledger.values import Digest
 from mbi.client import Client
 from mbi.wallet import Wallet
-from tests.cluster.waiting import wait_until
+from tests.cluster.waiting import DEADLINE_S, wait_until
 from tests.docker.compose import ComposeNetwork
-
-FINAL_S: Final = 10.0
 
 
 def finalise(network: ComposeNetwork) -> str:
@@ -22,7 +19,7 @@ def finalise(network: ComposeNetwork) -> str:
     key = SigningKey(bytes.fromhex(sender["private_key"]))
     wallet = Wallet(Digest(bytes.fromhex(document["chain_id"])), [key])
     wire = wallet.transfer(sender["asset"], receiver["address"], 1).wire
-    answer = Client(f"http://127.0.0.1:{network.port}").submit_and_wait(wire, FINAL_S)
+    answer = Client(f"http://127.0.0.1:{network.port}").submit_and_wait(wire, DEADLINE_S)
     assert answer.status == "finalized", answer.document
     return answer.id
 
@@ -33,10 +30,8 @@ def has_final(network: ComposeNetwork, identifier: str, service: str) -> bool:
     return answer.status == 200 and bool(answer.document["status"] == "finalized")
 
 
-def wait_final(
-    network: ComposeNetwork, identifier: str, *services: str, deadline_s: float = FINAL_S
-) -> None:
+def wait_final(network: ComposeNetwork, identifier: str, *services: str) -> None:
     """Wait until each of these nodes has executed the transaction."""
     for service in services:
         has_it = partial(has_final, network, identifier, service)
-        wait_until(f"{service} has it", deadline_s, has_it)
+        wait_until(f"{service} has it", has_it)

@@ -90,7 +90,7 @@ test("what a cancelled settlement gives back is no delivery", async () => {
   const [alice, bob] = accounts;
   const legs = [[alice, bob], [bob, alice]].map(([giver, receiver]) => (
     { giver: giver.address, receiver: receiver.address, asset: alice.asset, amount: "100" }));
-  const until = Date.now() + 60_000;
+  const until = Date.now() + 600_000;
   const { events } = await send(alice,
     { type: "propose_settlement", salt: 1, legs, witnesses: [], lock: null, until_ms: until });
   const account = await open(`${home}/account/${alice.address}`);

@@ -19,7 +19,7 @@ from node.config import load_config
 from node.home import OpenHome
 from node.http import server
 from node.node import Node
-from tests.cluster.api import Answer, Api
+from tests.cluster.api import Api, Response
 from tests.cluster.cluster import free_port
 from tests.unit.waiting import DEADLINE_S, wait_until
 from tests.world.node import in_a_thread
@@ -49,7 +49,7 @@ class Served:
         assert answer.status == 200, answer.body
         return answer.document
 
-    def post(self, path: str, document: object) -> Answer:
+    def post(self, path: str, document: object) -> Response:
         """Post JSON."""
         return self.api.request("POST", path, json.dumps(document).encode(), **JSON)
 

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 
-class SecretsWatch:
+class KeyLeakDetector:
     """Knows all private keys of a network; :meth:`check` fails on bytes that contain one."""
 
     def __init__(self, directory: Path) -> None:

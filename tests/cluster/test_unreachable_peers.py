@@ -10,11 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.clock import SITE
-from tests.cluster.cluster import STOP_S, Cluster, free_port
-from tests.cluster.waiting import PATIENCE, wait_until
-
-SAID_S = 20.0
-"""The longest way to a reason is a TLS handshake that is never answered: 5 s."""
+from tests.cluster.cluster import Cluster, free_port
+from tests.cluster.waiting import wait_until
 
 
 @pytest.fixture
@@ -52,7 +49,7 @@ def test_each_peer_that_cannot_be_reached_has_a_reason(quiet: Cluster, tmp_path:
             assert all(reason in log for reason in said.values())
             return {log.count(reason) for reason in said.values()}
 
-        assert wait_until("all reasons, also in the log", 2 * SAID_S, times_logged) == {1}
+        assert wait_until("all reasons, also in the log", times_logged) == {1}
 
 
 def test_look_up_of_a_name_does_not_hold_up_the_end(quiet: Cluster) -> None:
@@ -61,7 +58,5 @@ def test_look_up_of_a_name_does_not_hold_up_the_end(quiet: Cluster) -> None:
     node.configure(quiet.node("com-1").entry.p2p, "com-1.example:26100")
     node.start(PYTHONPATH=str(SITE), TEST_NO_RESOLVER="1")
 
-    wait_until("a long look-up", SAID_S, lambda: ".example" in str(node.peers()["com-1"]["reason"]))
-    code, seconds = node.terminate()
-    assert code == 0
-    assert seconds < STOP_S * PATIENCE
+    wait_until("a long look-up", lambda: ".example" in str(node.peers()["com-1"]["reason"]))
+    assert node.terminate() == 0

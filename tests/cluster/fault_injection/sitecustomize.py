@@ -10,7 +10,7 @@ import socket
 import time
 from typing import Any
 
-NO_ANSWER_S = 30.0
+NO_ANSWER_S = 3600.0
 
 if "TEST_CLOCK" in os.environ:
     offset_file = os.open(os.environ["TEST_CLOCK"], os.O_RDONLY)
