@@ -1,6 +1,38 @@
-"""What a node keeps on disk, and how it survives a crash at any moment.
+"""Persistent storage for a node's blocks, state, indexes and consensus votes.
 
-The package puts blocks, receipts, state and votes behind a small key-value port with two
-implementations, LevelDB and memory. It imports `ledger` and `consensus`, never the network or the
-node.
+All data lives in one LevelDB database and is changed only by atomic, synced write batches. The
+design follows from two guarantees that must hold after a crash at any instruction (ADR 0008):
+
+* A finalized block is stored together with all its results, or not at all.
+* A vote is on disk before it is sent, so a restarted validator never contradicts itself.
+
+The store classes read from the database directly, but never write to it. They add their changes to
+a batch that the caller provides. The caller can thus combine several changes into one atomic write,
+and can wait for the disk in another thread::
+
+    store, session = open_database(path, marker_path, chain_id)
+    chain = ChainStore(store, chain_id)
+    votes = VoteStore(store, chain)
+
+    batch = store.batch()
+    chain.add_finalized(batch, digest, block, outcome, certificate)
+    votes.prune(batch, round_number)
+    store.write(batch)
+
+Batches must be written in the order in which they were filled. Corrupt data raises ``StoreCorrupt``
+and is never skipped. A failed write raises ``WriteError``, after which the process must exit.
+
+Each module imports only modules that are listed below it:
+
+* ``signer``: creates and opens the database, and detects that it has lost votes.
+* ``votes``: this validator's votes, proposals and recent certificates.
+* ``chain``: blocks, receipts and the ledger state.
+* ``index``: finds transactions by account, object or event type.
+* ``relations``: finds the holders of an asset, and the settlements that lock an account's funds.
+* ``leveldb``: the LevelDB implementation of the key-value interface.
+* ``schema``: the layout of every key and value.
+* ``kv``: the key-value interface and its in-memory implementation.
+* ``errors``: the exception types.
+
+The package imports ``ledger`` and ``consensus``, and never ``p2p`` or ``node``.
 """

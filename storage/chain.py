@@ -1,12 +1,13 @@
-"""The finalised chain and its state on disk, and everything they can be found by.
+"""Stores the finalized chain, its receipts and the ledger state.
 
-A block is written once, by hash, when this node first votes for it or when it is executed.
-Executing a final block fills **one** batch with the body (if it is not there yet), header and
-roots, receipts, indexes, changed state, history pages and the new head: after a crash the head is
-the old or the new one with everything that belongs to it, never something between.
+The *head* is the last block that was executed and stored. A block's body is written once: when this
+node first votes for the block, or else when it executes the block. All results of executing a block
+go into a single batch: the header and roots, receipts, index entries, state changes, history pages
+and the new head. After a crash, the database therefore holds either the old head or the new head,
+in each case with all of its data.
 
-Whole blocks are checked against their hash when read, because a file of another node in the place
-of ours has good checksums too.
+A block's header is checked against the block hash when the block is read. LevelDB's checksums would
+not detect a file that was copied from another node's database.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from storage.errors import StoreCorrupt
 from storage.index import TopicIndex, first_height, put_parts
 from storage.kv import prefix_end
 from storage.schema import (
-    BLOCK_HEIGHT,
+    BLOCK_HEIGHT_PREFIX,
     BLOCKS,
     CERTIFICATES,
     EVIDENCE,
@@ -58,67 +59,67 @@ if TYPE_CHECKING:
 
 
 class HistoryPage(NamedTuple):
-    """Places of some transactions, and where to go on."""
+    """One page of a topic's transaction history."""
 
     locations: list[Location]
     next_cursor: Location | None
-    """None if there are no more."""
+    """The ``after`` argument for the next page, or None if this is the last page."""
 
 
 class Evidence(NamedTuple):
-    """Two votes of one validator in one view that an honest one never signs together."""
+    """Proof of equivocation: two conflicting votes that one validator signed in the same view."""
 
     first: Vote
     second: Vote
 
 
-class _IdOnly(Struct, array_like=True, frozen=True, gc=False):
-    """First field of a receipt."""
+class _ReceiptId(Struct, array_like=True, frozen=True, gc=False):
+    """A receipt of which only the first field is decoded."""
 
     transaction_id: Digest
 
 
-_RECEIPT_IDS: Final = Table[list[_IdOnly]](RECEIPTS.prefix, list[_IdOnly], "receipts")
+_RECEIPT_IDS: Final = Table[list[_ReceiptId]](RECEIPTS.prefix, list[_ReceiptId], "receipts")
 _RAW_RECEIPTS: Final = Table[list[Raw]](RECEIPTS.prefix, list[Raw], "receipts")
 _decode_receipt = msgspec.msgpack.Decoder(Receipt).decode
 
 
 class ChainStore:
-    """Reads the chain and fills the batches that extend it."""
+    """Reads the chain, and adds new blocks to write batches.
+
+    Reads reflect only batches that have been written. Every read may raise ``StoreCorrupt``.
+    """
 
     def __init__(self, store: KeyValueStore, chain_id: Digest) -> None:
         self._store = store
         self._chain_id = chain_id
-        self._head: tuple[bytes, ExecutedBlock] | None = None
+        self._cached_head: tuple[bytes, ExecutedBlock] | None = None
+        """The encoded height and the record of the head, as they were last read."""
         self._topic_index: TopicIndex | None = None
-        self._unsettled: dict[int, set[Digest]] = {}
-        """Stored blocks by height, from the last one whose losers may still be there."""
+        self._candidates: dict[int, set[Digest]] = {}
+        """Hashes of the stored blocks at each height that may still have abandoned blocks."""
         start = BLOCKS.prefix + (store.get(HEAD_KEY) or b"")
         for key, _ in store.iterate(start, prefix_end(BLOCKS.prefix)):
-            height, digest = _split(key[len(BLOCKS.prefix) :])
-            self._unsettled.setdefault(height, set()).add(digest)
+            height, digest = _decode_block_key(key[len(BLOCKS.prefix) :])
+            self._candidates.setdefault(height, set()).add(digest)
 
-    # --- what is there -----------------------------------------------------------------------
+    # --- Reading ----------------------------------------------------------------------------------
 
     def head(self) -> ExecutedBlock:
-        """Return the last executed block; genesis on a new node.
-
-        Raises:
-            StoreCorrupt: the database was never given a genesis block, or lost its head.
-        """
+        """Return the last executed block, which is the genesis block on a new node."""
         data = self._store.get(HEAD_KEY)
         if data is None:
             raise self._corrupt("the head", "it is missing")
-        if self._head is None or self._head[0] != data:
-            self._head = data, self.require_executed(decode_height(data))
-        return self._head[1]
+        if self._cached_head is None or self._cached_head[0] != data:
+            self._cached_head = data, self.require_executed(decode_height(data))
+        return self._cached_head[1]
 
     def executed(self, height: int) -> ExecutedBlock | None:
-        """Return header and roots of the final block of a height; None above the head."""
+        """Return the header and roots of the block at a height, or None if it is above the head."""
         return EXECUTED.get(self._store, encode_height(height))
 
     def require_executed(self, height: int) -> ExecutedBlock:
-        """Return header and roots of a block at or below the head, which must be there."""
+        """Return the header and roots of a block at or below the head, or raise StoreCorrupt."""
         executed = self.executed(height)
         if executed is None:
             raise self._corrupt(f"the header of height {height}", "it is missing")
@@ -127,23 +128,32 @@ class ChainStore:
     def executed_blocks(
         self, first: int, last: int, *, reverse: bool = False
     ) -> Iterator[ExecutedBlock]:
-        """Iterate over headers and roots of the final blocks from ``first`` to ``last``, incl."""
-        start, stop = encode_height(first), encode_height(last + 1)
+        """Iterate over the headers and roots of a range of executed blocks.
+
+        Args:
+            first: The lowest height, inclusive.
+            last: The highest height, inclusive. It may be above the head.
+            reverse: Whether to start with the highest block.
+        """
+        start = encode_height(first)
+        stop = encode_height(last + 1)
         for _, executed in EXECUTED.scan(self._store, start, stop, reverse=reverse):
             yield executed
 
     def height_of(self, digest: Digest) -> Height | None:
-        """Return the height of a stored block, final or only voted for."""
-        data = self._store.get(BLOCK_HEIGHT + digest)
+        """Return the height of a stored block, which need not be finalized, or None if unknown."""
+        data = self._store.get(BLOCK_HEIGHT_PREFIX + digest)
         return None if data is None else decode_height(data)
 
     def block(self, reference: Height | Digest) -> Block | None:
-        """Return a whole block: the final one of a height, or any stored one by its hash.
+        """Return a complete block, or None if it is not stored.
 
-        The genesis block is stored with an empty body.
+        Args:
+            reference: The height of an executed block, or the hash of any stored block. The genesis
+                block has an empty body.
 
         Raises:
-            StoreCorrupt: the stored bytes are not the block of this hash.
+            StoreCorrupt: The block's body is missing, or its header does not match its hash.
         """
         if isinstance(reference, int):
             executed = self.executed(reference)
@@ -155,13 +165,13 @@ class ChainStore:
             return None
         block = BLOCKS.get(self._store, encode_height(height) + reference)
         if block is not None:
-            return self._checked(block, reference)
+            return self._verify_hash(block, reference)
         if self.height_of(reference) is None:
-            return None  # a loser, deleted by the writer thread between the two reads
+            return None  # The writer thread deleted this abandoned block between the two reads.
         raise self._corrupt(f"block {reference.hex()}", "its body is missing")
 
     def blocks(self, first: int, last: int) -> Iterator[Block]:
-        """Iterate over the final blocks from ``first`` to ``last``, both included."""
+        """Iterate over the executed blocks from height ``first`` to ``last``, inclusive."""
         for executed in self.executed_blocks(first, last):
             block = self.block(executed.block_hash)
             if block is None:
@@ -169,83 +179,112 @@ class ChainStore:
             yield block
 
     def unexecuted_blocks(self) -> list[Block]:
-        """Return every whole block stored above the head, in order of heights."""
-        above = BLOCKS.scan(self._store, encode_height(self.head().height + 1))
-        return [self._checked(block, _split(key)[1]) for key, block in above]
+        """Return the blocks above the head that were stored with a vote, in order of height."""
+        blocks = []
+        for key, block in BLOCKS.scan(self._store, encode_height(self.head().height + 1)):
+            _, digest = _decode_block_key(key)
+            blocks.append(self._verify_hash(block, digest))
+        return blocks
 
     def certificate(self, height: int) -> Certificate | None:
-        """Return the finalization of exactly this block; a descendant's proves it as well."""
+        """Return the finalization of the block at a height, or None if it has none of its own.
+
+        A block without its own finalization was finalized through a descendant. See
+        :meth:`first_certified_at_or_after`.
+        """
         return CERTIFICATES.get(self._store, encode_height(height))
 
     def first_certified_at_or_after(self, height: int) -> tuple[Height, Certificate] | None:
-        """Return the nearest block from this height up that has a finalization of its own."""
+        """Return the first finalization at or above a height, as ``(height, certificate)``."""
         for key, certificate in CERTIFICATES.scan(self._store, encode_height(height), limit=1):
             return decode_height(key), certificate
         return None
 
     def locate_transaction(self, transaction_id: Digest) -> Location | None:
-        """Return where a final transaction is; None if it is in no executed block."""
+        """Return a transaction's location, or None if it is not in an executed block."""
         data = self._store.get(TRANSACTION_PREFIX + transaction_id)
         return None if data is None else decode_location(data)
 
     def receipts(self, height: int) -> list[Receipt]:
-        """Return the receipts of a block in order of its transactions; empty above the head."""
+        """Return a block's receipts in transaction order, or an empty list above the head."""
         return RECEIPTS.get(self._store, encode_height(height)) or []
 
     def transaction_ids(self, height: int) -> list[Digest]:
-        """Return the ids of a block's transactions in order; empty above the head.
+        """Return a block's transaction ids in order, or an empty list above the head.
 
-        A tenth of the cost of :meth:`receipts`: what follows the id is skipped, not built.
+        This costs a tenth as much as :meth:`receipts`, because it decodes only the ids.
         """
-        found = _RECEIPT_IDS.get(self._store, encode_height(height)) or []
-        return [Digest(receipt.transaction_id) for receipt in found]
+        receipts = _RECEIPT_IDS.get(self._store, encode_height(height)) or []
+        return [Digest(receipt.transaction_id) for receipt in receipts]
 
     def receipt(self, height: int, index: int) -> Receipt | None:
-        """Return one receipt, decoding no other; None if there is none."""
-        found = _RAW_RECEIPTS.get(self._store, encode_height(height)) or []
-        return _decode_receipt(found[index]) if 0 <= index < len(found) else None
+        """Return one receipt without decoding the block's other receipts, or None if absent."""
+        encoded = _RAW_RECEIPTS.get(self._store, encode_height(height)) or []
+        return _decode_receipt(encoded[index]) if 0 <= index < len(encoded) else None
 
     def history(
         self, topic: Topic, after: Location | None, limit: int, *, newest_first: bool
     ) -> HistoryPage:
-        """Return where the next transactions that touch a topic are, after the one at ``after``."""
+        """Return one page of the transactions that involve a topic.
+
+        Args:
+            topic: The account, object or event type.
+            after: The ``next_cursor`` of the previous page, or None for the first page.
+            limit: Maximum number of transactions on the page.
+            newest_first: Whether to go backward through the chain.
+
+        Returns:
+            The locations of the transactions, and the cursor for the next page.
+        """
         head = self.head().height
-        found = self._topics().find(topic, after, head, newest_first=newest_first)
-        locations = list(islice(found, limit + 1))
-        more = len(locations) > limit > 0
-        return HistoryPage(locations[:limit], locations[limit - 1] if more else None)
+        found = self._load_topic_index().find(topic, after, head, newest_first=newest_first)
+        locations = list(islice(found, limit))
+        has_more = bool(locations) and next(found, None) is not None
+        return HistoryPage(locations=locations, next_cursor=locations[-1] if has_more else None)
 
     def schedules(self, above: int) -> Iterator[tuple[Height, tuple[Validator, ...]]]:
-        """Iterate over the validator sets that blocks above a height scheduled, lowest first.
+        """Iterate over the validator sets that blocks above a height scheduled, oldest first.
 
-        The state holds the latest one; whether a block must close its epoch, and with which set,
-        follows from those up to the height that *it* certifies (``docs/protocol.md``,
-        rule V5).
+        The state holds only the latest scheduled set. Consensus also needs the earlier sets,
+        because a block's duty to close its epoch depends on the set that was scheduled as of the
+        height that the block certifies (rule V5 of the protocol).
         """
         for key, members in SCHEDULES.scan(self._store, encode_height(above + 1)):
             yield decode_height(key), members
 
     def evidence(self) -> Iterator[Evidence]:
-        """Iterate over the proofs that validators signed against themselves."""
+        """Iterate over the stored evidence of equivocation, ordered by epoch and voter."""
         for _, votes in EVIDENCE.scan(self._store):
             yield Evidence(*votes)
 
-    # --- what is added -----------------------------------------------------------------------
+    # --- Writing ----------------------------------------------------------------------------------
 
     def add_genesis(self, batch: Batch, header: Header, outcome: BlockOutcome) -> None:
-        """Add the genesis block and its state to the first batch of a new database."""
+        """Add the genesis block to the first batch of a new database.
+
+        Args:
+            batch: The batch to add to.
+            header: Header of the genesis block.
+            outcome: The genesis state.
+        """
         digest = block_hash(self._chain_id, header)
         self.add_block(batch, digest, Block(header, b"", [], ()))
         self._put_executed(batch, digest, header, outcome)
 
     def add_block(self, batch: Batch, digest: Digest, block: Block) -> None:
-        """Add a whole block that this node votes for or has executed; nothing if it is there."""
-        if self._store.get(BLOCK_HEIGHT + digest) is not None:
+        """Add a complete block, unless it is already stored. This does not change the head.
+
+        Args:
+            batch: The batch to add to.
+            digest: The block's hash.
+            block: A block that this node votes for or has executed.
+        """
+        if self._store.get(BLOCK_HEIGHT_PREFIX + digest) is not None:
             return
-        at = encode_height(block.header.height)
-        BLOCKS.put(batch, at + digest, block)
-        batch.put(BLOCK_HEIGHT + digest, at)
-        self._unsettled.setdefault(block.header.height, set()).add(digest)
+        height_key = encode_height(block.header.height)
+        BLOCKS.put(batch, height_key + digest, block)
+        batch.put(BLOCK_HEIGHT_PREFIX + digest, height_key)
+        self._candidates.setdefault(block.header.height, set()).add(digest)
 
     def add_finalized(
         self,
@@ -255,37 +294,43 @@ class ChainStore:
         outcome: BlockOutcome,
         certificate: Certificate | None,
     ) -> None:
-        """Add everything that executing the next final block gave, and make it the head.
+        """Add an executed block with all its results, and make it the head.
 
-        ``certificate`` is the finalization of exactly this block, if there is one. The batch
-        is the atomic step from one head to the next.
+        Args:
+            batch: The batch to add to. Writing it moves the head atomically.
+            digest: The block's hash.
+            block: The next finalized block. Blocks must be added in order of height, without gaps.
+            outcome: The result of executing the block.
+            certificate: The block's own finalization, or None if it was finalized only through a
+                descendant.
         """
         height = block.header.height
-        at = encode_height(height)
+        height_key = encode_height(height)
         self.add_block(batch, digest, block)
-        self._drop_losers(batch, height - 1)
+        self._delete_abandoned_blocks(batch, height - 1)
         if certificate is not None:
-            CERTIFICATES.put(batch, at, certificate)
-        RECEIPTS.put(batch, at, outcome.receipts)
+            CERTIFICATES.put(batch, height_key, certificate)
+        RECEIPTS.put(batch, height_key, outcome.receipts)
         put = batch.put
         for receipt, index in zip(outcome.receipts, INDEX, strict=False):
-            put(TRANSACTION_PREFIX + receipt.transaction_id, at + index)
-        topics = self._topics()
+            put(TRANSACTION_PREFIX + receipt.transaction_id, height_key + index)
+        topics = self._load_topic_index()
         topics.add(height, block.transactions, outcome.receipts)
         topics.flush(batch, height)
         self._put_executed(batch, digest, block.header, outcome)
 
     def add_evidence(self, batch: Batch, evidence: Evidence) -> None:
-        """Add a proof that was verified, in the place of one of the same voter and epoch.
+        """Add verified evidence, replacing earlier evidence against the same voter in that epoch.
 
-        One is enough for everything that follows, and bounds what an equivocator costs others.
+        One proof per epoch is sufficient, and the limit keeps a faulty validator from filling the
+        disks of the other nodes.
         """
         vote = evidence.first
         key = encode_height(vote.epoch) + vote.voter.to_bytes(2, "big")
         EVIDENCE.put(batch, key, evidence)
 
-    def _topics(self) -> TopicIndex:
-        """Return the index of topics; the first call rebuilds what was in memory before."""
+    def _load_topic_index(self) -> TopicIndex:
+        """Return the topic index. The first call rebuilds its in-memory part from recent blocks."""
         if self._topic_index is None:
             head = self.head().height
             first = first_height(head)
@@ -302,52 +347,60 @@ class ChainStore:
         if outcome.schedule is not None:
             height, members = outcome.schedule
             SCHEDULES.put(batch, encode_height(height), members)
-        roots = (outcome.state_root, outcome.history_root, outcome.receipts_root)
-        EXECUTED.put(batch, encode_height(header.height), ExecutedBlock(digest, header, *roots))
+        executed = ExecutedBlock(
+            block_hash=digest,
+            header=header,
+            state_root=outcome.state_root,
+            history_root=outcome.history_root,
+            receipts_root=outcome.receipts_root,
+        )
+        EXECUTED.put(batch, encode_height(header.height), executed)
         batch.put(HEAD_KEY, encode_height(header.height))
 
-    def _drop_losers(self, batch: Batch, height: int) -> None:
-        """Delete the blocks of a settled height that did not become final.
+    def _delete_abandoned_blocks(self, batch: Batch, height: int) -> None:
+        """Delete the blocks at an executed height other than the finalized block.
 
-        One height late: a vote for one of them may have been on its way to the disk when its
-        height was settled, but it is there before the next block is executed.
+        This runs one block late. When a height is executed, a batch with a vote for a competing
+        block may still be in flight, but it is on disk before the next block is executed.
         """
-        stored = self._unsettled.get(height, set())
-        if len(stored) > 1:  # one of them has won
-            for digest in sorted(stored - {self.require_executed(height).block_hash}):
+        stored = self._candidates.get(height, set())
+        if len(stored) > 1:
+            finalized = self.require_executed(height).block_hash
+            for digest in sorted(stored - {finalized}):
                 batch.delete(BLOCKS.prefix + encode_height(height) + digest)
-                batch.delete(BLOCK_HEIGHT + digest)
-        for settled in [other for other in self._unsettled if other <= height]:
-            del self._unsettled[settled]
+                batch.delete(BLOCK_HEIGHT_PREFIX + digest)
+        for pruned_height in [other for other in self._candidates if other <= height]:
+            del self._candidates[pruned_height]
 
-    def _checked(self, block: Block, digest: Digest) -> Block:
+    def _verify_hash(self, block: Block, digest: Digest) -> Block:
         if block_hash(self._chain_id, block.header) != digest:
-            raise self._corrupt(f"block {digest.hex()}", "the stored header has another hash")
+            raise self._corrupt(f"block {digest.hex()}", "the stored header has a different hash")
         return block
 
-    def _corrupt(self, where: str, reason: str) -> StoreCorrupt:
-        return StoreCorrupt(self._store.path, where, reason)
+    def _corrupt(self, location: str, reason: str) -> StoreCorrupt:
+        return StoreCorrupt(self._store.path, location, reason)
 
 
 class StateStore:
-    """Reads the authenticated state after the last written block, as ``ledger.state`` asks for it.
+    """Reads the ledger state as of the head, for :mod:`ledger.state`.
 
-    The digests of its tree are not stored: they are rebuilt from the records at start, which also
-    proves that the records are the ones the head committed to.
+    Only the records are stored, not the hashes of the state tree. The node rebuilds the tree at
+    startup and compares its root with the head's state root, which also verifies the records.
     """
 
     def __init__(self, store: KeyValueStore) -> None:
         self._store = store
 
     def get(self, key: bytes) -> StateRecord | None:
-        """Return the record of a key, None if the key does not exist."""
+        """Return the record with a key, or None if the key does not exist."""
         return STATE.get(self._store, key)
 
     def predecessor(self, key: bytes) -> tuple[bytes, StateRecord]:
-        """Return the greatest existing key that is not above this one, with its record.
+        """Return the greatest existing key that is at most ``key``, together with its record.
 
         Raises:
-            StoreCorrupt: there is none; the sentinel with the empty key is below all others.
+            StoreCorrupt: There is no such key, although the sentinel record with the empty key must
+                always exist.
         """
         for found in STATE.scan(self._store, stop=key + b"\0", reverse=True, limit=1):
             return found
@@ -358,13 +411,14 @@ class StateStore:
         return STATE.scan(self._store)
 
     def history_page(self, key: bytes) -> bytes | None:
-        """Return a page of the tree over the executed blocks."""
+        """Return a page of the history tree, or None if the page does not exist."""
         return self._store.get(HISTORY_PAGE_PREFIX + key)
 
 
 def put_state(batch: Batch, outcome: BlockOutcome) -> None:
-    """Add what a block changed in the state and in the history tree to a batch."""
-    put, prefix = batch.put, STATE.prefix
+    """Add a block's changes to the state, the history tree and the relation index to a batch."""
+    put = batch.put
+    prefix = STATE.prefix
     for key, record in outcome.state_writes:
         put(prefix + key, encode(record))
     for key, page in outcome.history_writes:
@@ -372,6 +426,6 @@ def put_state(batch: Batch, outcome: BlockOutcome) -> None:
     put_parts(batch, outcome)
 
 
-def _split(key: bytes) -> tuple[Height, Digest]:
-    """Return height and hash of the block that has this key."""
+def _decode_block_key(key: bytes) -> tuple[Height, Digest]:
+    """Return the height and the hash in a key of the block table."""
     return decode_height(key[:8]), Digest(key[8:])

@@ -1,27 +1,26 @@
-"""Errors of the storage: what can be wrong with a data directory or its disk.
+"""Exceptions of the storage layer.
 
-StorageError        each has a stable ``code`` and a message that says what to do
-├── OpenError       the data directory cannot be used as it is
-├── StoreCorrupt    bytes on disk are not what was written
-└── WriteError      a write did not reach the disk: the process must end, never retry
+::
+
+    StorageError        has a stable ``code`` and a message for the operator
+    ├── OpenError       the database cannot be created or opened
+    ├── StoreCorrupt    the data on disk differs from the data that was written
+    └── WriteError      a write failed; the process must exit without retrying
 """
 
 from __future__ import annotations
 
-import re
 import shlex
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from ledger.errors import StateUnreadable
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-_FULL: Final = re.compile("no space left|file too large|quota exceeded", re.I)
-
 
 class StorageError(StateUnreadable):
-    """The disk or the data directory is not as it must be."""
+    """Base class of all failures of the disk or the database."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
@@ -29,35 +28,50 @@ class StorageError(StateUnreadable):
 
 
 class OpenError(StorageError):
-    """The data directory cannot be used as it is."""
+    """The database cannot be created or opened until the operator corrects the cause."""
 
 
 class StoreCorrupt(StorageError):
-    """Bytes on disk are not what was written; nothing that depends on them is served."""
+    """The data on disk differs from the data that was written.
 
-    def __init__(self, path: Path, where: str, reason: str) -> None:
+    Args:
+        path: The database directory.
+        location: The file or record that is corrupt.
+        reason: The check that failed.
+    """
+
+    def __init__(self, path: Path, location: str, reason: str) -> None:
         super().__init__(
             "store_corrupt",
-            f"{path} is damaged in {where}: {reason}. Keep a copy for inspection, move the "
-            f"directory away and run `{recovery_command(path)}`: the node fetches and verifies "
-            "everything again",
+            f"the database in {path} is corrupt ({location}: {reason}). Move the directory "
+            f"elsewhere for inspection and run `{recovery_command(path)}`; the node then "
+            "downloads and verifies the chain again",
         )
 
 
 class WriteError(StorageError):
-    """The disk refused a write or a sync, or an earlier one had failed.
+    """A write or sync failed, or was rejected because an earlier one had failed.
 
-    What is on disk is unknown until the database is opened again, so the process ends and never
-    retries (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
+    The content of the disk is unknown until the database is reopened, so the process must exit
+    instead of retrying (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC
+    2020).
+
+    Args:
+        path: The file or directory that was written.
+        reason: The error message of the operating system or of LevelDB.
+        is_disk_full: Whether the cause is a lack of space. It selects the code and the advice.
     """
 
-    def __init__(self, path: Path, reason: str) -> None:
-        code, advice = "write_failed", "Check the disk before starting again"
-        if _FULL.search(reason):
-            code, advice = "disk_full", "Free space, then start the node again"
-        super().__init__(code, f"a write in {path} failed: {reason}. {advice}")
+    def __init__(self, path: Path, reason: str, *, is_disk_full: bool = False) -> None:
+        if is_disk_full:
+            code = "disk_full"
+            advice = "Free space on the disk, then restart the node"
+        else:
+            code = "write_failed"
+            advice = "Check the disk before restarting the node"
+        super().__init__(code, f"writing to {path} failed: {reason}. {advice}")
 
 
 def recovery_command(path: Path) -> str:
-    """Return the command that replaces a lost database; its home is the parent directory."""
+    """Return the command that replaces a lost database. ``path`` is directly in the node's home."""
     return f"mbi node rejoin --home {shlex.quote(str(path.parent))}"

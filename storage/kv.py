@@ -1,11 +1,11 @@
-"""The port between what a node keeps and where: an ordered map of bytes with atomic batches.
+"""The key-value interface on which the rest of the package is built.
 
-Every value a node must not lose goes through :meth:`KeyValueStore.write`. A batch is atomic and on
-disk when the call returns; of one that a crash interrupts all is there or nothing. A failed write
-is final: the store refuses every later one, because nobody knows what reached the disk.
+A :class:`KeyValueStore` is an ordered map from bytes to bytes that is changed by atomic batches. A
+batch is durable when :meth:`KeyValueStore.write` returns. If a crash interrupts the write, either
+the whole batch or none of it is applied.
 
-All methods but ``write`` are quick and are called by the owner of the store; ``write`` waits for
-the disk and is called in one writer thread.
+``write`` waits for the disk, so the node calls it from a single writer thread. All other methods
+are fast enough to be called from the event loop.
 """
 
 from __future__ import annotations
@@ -18,85 +18,95 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 LOWEST_KEY: Final = b"\x00"
-"""Below every key of the schema; kept by the adapters themselves."""
+"""A key that sorts before every key of the schema. It is reserved for the store's own use."""
 
 HIGHEST_KEY: Final = b"\xff"
-"""Above every key of the schema; kept by the adapters themselves."""
+"""A key that sorts after every key of the schema. It is reserved for the store's own use."""
 
 
 class Batch(Protocol):
-    """Changes that take effect together; a later one of the same key wins."""
+    """Changes that are applied atomically. If a key is changed twice, the last change wins."""
 
     def put(self, key: bytes, value: bytes, /) -> None:
-        """Set a value; the key is between :data:`LOWEST_KEY` and :data:`HIGHEST_KEY`, exclusive."""
+        """Set a value. The key must be strictly between ``LOWEST_KEY`` and ``HIGHEST_KEY``."""
 
     def delete(self, key: bytes, /) -> None:
-        """Remove a key; no effect if it is not there."""
+        """Remove a key if it exists."""
 
 
 class KeyValueStore(Protocol):
-    """An ordered map of bytes. Reading damaged data raises ``StoreCorrupt``, never guesses."""
+    """An ordered map from bytes to bytes. Reading corrupt data raises ``StoreCorrupt``."""
 
     path: Path
-    """Where it is, for messages."""
+    """Location of the store, for error messages."""
 
     def get(self, key: bytes, /) -> bytes | None:
-        """Return the value of a key, None if there is none."""
+        """Return the value of a key, or None if the key does not exist."""
 
     def batch(self) -> Batch:
         """Return an empty batch for this store."""
 
     def write(self, batch: Batch, /) -> None:
-        """Apply a batch, once; return when it is on disk.
+        """Apply a batch and return once it is durable. A batch may be written only once.
 
         Raises:
-            WriteError: it may or may not be on disk. Fatal: every later write raises too.
+            WriteError: The write failed, and the batch may or may not be on disk. Every later write
+                raises this error too.
         """
 
     def iterate(
         self, start: bytes, stop: bytes, *, reverse: bool = False, limit: int | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over ``start <= key < stop`` in ascending, or descending, order of keys.
+        """Iterate over a range of keys.
 
-        The iterator shows the store as it was when the first item was taken.
+        Args:
+            start: Inclusive lower bound.
+            stop: Exclusive upper bound.
+            reverse: Whether to iterate in descending order of keys instead of ascending order.
+            limit: Maximum number of entries, or None for all of them.
+
+        Returns:
+            An iterator of ``(key, value)`` pairs. It does not see batches that are written after
+            its first entry was read.
         """
 
     def close(self) -> None:
-        """Release the store. Closing twice is harmless."""
+        """Release the store's resources. Calling this again has no effect."""
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """Return the first key after every key with this prefix; its last byte must not be 0xff."""
+    """Return the exclusive upper bound of the keys with a prefix, which must not end in 0xff."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
 class MemoryBatch:
-    """Changes in order; None deletes."""
+    """The batch type of :class:`MemoryStore`."""
 
     def __init__(self) -> None:
         self.changes: dict[bytes, bytes | None] = {}
+        """The new value of each changed key; None deletes the key."""
 
     def put(self, key: bytes, value: bytes, /) -> None:
         """Set a value."""
         self.changes[key] = value
 
     def delete(self, key: bytes, /) -> None:
-        """Remove a key."""
+        """Remove a key if it exists."""
         self.changes[key] = None
 
 
 class MemoryStore(KeyValueStore):
-    """A store in memory: the state of an audit, and tests. It passes the contract of a disk."""
+    """An in-memory store, used to replay the chain during an audit and in tests."""
 
     path = Path("memory")
 
     def __init__(self) -> None:
         self._values: dict[bytes, bytes] = {}
-        self._keys: list[bytes] | None = None
-        """In order; None after a write."""
+        self._sorted_keys: list[bytes] | None = None
+        """Cache for iteration, which every write resets to None."""
 
     def get(self, key: bytes, /) -> bytes | None:
-        """Return the value of a key, None if there is none."""
+        """Return the value of a key, or None if the key does not exist."""
         return self._values.get(key)
 
     def batch(self) -> MemoryBatch:
@@ -111,18 +121,20 @@ class MemoryStore(KeyValueStore):
                 self._values.pop(key, None)
             else:
                 self._values[key] = value
-        self._keys = None
+        self._sorted_keys = None
 
     def iterate(
         self, start: bytes, stop: bytes, *, reverse: bool = False, limit: int | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over ``start <= key < stop``."""
-        if self._keys is None:
-            self._keys = sorted(self._values)
-        chosen = self._keys[bisect_left(self._keys, start) : bisect_left(self._keys, stop)]
+        """Iterate over a range of keys, as specified by :meth:`KeyValueStore.iterate`."""
+        if self._sorted_keys is None:
+            self._sorted_keys = sorted(self._values)
+        first = bisect_left(self._sorted_keys, start)
+        end = bisect_left(self._sorted_keys, stop)
+        keys = self._sorted_keys[first:end]
         if reverse:
-            chosen.reverse()
-        return iter([(key, self._values[key]) for key in chosen[:limit]])
+            keys.reverse()
+        return iter([(key, self._values[key]) for key in keys[:limit]])
 
     def close(self) -> None:
-        """Do nothing."""
+        """Do nothing, since there are no resources to release."""

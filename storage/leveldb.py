@@ -1,10 +1,11 @@
-"""LevelDB behind the port of ``storage.kv``: the one module that imports plyvel.
+"""The LevelDB implementation of :class:`storage.kv.KeyValueStore`. Only this module uses plyvel.
 
-The defaults of the library hide damage: records of the log are dropped, wrong values are read, a
-lost directory becomes an empty one. So everything is checked here (paranoid open, checksums on
-every read), a database is created by :meth:`LevelDBStore.create` only, and a range is never read
-as empty because its file is broken (see :meth:`LevelDBStore.iterate`). Every error becomes one of
-``storage.errors`` that names the file and what to do.
+With its default options, LevelDB hides corruption: it drops unreadable log records, returns corrupt
+values, and replaces a missing directory with an empty database. This module therefore enables
+``paranoid_checks``, verifies checksums on every read, creates a database only in
+:meth:`LevelDBStore.create`, and detects range scans that end early. It converts LevelDB's errors
+into those of :mod:`storage.errors`, which name the affected file and tell the operator how to
+recover.
 """
 
 from __future__ import annotations
@@ -32,43 +33,54 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-WRITE_BUFFER_BYTES: Final = range(5 * 1024 * 1024, 10 * 1024 * 1024)
-"""Each start draws one. All validators write the same bytes: with one size all would compact at
-the same moment, and every quorum be slow meanwhile. With the default of 4 MiB compactions took
-twice the processor time; with 16 MiB, beyond the processor's cache, writes cost a quarter more."""
+WRITE_BUFFER_BYTES_RANGE: Final = range(5 * 1024 * 1024, 10 * 1024 * 1024)
+"""Range from which each start picks a random write buffer size. All validators write the same data,
+so with equal sizes they would all compact at the same time and slow down every quorum. With the
+default of 4 MiB, compaction used twice the CPU time. With 16 MiB, the buffer exceeds the CPU cache
+and writes cost a quarter more."""
 
 CACHE_BYTES: Final = 32 * 1024 * 1024
-"""Uncompressed blocks. The state is cached by the ledger; what is left are reads for the API."""
+"""Size of LevelDB's block cache. It mostly serves the API, because the ledger caches the state."""
 
 BLOOM_BITS: Final = 10
-"""Per key: 1 % false positives. Asking for an unknown transaction costs 1 us instead of 3."""
+"""Bloom filter bits per key, which give 1% false positives. They reduce the lookup of an unknown
+transaction from 3 to 1 microseconds."""
 
 BLOCK_BYTES: Final = 1024
-"""Unit of reading and of checksums. A record of the state has some 150 bytes: finding it among a
-million costs a fifth less than in blocks of 4 KiB, the default, which are mostly read in vain."""
+"""Size of a LevelDB block, the unit of reading and of checksums. A state record has about 150
+bytes, so most of a default 4 KiB block would be wasted. Among a million records, the smaller size
+makes a lookup a fifth cheaper."""
 
 TABLE_BYTES: Final = 8 * 1024 * 1024
-"""Fewer, larger files than the default of 2 MB, because of the next limit."""
+"""Size of a table file. It is above the default of 2 MB because of :data:`OPEN_FILES_MAX`."""
 
 OPEN_FILES_MAX: Final = 256
-"""Descriptors the database may hold; the process's limit is shared with its sockets."""
+"""Maximum number of files that the database keeps open. Sockets need file descriptors too."""
 
 COMPACTION_NICENESS: Final = 6
-"""A quarter of another thread's weight where cores are scarce: about what compaction needs in the
-long run. With equal weight its bursts halve the rate for seconds."""
+"""Nice value of the compaction thread. On a busy machine it gets a quarter of a normal thread's CPU
+share, which is about its long-term need. At normal priority, a burst of compaction halves the
+throughput for several seconds."""
 
+# LevelDB has no error codes for these conditions, so they can be recognized only by their messages.
+_DISK_FULL: Final = re.compile("no space left|file too large|quota exceeded", re.I)
 _IN_USE: Final = re.compile("lock .*(already held|temporarily unavailable)")
 _FORBIDDEN: Final = re.compile(
     "permission denied|read-only file system|operation not permitted", re.I
 )
+
 _FILE_NAME: Final = re.compile(r"(CURRENT|MANIFEST-\d+|\d+\.(?:ldb|sst|log))")
-_DROPPED: Final = re.compile(r"(\d+\.log): dropping \d+ bytes")
-_TABLE: Final = re.compile(rb"^ (\d+):\d+\['(.*)' @ \d+ : \d \.\. '(.*)' @ \d+ : \d\]$", re.M)
-"""A line of the property ``leveldb.sstables``: number, smallest and largest key."""
+_DROPPED_RECORDS: Final = re.compile(r"(\d+\.log): dropping \d+ bytes")
+"""Pattern of the line in LevelDB's ``LOG`` file that reports corrupt write-ahead log records."""
+_TABLE_LINE: Final = re.compile(rb"^ (\d+):\d+\['(.*)' @ \d+ : \d \.\. '(.*)' @ \d+ : \d\]$", re.M)
+"""Pattern of a line of the ``leveldb.sstables`` property: file number, first key and last key."""
 
 
 class LevelDBStore(KeyValueStore):
-    """An open LevelDB directory, made by :meth:`create` or :meth:`open`; one process at a time."""
+    """An open LevelDB database. Use :meth:`create` or :meth:`open` to get an instance.
+
+    Only one process at a time can have a database open.
+    """
 
     def __init__(self, path: Path, database: plyvel.DB) -> None:
         self.path = path
@@ -77,23 +89,24 @@ class LevelDBStore(KeyValueStore):
 
     @classmethod
     def create(cls, path: Path) -> LevelDBStore:
-        """Make a new database in a directory that is absent or empty, and open it.
+        """Create and open a new database in a directory that is empty or absent.
 
         Raises:
-            OpenError: there is something in the directory, or it cannot be made there.
-            WriteError: the disk refused the first write.
+            OpenError: The directory is not empty, or this user cannot write to it.
+            WriteError: The first write failed.
         """
         try:
             path.mkdir(parents=True, exist_ok=True)
-            is_free = not any(path.iterdir())
+            is_empty = not any(path.iterdir())
         except (FileExistsError, NotADirectoryError):
-            is_free = False
+            is_empty = False
         except OSError as error:
             raise _open_error(path, error) from error
-        if not is_free:
+        if not is_empty:
             detail = f"{path} already exists and is not empty; nothing was changed"
             raise OpenError("store_exists", detail)
         store = cls(path, _open(path, is_new=True))
+        # These two sentinel keys let `iterate` detect a scan that ends early.
         batch = store.batch()
         batch.put(LOWEST_KEY, b"")
         batch.put(HIGHEST_KEY, b"")
@@ -102,32 +115,38 @@ class LevelDBStore(KeyValueStore):
 
     @classmethod
     def open(cls, path: Path) -> LevelDBStore:
-        """Open an existing database; never creates anything.
+        """Open an existing database. A missing database is never created.
 
         Raises:
-            OpenError: it is missing, in use by another process, or closed to this user.
-            StoreCorrupt: a log, table or manifest is damaged.
+            OpenError: The database is missing, in use by another process, or not accessible.
+            StoreCorrupt: A log, table or manifest file is corrupt.
+            WriteError: The disk is full.
         """
         try:
             if not (path / "CURRENT").exists():
-                raise missing(path, "its file CURRENT" if path.is_dir() else "the directory")
+                absent = "the file CURRENT" if path.is_dir() else "the directory"
+                raise missing_database_error(path, f"{absent} is missing")
         except OSError as error:
             raise _open_error(path, error) from error
         store = cls(path, _open(path, is_new=False))
         try:
             for key in (LOWEST_KEY, HIGHEST_KEY):
                 if store.get(key) is None:
-                    raise StoreCorrupt(path, store._table_of(key), f"key {key.hex()} is missing")
+                    raise StoreCorrupt(
+                        path, store._describe_tables(key), f"key {key.hex()} is missing"
+                    )
         except BaseException:
             store.close()
             raise
         return store
 
     def get(self, key: bytes, /) -> bytes | None:
-        """Return the value of a key, None if there is none."""
+        """Return the value of a key, or None if the key does not exist."""
         if key.startswith(STATE.prefix):
-            # LevelDB compacts a table after some hundred look-ups have passed it in vain, but not
-            # for iterators. With a million accounts in use that was half of a node's work.
+            # LevelDB compacts a table file after a few hundred point lookups have searched it
+            # without finding their key. With a million active accounts, those compactions took half
+            # of the node's CPU time. Iterators do not trigger them, so the state is read by
+            # iterator.
             found = list(self.iterate(key, key + b"\0", limit=1))
             return found[0][1] if found else None
         try:
@@ -136,31 +155,39 @@ class LevelDBStore(KeyValueStore):
             raise self._read_error(key, error) from error
 
     def batch(self) -> Batch:
-        """Return an empty batch for this store: the library's own, to save a call per key."""
+        """Return an empty batch.
+
+        It is plyvel's own type, since a wrapper would add a call per key.
+        """
         return self._database.write_batch(sync=True)
 
     def write(self, batch: Batch, /) -> None:
-        """Apply a batch; return when it is on disk."""
+        """Apply a batch and return once it is durable. See :meth:`KeyValueStore.write`."""
         if self._has_failed:
             raise WriteError(self.path, "an earlier write failed")
         try:
             cast("plyvel.WriteBatch", batch).write()
         except (plyvel.Error, OSError) as error:
             self._has_failed = True
-            raise WriteError(self.path, _text_of(error)) from error
+            message = _message_of(error)
+            is_disk_full = _DISK_FULL.search(message) is not None
+            raise WriteError(self.path, message, is_disk_full=is_disk_full) from error
 
     def iterate(
         self, start: bytes, stop: bytes, *, reverse: bool = False, limit: int | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over ``start <= key < stop``.
+        """Iterate over a range of keys, as specified by :meth:`KeyValueStore.iterate`.
 
-        The library ends an iteration quietly where a broken file hides the rest of the range. Two
-        keys that always exist, one below and one above all others, close that hole: an iteration
-        that ends before it has reached one of them has not seen everything.
+        If a table file is corrupt, plyvel may end an iteration early without an error. To detect
+        this, the underlying iterator is not bounded at the far end of the range. It must reach a
+        key outside the range, because ``LOWEST_KEY`` and ``HIGHEST_KEY`` always exist.
+
+        Raises:
+            StoreCorrupt: Part of the range cannot be read.
         """
         if limit is not None and limit <= 0:
             return
-        taken = 0
+        count = 0
         try:
             if reverse:
                 entries = self._database.iterator(stop=stop, reverse=True, verify_checksums=True)
@@ -168,66 +195,74 @@ class LevelDBStore(KeyValueStore):
                 entries = self._database.iterator(start=start, verify_checksums=True)
             with entries:
                 for entry in entries:
-                    if (entry[0] < start) if reverse else (entry[0] >= stop):
+                    is_past_range = entry[0] < start if reverse else entry[0] >= stop
+                    if is_past_range:
                         return
                     yield entry
-                    taken += 1
-                    if taken == limit:
+                    count += 1
+                    if count == limit:
                         return
         except (plyvel.Error, RuntimeError) as error:
             raise self._read_error(start, error) from error
-        raise StoreCorrupt(self.path, self._table_of(start), "the end of a range cannot be read")
+        raise StoreCorrupt(
+            self.path, self._describe_tables(start), "the end of a range cannot be read"
+        )
 
     def close(self) -> None:
-        """Release the directory. Closing twice is harmless."""
+        """Close the database and release its lock. Calling this again has no effect."""
         self._database.close()
 
     def _read_error(self, key: bytes, error: Exception) -> StorageError:
+        """Convert a plyvel read error. A RuntimeError is expected only from a closed database."""
         if self._database.closed:
             return StorageError("store_closed", "the store is closed")
         if isinstance(error, RuntimeError):
             raise error
-        return StoreCorrupt(self.path, self._table_of(key), _text_of(error))
+        return StoreCorrupt(self.path, self._describe_tables(key), _message_of(error))
 
-    def _table_of(self, key: bytes) -> str:
-        """Name the table files that may hold a key: one of them is the damaged one."""
+    def _describe_tables(self, key: bytes) -> str:
+        """Name the table files whose key range includes a key, for an error message."""
         listing = self._database.get_property(b"leveldb.sstables") or b""
         names = [
             f"{int(number):06d}.ldb"
-            for number, low, high in _TABLE.findall(listing)
+            for number, low, high in _TABLE_LINE.findall(listing)
             if _unescape(low) <= key <= _unescape(high)
         ]
-        return "table " + " or ".join(names) if names else "a table file"
+        if not names:
+            return "a table file"
+        return "table " + " or ".join(names)
 
 
 def lower_compaction_priority() -> None:
-    """Start the library's one background thread with a low priority; call before any store opens.
+    """Start LevelDB's background compaction thread with a low priority.
 
-    It inherits that of the thread which first gives it work. Without a directory for temporary
-    files it will have the usual one.
+    Call this before any database is opened. LevelDB starts the thread on first use, and the thread
+    inherits the priority of the thread that started it. This function therefore compacts an empty
+    temporary database from a low-priority thread. If that fails, compaction keeps the normal
+    priority.
     """
     # Only Linux gives each thread its own priority. Elsewhere `os.nice` would slow the whole node.
     if sys.platform != "linux":
         return
 
-    def give_work() -> None:
+    def compact_empty_database() -> None:
         with suppress(OSError, plyvel.Error), TemporaryDirectory() as directory:
             os.nice(COMPACTION_NICENESS)
             with plyvel.DB(directory, create_if_missing=True) as database:
                 database.compact_range()
 
-    thread = Thread(target=give_work)
+    thread = Thread(target=compact_empty_database)
     thread.start()
     thread.join()
 
 
-def missing(path: Path, absent: str) -> OpenError:
-    """Return the error for a database that is not there, or not whole."""
+def missing_database_error(path: Path, reason: str) -> OpenError:
+    """Return the error for a database that is absent or incomplete."""
     return OpenError(
         "store_missing",
-        f"no database in {path}: {absent} is missing. Restore it from where it was moved to; "
-        f"if it is lost, `{recovery_command(path)}` starts an empty one that does not vote "
-        "until it knows that this is safe. On a new node: `mbi node init`",
+        f"no database in {path}: {reason}. If the database was moved, put it back. If it is lost, "
+        f"run `{recovery_command(path)}`; the node then downloads the chain and does not vote "
+        "until that is safe. For a new node, run `mbi node init`",
     )
 
 
@@ -238,7 +273,7 @@ def _open(path: Path, *, is_new: bool) -> plyvel.DB:
             create_if_missing=is_new,
             error_if_exists=is_new,
             paranoid_checks=True,
-            write_buffer_size=secrets.choice(WRITE_BUFFER_BYTES),
+            write_buffer_size=secrets.choice(WRITE_BUFFER_BYTES_RANGE),
             lru_cache_size=CACHE_BYTES,
             bloom_filter_bits=BLOOM_BITS,
             block_size=BLOCK_BYTES,
@@ -252,43 +287,48 @@ def _open(path: Path, *, is_new: bool) -> plyvel.DB:
 
 
 def _open_error(path: Path, error: Exception) -> StorageError:
-    text = _text_of(error)
-    if _IN_USE.search(text):
+    message = _message_of(error)
+    if _IN_USE.search(message):
         return OpenError(
             "store_locked",
-            f"{path} is in use by another process; stop it first. Two nodes on one directory, or "
-            "with one validator key, must never run",
+            f"{path} is in use by another process; stop it first. Never run two nodes with the "
+            "same directory or the same validator key",
         )
-    if _FORBIDDEN.search(text):
+    if _FORBIDDEN.search(message):
         return OpenError(
             "store_forbidden",
-            f"{path} cannot be read and written by this user: {text}. "
-            "Check its owner, its mode, and whether its file system is mounted read-only",
+            f"this user cannot read and write {path}: {message}. "
+            "Check its owner, its permissions, and whether its file system is mounted read-only",
         )
-    failed = WriteError(path, text)
-    return failed if failed.code == "disk_full" else StoreCorrupt(path, _damaged(path, text), text)
+    if _DISK_FULL.search(message):
+        return WriteError(path, message, is_disk_full=True)
+    return StoreCorrupt(path, _find_corrupt_file(path, message), message)
 
 
-def _damaged(path: Path, text: str) -> str:
-    """Say which file made opening fail: named by the error, else by the library's own log.
+def _find_corrupt_file(path: Path, message: str) -> str:
+    """Return the name of the file that prevented the database from opening.
 
-    LevelDB reads the manifest first and then the logs; it reports dropped records of a log in LOG.
+    The error message may name it. Otherwise, LevelDB's ``LOG`` file names a corrupt write-ahead
+    log. If neither does, the corrupt file is the manifest, which the ``CURRENT`` file names.
     """
-    named = _FILE_NAME.search(text)
-    if named:
-        return named[1]
+    file_name = _FILE_NAME.search(message)
+    if file_name:
+        return file_name[1]
     try:
-        dropped = _DROPPED.findall((path / "LOG").read_text(errors="replace"))
-        return dropped[-1] if dropped else (path / "CURRENT").read_text(errors="replace").strip()
+        dropped = _DROPPED_RECORDS.findall((path / "LOG").read_text(errors="replace"))
+        if dropped:
+            return str(dropped[-1])
+        return (path / "CURRENT").read_text(errors="replace").strip()
     except OSError:
         return "an unknown file"
 
 
 def _unescape(key: bytes) -> bytes:
+    """Decode the hexadecimal escapes in a key from the ``leveldb.sstables`` property."""
     return re.sub(rb"\\x([0-9a-f]{2})", lambda match: bytes.fromhex(match[1].decode()), key)
 
 
-def _text_of(error: Exception) -> str:
-    """Return the message of a library error, which carries bytes."""
+def _message_of(error: Exception) -> str:
+    """Return the message of an error as text. The messages of plyvel's errors are bytes."""
     value = error.args[0] if error.args else ""
     return value.decode(errors="replace") if isinstance(value, bytes) else str(error)

@@ -1,39 +1,42 @@
-"""Every key of the database, in one place.
+"""The layout of the database: every key prefix and the type of its values.
 
-====  ==============================  =====================  ====================================
-Key   Followed by                     Value                  Meaning
-====  ==============================  =====================  ====================================
-m     name                            by name                metadata, see the constants below
-b     height 8, block hash 32         Block                  a whole block, final or voted for
-n     block hash 32                   height 8               where the block of this hash is
-h     height 8                        ExecutedBlock          header and roots of a final block
-c     height 8                        Certificate            finalization of the block, if held
-r     height 8                        [Receipt, ...]         outcomes, in order of transactions
-t     transaction id 32               height 8, index 2      where a final transaction is
-x     kind 1, length 1, topic,        [offset 1, index 2]... transactions that touch the topic, in
-      first height of span 8                                 the span of heights; ascending
-a     topic, 0, address or            empty                  who has or had an asset; where value
-      settlement                                             of an account waits
-s     state key                       StateRecord            authenticated state at the head
-p     page key                        digests                page of the tree over the history
-v     epoch 8, view 8, kind 1         Vote                   own vote, on disk before it is sent
-q     epoch 8, view 8, kind 1         Certificate            certificate of a recent view
-o     epoch 8, view 8                 Proposal               own proposal, repeated after a restart
-u     height 8                        [Validator, ...]       set that this block scheduled
-d     epoch 8, voter 2                [Vote, Vote]           proof against a validator
-====  ==============================  =====================  ====================================
+Numbers in the table are sizes in bytes.
 
-Integers are big-endian and unsigned, so the order of keys is the order of numbers. Values are
-canonical msgpack arrays except where a width in bytes is given. Blocks are keyed by height first
-because LevelDB moves ascending keys without rewriting them, and a body is most of what a block
-costs; keyed by hash alone it would be written some ten times over.
+======  ========================  ====================  ============================================
+Prefix  Rest of the key           Value                 Content
+======  ========================  ====================  ============================================
+m       name                      varies                Metadata; see the ``*_KEY`` constants
+b       height 8, block hash 32   Block                 A block that is finalized or was voted for
+n       block hash 32             height 8              The height of a stored block
+h       height 8                  ExecutedBlock         Header and roots of an executed block
+c       height 8                  Certificate           The block's own finalization, if it has one
+r       height 8                  [Receipt, ...]        The block's receipts, in transaction order
+t       transaction id 32         height 8, index 2     The location of a finalized transaction
+x       kind 1, length 1, name,   [offset 1, index 2]   A topic's transactions in a span of heights;
+        first height of span 8    repeated, ascending   see ``storage.index``
+a       topic, zero byte,         empty                 An asset's holder, or a settlement that
+        address or settlement id                        locks funds; see ``storage.relations``
+s       state key                 StateRecord           The ledger state after the head block
+p       page key                  digests               A page of the history tree
+v       epoch 8, view 8, kind 1   Vote                  A vote that this validator signed
+q       epoch 8, view 8, kind 1   Certificate           A certificate of a recent view
+o       epoch 8, view 8           Proposal              A proposal that this validator made
+u       height 8                  [Validator, ...]      The validator set that the block scheduled
+d       epoch 8, voter 2          [Vote, Vote]          Evidence of equivocation
+======  ========================  ====================  ============================================
 
-A :class:`Table` reads and writes records of one type. A change of anything here is
-*storage-breaking* and raises :data:`SCHEMA_VERSION`.
+Integers are unsigned and big-endian, so keys sort in numerical order. Values are canonical msgpack
+arrays unless a size is given. Block keys start with the height because LevelDB can move files with
+ascending keys between levels without rewriting them. Block bodies are most of the data, and if they
+were keyed by hash alone, compaction would rewrite each of them about ten times.
+
+Any change to this layout makes existing databases unreadable and must increase
+:data:`SCHEMA_VERSION`.
 """
 
 from __future__ import annotations
 
+from enum import IntEnum
 from struct import Struct as BinaryLayout
 from typing import TYPE_CHECKING, Annotated, Any, Final, Generic, TypeVar
 
@@ -55,24 +58,25 @@ if TYPE_CHECKING:
     from storage.kv import Batch, KeyValueStore
 
 SCHEMA_VERSION: Final = 6
-"""Layout of keys and values; a database with another one is refused."""
+"""Version of the layout. A database with another version is rejected at startup."""
 
 IDENTITY_KEY: Final = b"m/identity"
-"""Which chain this is and which database: ``storage.signer.DatabaseIdentity``."""
+"""Key of the :class:`storage.signer.DatabaseIdentity` record."""
 QUARANTINE_KEY: Final = b"m/quarantine"
-"""Why this node must not vote yet, as text; absent if it may."""
+"""Key of the reason, as text, why the validator must not vote yet. It is absent otherwise."""
 HEAD_KEY: Final = b"m/head"
-"""Height of the last executed block, 8 bytes."""
+"""Key of the height (8 bytes) of the *head*, which is the last executed block."""
 SIGN_FLOOR_KEY: Final = b"m/sign-floor"
-"""Round at or below which this node never signs again: epoch 8, view 8."""
+"""Key of the round (epoch 8 bytes, view 8 bytes) at or below which the validator never signs."""
 
 SPAN_HEIGHTS: Final = 32
-"""Heights that share one entry per topic. Twice as many would save a tenth of the entries of a
-chain with 100,000 accounts, and double memory (10 MB at 1,000 transactions a block) and work at
-start."""
+"""Number of consecutive heights that share one index entry per topic. With 100,000 accounts,
+doubling it would save only a tenth of the entries, but would double the index's memory (10 MB at
+1,000 transactions per block) and its rebuild time at startup."""
 
 TOPIC_BYTES_MAX: Final = 255
-"""A topic's length stands in one byte. No id is that long, but what is asked for may be."""
+"""Longest topic name, because its length is stored in one byte. No real id is this long, but a
+query may contain a longer name, which is then truncated."""
 
 T = TypeVar("T")
 
@@ -80,21 +84,36 @@ encode = msgspec.msgpack.Encoder().encode
 
 
 class Table(Generic[T]):
-    """Records of one type whose keys have one prefix. Damage is reported, never skipped."""
+    """Typed access to the records under one key prefix.
 
-    def __init__(self, prefix: bytes, kind: Any, name: str) -> None:
+    The methods take and return keys without the prefix. Reading a record that cannot be decoded
+    raises ``StoreCorrupt``.
+
+    Args:
+        prefix: The key prefix.
+        record_type: The type as which values are decoded.
+        name: Name of a record in error messages.
+    """
+
+    def __init__(self, prefix: bytes, record_type: Any, name: str) -> None:
         self.prefix = prefix
-        self._decode = msgspec.msgpack.Decoder(kind).decode
+        self._decode = msgspec.msgpack.Decoder(record_type).decode
         self._name = name
 
     def put(self, batch: Batch, key: bytes, value: T) -> None:
-        """Add a record to a batch."""
+        """Add a record to a batch.
+
+        Args:
+            batch: The batch to add to.
+            key: The record's key. An existing record with this key is replaced.
+            value: The record.
+        """
         batch.put(self.prefix + key, encode(value))
 
     def get(self, store: KeyValueStore, key: bytes) -> T | None:
-        """Return a record, None if there is none; raises StoreCorrupt."""
+        """Return the record with a key, or None if there is none."""
         data = store.get(self.prefix + key)
-        return None if data is None else self._read(store, key, data)
+        return None if data is None else self._decode_record(store, key, data)
 
     def scan(
         self,
@@ -105,69 +124,96 @@ class Table(Generic[T]):
         reverse: bool = False,
         limit: int | None = None,
     ) -> Iterator[tuple[bytes, T]]:
-        """Iterate over keys, without the prefix, and records; raises StoreCorrupt."""
-        end = prefix_end(self.prefix) if stop is None else self.prefix + stop
-        found = store.iterate(self.prefix + start, end, reverse=reverse, limit=limit)
-        for full_key, data in found:
-            key = full_key[len(self.prefix) :]
-            yield key, self._read(store, key, data)
+        """Iterate over a range of records.
 
-    def _read(self, store: KeyValueStore, key: bytes, data: bytes) -> T:
+        Args:
+            store: The store to read.
+            start: Inclusive lower bound of the keys.
+            stop: Exclusive upper bound of the keys, or None for the end of the table.
+            reverse: Whether to iterate in descending order of keys.
+            limit: Maximum number of records, or None for all of them.
+
+        Returns:
+            An iterator of ``(key, record)`` pairs.
+        """
+        end = prefix_end(self.prefix) if stop is None else self.prefix + stop
+        entries = store.iterate(self.prefix + start, end, reverse=reverse, limit=limit)
+        for full_key, data in entries:
+            key = full_key[len(self.prefix) :]
+            yield key, self._decode_record(store, key, data)
+
+    def values(self, store: KeyValueStore) -> Iterator[T]:
+        """Iterate over all records in ascending order of keys."""
+        return (record for _, record in self.scan(store))
+
+    def _decode_record(self, store: KeyValueStore, key: bytes, data: bytes) -> T:
         try:
             record: T = self._decode(data)
         except msgspec.MsgspecError as error:
-            where = f"{self._name} {key.hex()}"
-            raise StoreCorrupt(store.path, where, str(error)) from error
+            location = f"{self._name} {key.hex()}"
+            raise StoreCorrupt(store.path, location, str(error)) from error
         return record
 
 
 class ExecutedBlock(Wire, frozen=True):
-    """A final block without its body, and what executing it gave."""
+    """The header of a finalized block, and the Merkle roots that result from executing it."""
 
     block_hash: Digest
     header: Header
     state_root: Digest
-    """After this block; a later header certifies it."""
+    """Root of the state after this block. The header of a later block certifies it."""
     history_root: Digest
-    """Over all executed blocks up to this one."""
+    """Root of the history tree over all executed blocks, up to and including this block."""
     receipts_root: Digest
+    """Root of the tree over this block's receipts."""
 
     @property
     def height(self) -> Height:
-        """Position of the block."""
+        """The block's height."""
         return self.header.height
 
 
 class Location(Struct, array_like=True, frozen=True, order=True, gc=False):
-    """Place of a final transaction."""
+    """The position of a finalized transaction in the chain."""
 
     height: Height
     index: int
-    """Position in the block, from 0."""
+    """Position of the transaction in its block, starting at 0."""
+
+
+class _TopicKind(IntEnum):
+    """The byte that distinguishes the kinds of topics in a key."""
+
+    ACCOUNT = 1
+    OBJECT = 2
+    EVENT_TYPE = 3
 
 
 class Topic(bytes):
-    """What a transaction can be looked up by, as its key in the index without the height."""
+    """An account, object or event type by which transactions can be looked up.
+
+    The bytes are the common prefix of the topic's keys in the index.
+    """
 
     @classmethod
     def account(cls, address: Address) -> Topic:
-        """Return the topic of an account that a transaction touches."""
+        """Return the topic of an account."""
         return cls(ACCOUNT_TOPIC + address)
 
     @classmethod
     def object(cls, name: str) -> Topic:
-        """Return the topic of an object (asset, organisation, title) that it touches."""
-        return cls._named(2, name)
+        """Return the topic of an object such as an asset, named like ``asset:bank/MYR``."""
+        return cls._from_name(_TopicKind.OBJECT, name)
 
     @classmethod
     def type(cls, name: str) -> Topic:
-        """Return the topic of a type of event."""
-        return cls._named(3, name)
+        """Return the topic of an event type, such as ``transferred``."""
+        return cls._from_name(_TopicKind.EVENT_TYPE, name)
 
     @classmethod
-    def _named(cls, kind: int, name: str) -> Topic:
+    def _from_name(cls, kind: _TopicKind, name: str) -> Topic:
         value = name.encode()[:TOPIC_BYTES_MAX]
-        return cls(TOPIC + bytes((kind, len(value))) + value)
+        return cls(TOPIC_PREFIX + bytes((kind, len(value))) + value)
 
 
 BLOCKS: Final = Table[Block](b"b", Block, "block")
@@ -183,15 +229,15 @@ PROPOSALS: Final = Table[Proposal](b"o", Proposal, "proposal")
 SCHEDULES: Final = Table[tuple[Validator, ...]](b"u", tuple[Validator, ...], "scheduled set")
 EVIDENCE: Final = Table[tuple[Vote, Vote]](b"d", tuple[Vote, Vote], "evidence")
 
-BLOCK_HEIGHT: Final = b"n"
+BLOCK_HEIGHT_PREFIX: Final = b"n"
 TRANSACTION_PREFIX: Final = b"t"
-TOPIC: Final = b"x"
+TOPIC_PREFIX: Final = b"x"
 RELATION_PREFIX: Final = b"a"
-ACCOUNT_TOPIC: Final = TOPIC + bytes((1, ADDRESS_BYTES))
+ACCOUNT_TOPIC: Final = TOPIC_PREFIX + bytes((_TopicKind.ACCOUNT, ADDRESS_BYTES))
 HISTORY_PAGE_PREFIX: Final = b"p"
 
 INDEX: Final = tuple(index.to_bytes(2, "big") for index in range(BLOCK_TRANSACTIONS_MAX))
-"""Encoding of each position in a block: a table is four times as fast as converting."""
+"""The 2-byte encoding of each position in a block. A lookup is four times as fast as encoding."""
 
 _HEIGHT = BinaryLayout(">Q")
 _LOCATION = BinaryLayout(">QH")
@@ -199,27 +245,28 @@ _ROUND = BinaryLayout(">QQ")
 
 
 def encode_height(height: int) -> bytes:
-    """Return 8 bytes in the order of heights; a number no height can reach is taken as the last."""
+    """Encode a height in 8 bytes. A number that is too large becomes the greatest height."""
     return _HEIGHT.pack(min(height, UINT64_MAX))
 
 
 def decode_height(data: bytes) -> Height:
-    """Read what :func:`encode_height` wrote."""
+    """Decode the result of :func:`encode_height`."""
     return Height(_HEIGHT.unpack(data)[0])
 
 
 def decode_location(data: bytes) -> Location:
-    """Read an entry of the transaction index: an encoded height and one of :data:`INDEX`."""
+    """Decode a transaction's location from its height (8 bytes) and index (2 bytes)."""
     height, index = _LOCATION.unpack(data)
     return Location(Height(height), index)
 
 
-def encode_round(at: RoundNumber, kind: VoteKind | None = None) -> bytes:
-    """Return 16 bytes in the order of rounds, and one for a kind of vote."""
-    return _ROUND.pack(*at) + (b"" if kind is None else bytes((kind,)))
+def encode_round(round_number: RoundNumber, kind: VoteKind | None = None) -> bytes:
+    """Encode a round in 16 bytes, followed by one byte for ``kind`` if it is given."""
+    key = _ROUND.pack(round_number.epoch, round_number.view)
+    return key if kind is None else key + bytes((kind,))
 
 
 def decode_round(data: bytes) -> RoundNumber:
-    """Read what :func:`encode_round` wrote without a kind."""
+    """Decode the result of :func:`encode_round` without a kind."""
     epoch, view = _ROUND.unpack(data)
     return RoundNumber(Epoch(epoch), View(view))

@@ -1,21 +1,28 @@
-"""What a validator must not forget: its own votes, and how it notices that it has forgotten some.
+"""Creates and opens the database, and detects whether it has lost any of this validator's votes.
 
-**Votes** are written before they leave, so no peer ever holds a vote that this disk
-does not. They may be forgotten only below a sign floor that is on disk (rule P5 of
-``docs/protocol.md``).
+A truncated log or a restored backup opens without an error, but lacks the latest votes. A validator
+that continued from such a database could sign votes that conflict with those it has already sent.
 
-**The signer marker**, a small file beside the database, tells a lost or copied one: the database
-counts its *signing writes*, every start of the node and every write of own votes, and the file
-repeats the count, in this order: write the votes, note the count, send the votes. If the file knows
-of more than the database, votes were lost; if it belongs to another database or is missing, nobody
-knows. Then the node must not vote until a quorum has proved where the chain is (*quarantine*,
-``docs/protocol.md``, Restart). A crash leaves the database at most one ahead, which is no
-loss. Why each note is synced: ``docs/adr/0008-one-database-one-batch.md``. What it
-cannot see: a whole home, marker and all, restored from an older copy.
+To detect this, the database counts its *signing writes*: every start of the node, and every batch
+that contains the validator's own votes. The *signer marker*, a small JSON file outside the
+database, holds a copy of the count. Each signing write has three steps:
+
+1. Write the batch, including the new count, to the database.
+2. Write the new count to the marker.
+3. Send the votes.
+
+After a crash, the database's count therefore equals the marker's or is one higher. Any other
+difference, a missing marker, or the marker of another database means that votes may be lost. The
+validator then enters *quarantine*: it does not vote until a quorum of the other validators has
+proved the current view (protocol section 8.12, rule RS2).
+
+The check cannot detect that the database and the marker were restored from the same backup. ADR
+0008 explains the design.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
 from functools import partial
@@ -27,14 +34,8 @@ from msgspec import Meta, Struct
 from ledger.values import Digest
 from storage.chain import ChainStore
 from storage.errors import OpenError, StoreCorrupt, WriteError, recovery_command
-from storage.leveldb import LevelDBStore, missing
-from storage.schema import (
-    HEAD_KEY,
-    IDENTITY_KEY,
-    QUARANTINE_KEY,
-    SCHEMA_VERSION,
-    encode,
-)
+from storage.leveldb import LevelDBStore, missing_database_error
+from storage.schema import HEAD_KEY, IDENTITY_KEY, QUARANTINE_KEY, SCHEMA_VERSION, encode
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -42,44 +43,45 @@ if TYPE_CHECKING:
 
     from ledger.block import Header
     from ledger.execution import BlockOutcome
-    from ledger.values import Digest
     from storage.kv import Batch, KeyValueStore
 
 MARKER_BYTES: Final = 256
-"""Size of the file, filled up with spaces: within one sector, which a disk writes whole or not at
-all, so that a note can be written over the one before."""
+"""Size of the marker file, which is padded with spaces. It fits into one sector, and a disk writes
+a sector atomically, so the file can be overwritten in place."""
 
-REJOINED: Final = "the database was created anew; earlier votes may be lost"
-"""Why a node that was initialised again must not vote yet."""
+REJOIN_REASON: Final = "the database was recreated, so earlier votes may be lost"
+"""The reason for the quarantine after ``mbi node rejoin``."""
 
-
-# --- which database signs here --------------------------------------------------------------------
+_DISK_FULL_ERRNOS: Final = (errno.ENOSPC, errno.EFBIG, errno.EDQUOT)
 
 
 class DatabaseIdentity(Struct, array_like=True, frozen=True):
-    """First record of a database. ``schema`` stays the first field in every version."""
+    """The record that identifies a database and counts its signing writes."""
 
     schema: int
+    """The schema version. It must remain the first field in all future versions."""
     chain_id: Digest
     store_id: Annotated[bytes, Meta(min_length=16, max_length=16)]
-    """Drawn when the database was created."""
+    """A random id that is chosen when the database is created."""
     signing_writes: int
-    """Starts of the node on this database, and synced writes of its own votes."""
+    """Number of node starts plus number of batches with this validator's votes."""
 
 
 class Marker(Struct, frozen=True, forbid_unknown_fields=True):
-    """What the file beside the database repeats of its identity, as JSON for operators to read."""
+    """The content of the signer marker: two fields of :class:`DatabaseIdentity`, as JSON."""
 
     store_id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
     signing_writes: Annotated[int, Meta(ge=0)]
 
 
 class _SchemaOnly(Struct, array_like=True, frozen=True):
+    """The first field of the identity record, which can be decoded in every schema version."""
+
     schema: int
 
 
 class SignerSession:
-    """One run of a node on a database; the only one that counts signing writes."""
+    """Counts the signing writes of one run of the node. :func:`begin_session` creates it."""
 
     def __init__(
         self, marker_path: Path, identity: DatabaseIdentity, quarantine: str | None
@@ -87,15 +89,20 @@ class SignerSession:
         self._marker_path = marker_path
         self._identity = identity
         self.quarantine = quarantine
-        """Why this node must not vote yet, as it was at the start; None if it may."""
+        """The reason why the node started in quarantine, or None if it did not."""
 
     def count_signing_write(self, batch: Batch) -> Callable[[], None]:
-        """Count a batch with own votes; return what to call between its write and their sending.
+        """Add the incremented count to a batch that contains this validator's votes.
 
-        The call syncs a file; it raises WriteError, which is fatal as for the database.
+        Returns:
+            A function that writes the new count to the marker. Call it after the batch is written
+            and before the votes are sent. It waits for the disk and may raise ``WriteError``.
         """
-        self._identity = _count(batch, self._identity, self._identity.signing_writes + 1)
-        return partial(note, self._marker_path, self._identity)
+        self._identity = _put_identity(batch, self._identity, self._identity.signing_writes + 1)
+        return partial(write_marker, self._marker_path, self._identity)
+
+
+# --- Creating and opening the database ------------------------------------------------------------
 
 
 def create_database(
@@ -107,22 +114,28 @@ def create_database(
     *,
     rejoin: bool,
 ) -> None:
-    """Make a new database that holds the genesis block, and its marker.
+    """Create a database that holds the genesis block, and its signer marker.
 
-    ``rejoin`` is for a node that may have voted before, with a database that is lost: the new one
-    starts in quarantine. Without it, a marker of earlier votes makes this refuse.
+    Args:
+        path: Directory for the database. It must be empty or absent.
+        marker_path: Path of the signer marker, in the same parent directory as ``path``.
+        chain_id: Id of the network.
+        genesis: Header of the genesis block.
+        outcome: The genesis state.
+        rejoin: Whether the database replaces a lost one. If so, an existing marker is replaced, and
+            the validator starts in quarantine.
 
     Raises:
-        OpenError: this node has signed before, so that only ``rejoin`` is safe; or there is
-            something at ``path``. Nothing was changed.
-        StorageError: see :meth:`LevelDBStore.create`.
+        OpenError: ``path`` is not empty or not writable, or a marker exists and ``rejoin`` is
+            false. No data was changed.
+        WriteError: A write failed.
     """
     if not rejoin and marker_path.exists():
         raise OpenError(
             "marker_exists",
-            f"{marker_path} shows that this node has signed before. Put its database back, or run "
-            f"`{recovery_command(marker_path)}`: it then votes only once a quorum has proved where "
-            "the chain is",
+            f"{marker_path} shows that this node may have voted before. Put its database back, or "
+            f"run `{recovery_command(marker_path)}`; the node then does not vote until a quorum "
+            "has proved the current view",
         )
     store = LevelDBStore.create(path)
     try:
@@ -130,13 +143,25 @@ def create_database(
     finally:
         store.close()
     marker_path.unlink(missing_ok=True)
-    note(marker_path, identity, is_first=True)
+    write_marker(marker_path, identity, sync_directory=True)
 
 
 def open_database(
     path: Path, marker_path: Path, chain_id: Digest
 ) -> tuple[LevelDBStore, SignerSession]:
-    """Open the database of a node that starts; errors as those of the two steps."""
+    """Open the database of a starting node, and compare it with the signer marker.
+
+    Args:
+        path: The database directory.
+        marker_path: Path of the signer marker.
+        chain_id: Id of the network to which the database must belong.
+
+    Returns:
+        The open store, which the caller must close, and the session for this run.
+
+    Raises:
+        StorageError: See :meth:`LevelDBStore.open` and :func:`begin_session`.
+    """
     store = LevelDBStore.open(path)
     try:
         return store, begin_session(store, marker_path, chain_id)
@@ -148,61 +173,96 @@ def open_database(
 def initialize_store(
     store: KeyValueStore, chain_id: Digest, genesis: Header, outcome: BlockOutcome, *, rejoin: bool
 ) -> DatabaseIdentity:
-    """Write the first batch of a new store: its identity together with the genesis block."""
-    batch = store.batch()
-    identity = _count(
-        batch, DatabaseIdentity(SCHEMA_VERSION, chain_id, secrets.token_bytes(16), 0), 0
+    """Write the identity record and the genesis block to an empty store, in one batch.
+
+    Args:
+        store: The empty store.
+        chain_id: Id of the network.
+        genesis: Header of the genesis block.
+        outcome: The genesis state.
+        rejoin: Whether the validator must start in quarantine.
+
+    Returns:
+        The identity of the new database.
+
+    Raises:
+        WriteError: The write failed.
+    """
+    identity = DatabaseIdentity(
+        schema=SCHEMA_VERSION,
+        chain_id=chain_id,
+        store_id=secrets.token_bytes(16),
+        signing_writes=0,
     )
+    batch = store.batch()
+    batch.put(IDENTITY_KEY, encode(identity))
     if rejoin:
-        batch.put(QUARANTINE_KEY, REJOINED.encode())
+        batch.put(QUARANTINE_KEY, REJOIN_REASON.encode())
     ChainStore(store, chain_id).add_genesis(batch, genesis, outcome)
     store.write(batch)
     return identity
 
 
 def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> SignerSession:
-    """Check that the database belongs here, count this start, and say whether the node may vote.
+    """Compare the database with its marker, and count this start as a signing write.
 
-    The quarantine is recorded before the start is counted, so that it outlives any crash; the sign
-    floor that ends it removes the record.
+    A mismatch is recorded in the database before the marker is updated, so the quarantine survives
+    a crash. :meth:`storage.votes.VoteStore.persist` removes the record when the quarantine ends.
+
+    Args:
+        store: The open database.
+        marker_path: Path of the signer marker.
+        chain_id: Id of the network to which the database must belong.
+
+    Returns:
+        The session, whose ``quarantine`` attribute says whether the validator may vote.
 
     Raises:
-        OpenError: wrong chain or schema, unreadable marker, or creation was not finished.
-        WriteError: the start could not be recorded.
+        OpenError: The marker is unreadable, or :func:`read_identity` rejected the database.
+        StoreCorrupt: The identity record cannot be decoded.
+        WriteError: The start could not be recorded.
     """
     identity = read_identity(store, chain_id)
     marker = read_marker(marker_path)
-    reason = reason_for_quarantine(identity, marker)
+    reason = quarantine_reason(identity, marker)
     if reason is None:
-        # The last run may have ended between a write and its note. Another such end would look like
-        # a loss.
-        note(marker_path, identity)
-    # Above both, so that no older copy of either ever fits again.
-    count = max(identity.signing_writes, marker.signing_writes if marker else 0) + 1
+        # A crash may have left the marker one behind. Update it first, because a second such crash
+        # would leave it two behind and cause a needless quarantine.
+        write_marker(marker_path, identity)
+    # Continue above both counts, so that no older copy of the database or marker can match again.
+    marker_count = 0 if marker is None else marker.signing_writes
+    count = max(identity.signing_writes, marker_count) + 1
     batch = store.batch()
-    identity = _count(batch, identity, count)
+    identity = _put_identity(batch, identity, count)
     if reason is not None:
         batch.put(QUARANTINE_KEY, reason.encode())
     store.write(batch)
-    note(marker_path, identity, is_first=True)
-    recorded = store.get(QUARANTINE_KEY)
-    return SignerSession(marker_path, identity, None if recorded is None else recorded.decode())
+    write_marker(marker_path, identity, sync_directory=True)
+    # The quarantine may also have begun in an earlier run, so read the reason from the database.
+    stored_reason = store.get(QUARANTINE_KEY)
+    quarantine = None if stored_reason is None else stored_reason.decode()
+    return SignerSession(marker_path, identity, quarantine)
 
 
 def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:
-    """Return the identity of a database of this chain; see :func:`begin_session` for errors."""
+    """Return the identity record, after checking that this node can use the database.
+
+    Raises:
+        OpenError: The database is incomplete, or has another schema version or chain id.
+        StoreCorrupt: The identity record cannot be decoded.
+    """
     data = store.get(IDENTITY_KEY)
     if data is None or store.get(HEAD_KEY) is None:
-        raise missing(store.path, "its first record (creation was interrupted)")
+        raise missing_database_error(store.path, "its creation was interrupted")
     try:
-        # The version alone first: the other fields may have another form in another one.
+        # Decode the version on its own first, since other versions may have other fields.
         schema = msgspec.msgpack.decode(data, type=_SchemaOnly).schema
         if schema != SCHEMA_VERSION:
             raise OpenError(
                 "other_schema",
-                f"the database has schema version {schema}, this software reads {SCHEMA_VERSION} "
-                "only. Start the version that wrote it, or give the node a new database that it "
-                "fills from its peers: mbi node rejoin",
+                f"the database has schema version {schema}, but this software supports only "
+                f"version {SCHEMA_VERSION}. Run the release that wrote it, or move the database "
+                f"away and run `{recovery_command(store.path)}` to download the chain again",
             )
         identity = msgspec.msgpack.decode(data, type=DatabaseIdentity)
     except msgspec.MsgspecError as error:
@@ -210,73 +270,88 @@ def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:
     if identity.chain_id != chain_id:
         raise OpenError(
             "wrong_chain",
-            f"the database belongs to chain {identity.chain_id.hex()}, the genesis file to chain "
-            f"{chain_id.hex()}; give each network its own home directory",
+            f"the database belongs to chain {identity.chain_id.hex()}, but the genesis file "
+            f"defines chain {chain_id.hex()}. Use a separate home directory for each network",
         )
     return identity
 
 
-def _count(batch: Batch, identity: DatabaseIdentity, signing_writes: int) -> DatabaseIdentity:
-    counted = msgspec.structs.replace(identity, signing_writes=signing_writes)
-    batch.put(IDENTITY_KEY, encode(counted))
-    return counted
+def _put_identity(
+    batch: Batch, identity: DatabaseIdentity, signing_writes: int
+) -> DatabaseIdentity:
+    """Add the identity record with a new count to a batch, and return the updated record."""
+    updated = msgspec.structs.replace(identity, signing_writes=signing_writes)
+    batch.put(IDENTITY_KEY, encode(updated))
+    return updated
 
 
-# --- the signer marker ----------------------------------------------------------------------------
+# --- The signer marker ----------------------------------------------------------------------------
 
 
 def read_marker(path: Path) -> Marker | None:
-    """Return the marker, None if there is none; raises OpenError if it cannot be read."""
+    """Return the signer marker, or None if the file is absent or empty.
+
+    Raises:
+        OpenError: The file cannot be read, or is not a valid marker.
+    """
     try:
         data = path.read_bytes()
-        # A power cut may leave a new file empty.
+        # A power failure can leave a newly created file empty.
         return msgspec.json.decode(data, type=Marker) if data else None
     except FileNotFoundError:
         return None
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise OpenError(
             "marker_invalid",
-            f"{path} is not a signer marker: {error}. Move it away; the validator then starts "
-            "without voting until a quorum has proved where the chain is",
+            f"{path} is not a valid signer marker: {error}. Move it away; the node then starts, "
+            "but does not vote until a quorum has proved the current view",
         ) from error
 
 
-def note(path: Path, identity: DatabaseIdentity, *, is_first: bool = False) -> None:
-    """Write what a database has counted into its marker; it is on disk when this returns.
+def write_marker(path: Path, identity: DatabaseIdentity, *, sync_directory: bool = False) -> None:
+    """Write the database's id and count to the signer marker, and sync the file.
 
-    So is, with ``is_first``, everything that was made beside it, the database among it.
+    Args:
+        path: Path of the signer marker.
+        identity: The identity record that was last written to the database.
+        sync_directory: Whether to sync the parent directory too. This makes newly created entries
+            in it durable, namely the marker and the database directory.
 
     Raises:
-        WriteError: fatal, as for the database.
+        WriteError: The write failed, and the process must exit.
     """
-    marker = Marker(identity.store_id.hex(), identity.signing_writes)
+    marker = Marker(store_id=identity.store_id.hex(), signing_writes=identity.signing_writes)
+    content = msgspec.json.encode(marker).ljust(MARKER_BYTES - 1) + b"\n"
     try:
         file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o644)
         try:
-            os.pwrite(file, msgspec.json.encode(marker).ljust(MARKER_BYTES - 1) + b"\n", 0)
+            os.pwrite(file, content, 0)
             os.fsync(file)
         finally:
             os.close(file)
-        if is_first:
+        if sync_directory:
             directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
             try:
                 os.fsync(directory)
             finally:
                 os.close(directory)
     except OSError as error:
-        raise WriteError(path, str(error)) from error
+        raise WriteError(path, str(error), is_disk_full=error.errno in _DISK_FULL_ERRNOS) from error
 
 
-def reason_for_quarantine(identity: DatabaseIdentity, marker: Marker | None) -> str | None:
-    """Compare a database with its marker; return why it must not vote yet, None if it may."""
-    count = identity.signing_writes
+def quarantine_reason(identity: DatabaseIdentity, marker: Marker | None) -> str | None:
+    """Return the reason why votes may have been lost, or None if database and marker agree."""
+    database_count = identity.signing_writes
     if marker is None:
-        return None if count == 0 else "the signer marker is missing"
+        has_never_started = database_count == 0
+        return None if has_never_started else "the signer marker is missing"
     if marker.store_id != identity.store_id.hex():
         return "the signer marker belongs to another database"
-    noted = marker.signing_writes
-    if count < noted:
-        return f"the database is older than its marker: {count} signing writes against {noted}"
-    if count > noted + 1:
-        return f"the marker is older than its database: {noted} signing writes against {count}"
+    counts = (
+        f"{database_count} signing writes in the database, {marker.signing_writes} in the marker"
+    )
+    if database_count < marker.signing_writes:
+        return f"the database is older than its marker ({counts})"
+    if database_count > marker.signing_writes + 1:
+        return f"the marker is older than its database ({counts})"
     return None

@@ -1,4 +1,12 @@
-"""The votes of this validator."""
+"""Stores the consensus state that a validator needs after a restart (protocol section 8.12).
+
+A validator that forgets a vote might later sign a conflicting one. Every vote is therefore written
+to disk before it is sent, together with the block and the certificates that justify it.
+
+The *sign floor* is a round at or below which the validator never signs again. A vote may be deleted
+only once the sign floor on disk has reached the vote's round (rule P5). The floor rises with every
+finalized block, so only the votes of the last few rounds are stored.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from consensus.ports import NO_FLOOR, Restored
 from ledger.validators import RoundNumber, VoteKind
-from ledger.values import Digest, View
-from storage.chain import ChainStore
+from ledger.values import View
 from storage.schema import (
     PROPOSALS,
     QUARANTINE_KEY,
@@ -23,38 +30,47 @@ from storage.schema import (
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from consensus.messages import Certificate, Proposal
     from consensus.ports import Persist, Store
     from ledger.block import Block
-    from ledger.values import Digest
+    from ledger.validators import Vote
+    from ledger.values import Digest, Epoch
+    from storage.chain import ChainStore
     from storage.kv import Batch, KeyValueStore
 
 CERTIFICATE_VIEWS_KEPT: Final = 1024
-"""Certificates stay this many views below the head, for peers that lag and for forensics."""
+"""Number of views below the head for which certificates are kept, to serve lagging peers and to
+investigate faults."""
 
 PRUNED_MAX: Final = 64
-"""Keys of one kind that one call deletes. A view leaves at most three, so this keeps up and an old
-backlog costs no block more than a tenth of a millisecond."""
+"""Maximum number of keys that one call of :meth:`VoteStore.prune` deletes from each table. A view
+adds at most three, so pruning keeps up, and a backlog delays a block by at most 0.1 ms."""
 
 
 class VoteStore:
-    """Fills batches with votes and certificates, and reads them all back at start."""
+    """Adds votes, proposals and certificates to write batches, and loads them at startup."""
 
     def __init__(self, store: KeyValueStore, chain: ChainStore) -> None:
         self._store = store
         self._chain = chain
-        floor = store.get(SIGN_FLOOR_KEY)
-        self.sign_floor = NO_FLOOR if floor is None else decode_round(floor)
-        """At or below this round this node never signs again."""
+        stored_floor = store.get(SIGN_FLOOR_KEY)
+        self.sign_floor = NO_FLOOR if stored_floor is None else decode_round(stored_floor)
+        """The highest sign floor that was added to a batch. It may not be on disk yet."""
         tables: tuple[Table[Any], ...] = (VOTES, PROPOSALS, VIEW_CERTIFICATES)
-        self._prunable = {table: [key for key, _ in table.scan(store)] for table in tables}
-        """Heaps of what may be on disk, in order of rounds: looking there for what to delete would
-        cost every block more than deleting it."""
+        self._key_heaps = {table: [key for key, _ in table.scan(store)] for table in tables}
+        """A min-heap of the keys in each table, ordered by round. Pruning uses these heaps because
+        scanning the database for old keys would cost more than deleting them."""
 
     def persist(self, batch: Batch, effect: Persist, block_of: Callable[[Digest], Block]) -> None:
-        """Add everything that must be on disk before a vote leaves.
+        """Add the data that must be on disk before a vote or proposal is sent.
 
-        ``block_of`` returns the whole block of a hash that the effect names. A new sign floor also
-        ends the quarantine: it is what the node had to learn before it may vote again.
+        If the effect sets a sign floor, the batch also ends the quarantine, because the floor now
+        covers every vote that the validator may have forgotten (rule RS2).
+
+        Args:
+            batch: The batch to add to.
+            effect: The consensus engine's request to persist data.
+            block_of: Function that returns the complete block for each hash in ``effect.blocks``.
         """
         for vote in effect.votes:
             self._put(batch, VOTES, vote, vote.kind)
@@ -64,54 +80,76 @@ class VoteStore:
         if effect.proposal is not None:
             self._put(batch, PROPOSALS, effect.proposal)
         if effect.sign_floor is not None:
-            self._raise_floor(batch, effect.sign_floor)
+            self._raise_sign_floor(batch, effect.sign_floor)
             batch.delete(QUARANTINE_KEY)
 
     def add_certificates(self, batch: Batch, effect: Store | Persist) -> None:
-        """Add certificates that peers may ask for."""
+        """Add the effect's certificates, so that they can be served to peers after a restart."""
         for certificate in effect.certificates:
             self._put(batch, VIEW_CERTIFICATES, certificate, certificate.kind)
 
     def restore(self, *, nonce: bytes) -> Restored:
-        """Return what the engine knew; ``nonce`` is 16 fresh random bytes of this start."""
+        """Load the state from which the consensus engine starts.
+
+        Args:
+            nonce: 16 random bytes that are new for every start. The engine uses them to recognize
+                the responses to its own status requests.
+
+        Raises:
+            StoreCorrupt: A stored record cannot be read.
+        """
         head = self._chain.head()
         certified = self._chain.first_certified_at_or_after(head.height)
+        finalization = None
+        if certified is not None:
+            _, finalization = certified
         return Restored(
             finalized=head.header,
-            finalization=None if certified is None else certified[1],
+            finalization=finalization,
             sign_floor=self.sign_floor,
-            votes=tuple(vote for _, vote in VOTES.scan(self._store)),
-            certificates=tuple(each for _, each in VIEW_CERTIFICATES.scan(self._store)),
+            votes=tuple(VOTES.values(self._store)),
+            certificates=tuple(VIEW_CERTIFICATES.values(self._store)),
             blocks=tuple(block.header for block in self._chain.unexecuted_blocks()),
-            proposals=tuple(proposal for _, proposal in PROPOSALS.scan(self._store)),
+            proposals=tuple(PROPOSALS.values(self._store)),
             quarantined=self._store.get(QUARANTINE_KEY) is not None,
             nonce=nonce,
         )
 
     def prune(self, batch: Batch, head: RoundNumber) -> None:
-        """Forget what the block finalised and executed in ``head`` has settled.
+        """Raise the sign floor to a finalized block's round, and delete obsolete records.
 
-        Belongs into the batch that puts that block on disk, or into a later one.
+        Args:
+            batch: The batch that stores the executed block, or a later batch.
+            head: The round of that block.
         """
-        self._raise_floor(batch, head)
-        oldest = View(max(head.view - CERTIFICATE_VIEWS_KEPT, 0))
-        for table, keys in self._prunable.items():
-            kept = View(oldest if table is VIEW_CERTIFICATES else head.view + 1)
-            stop = encode_round(RoundNumber(head.epoch, kept))
-            for _ in range(PRUNED_MAX):
-                if not keys or keys[0] >= stop:
-                    break
-                batch.delete(table.prefix + heappop(keys))
+        self._raise_sign_floor(batch, head)
+        self._delete_before(batch, VOTES, head.epoch, head.view + 1)
+        self._delete_before(batch, PROPOSALS, head.epoch, head.view + 1)
+        oldest_kept_view = max(head.view - CERTIFICATE_VIEWS_KEPT, 0)
+        self._delete_before(batch, VIEW_CERTIFICATES, head.epoch, oldest_kept_view)
 
-    def _raise_floor(self, batch: Batch, floor: RoundNumber) -> None:
-        # Compared with the last batch that was filled, which need not be on disk yet: batches are
-        # written in order, so a later one must never carry a lower floor.
+    def _delete_before(self, batch: Batch, table: Table[Any], epoch: Epoch, view: int) -> None:
+        """Delete up to ``PRUNED_MAX`` of the table's oldest records from before a round."""
+        stop = encode_round(RoundNumber(epoch, View(view)))
+        keys = self._key_heaps[table]
+        for _ in range(PRUNED_MAX):
+            if not keys or keys[0] >= stop:
+                break
+            batch.delete(table.prefix + heappop(keys))
+
+    def _raise_sign_floor(self, batch: Batch, floor: RoundNumber) -> None:
+        # Compare with the floor in memory, not the one on disk. An earlier batch with a higher
+        # floor may still be waiting to be written, and this batch must not lower it again.
         self.sign_floor = max(floor, self.sign_floor)
         batch.put(SIGN_FLOOR_KEY, encode_round(self.sign_floor))
 
     def _put(
-        self, batch: Batch, table: Table[Any], record: Any, kind: VoteKind | None = None
+        self,
+        batch: Batch,
+        table: Table[Any],
+        record: Vote | Proposal | Certificate,
+        kind: VoteKind | None = None,
     ) -> None:
         key = encode_round(RoundNumber(record.epoch, record.view), kind)
         table.put(batch, key, record)
-        heappush(self._prunable[table], key)
+        heappush(self._key_heaps[table], key)

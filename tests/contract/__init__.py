@@ -1,1 +1,1 @@
-"""One suite per port, run against each of its implementations."""
+"""Contract tests, which run against every implementation of an interface."""

@@ -1,4 +1,4 @@
-"""What every key-value store must do: memory and LevelDB, each beside a plain dict."""
+"""The contract of KeyValueStore, tested on the in-memory and LevelDB implementations."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from tests.world.chain import written
 
 @pytest.fixture(params=["memory", "leveldb"])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[KeyValueStore]:
-    """A new store of each kind."""
-    made: KeyValueStore = MemoryStore()
+    """An empty store of each implementation."""
+    new_store: KeyValueStore = MemoryStore()
     if request.param == "leveldb":
-        made = LevelDBStore.create(tmp_path / "data")
-    yield made
-    made.close()
+        new_store = LevelDBStore.create(tmp_path / "data")
+    yield new_store
+    new_store.close()
 
 
 def write(store: KeyValueStore, changes: list[tuple[bytes, bytes | None]]) -> None:
-    """Write a batch; None deletes."""
+    """Write a batch of changes. A value of None deletes its key."""
     with written(store) as batch:
         for key, value in changes:
             if value is None:
@@ -52,8 +52,8 @@ def test_an_iteration_does_not_see_later_writes(store: KeyValueStore) -> None:
     assert list(entries) == [(b"b", b"v"), (b"c", b"v"), (b"d", b"v")]
 
 
-def test_a_closed_database_says_so(tmp_path: Path) -> None:
-    """A request may still read while the node stops."""
+def test_reading_a_closed_database_raises_a_storage_error(tmp_path: Path) -> None:
+    """An HTTP request may still be reading while the node stops."""
     store = LevelDBStore.create(tmp_path / "data")
     store.close()
     store.close()
@@ -72,25 +72,25 @@ CHANGES = st.lists(st.tuples(KEYS, st.none() | st.binary(max_size=4)), max_size=
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 @given(st.lists(CHANGES, max_size=6), KEYS, KEYS, st.none() | st.integers(0, 4))
-def test_both_stores_answer_like_an_ordered_dict(
+def test_both_stores_behave_like_a_sorted_dict(
     tmp_path: Path,
     batches: list[list[tuple[bytes, bytes | None]]],
     start: bytes,
     stop: bytes,
     limit: int | None,
 ) -> None:
-    """The last change of a key wins; a range has its start and not its stop, in order of bytes."""
+    """The last change of a key wins, and a range includes its start and excludes its stop."""
     model: dict[bytes, bytes | None] = {}
     for changes in batches:
         model |= dict(changes)
     items = sorted((key, value) for key, value in model.items() if value is not None)
-    chosen = [(key, value) for key, value in items if start <= key < stop]
-    level = LevelDBStore.create(Path(mkdtemp(dir=tmp_path)) / "data")
-    for store in (MemoryStore(), level):
+    in_range = [(key, value) for key, value in items if start <= key < stop]
+    leveldb = LevelDBStore.create(Path(mkdtemp(dir=tmp_path)) / "data")
+    for store in (MemoryStore(), leveldb):
         for changes in batches:
             write(store, changes)
         assert list(store.iterate(b"k", prefix_end(b"k"))) == items
-        assert list(store.iterate(start, stop, limit=limit)) == chosen[:limit]
-        assert list(store.iterate(start, stop, reverse=True, limit=limit)) == chosen[::-1][:limit]
+        assert list(store.iterate(start, stop, limit=limit)) == in_range[:limit]
+        assert list(store.iterate(start, stop, reverse=True, limit=limit)) == in_range[::-1][:limit]
         assert store.get(start) == model.get(start)
-    level.close()
+    leveldb.close()

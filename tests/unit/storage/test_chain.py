@@ -1,4 +1,4 @@
-"""The finalised chain and its indexes: what was added is found, also after a crash."""
+"""The chain store and its indexes return the data that was added, including after a crash."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from storage.kv import KeyValueStore, MemoryStore
 from storage.leveldb import LevelDBStore
 from storage.schema import (
     ACCOUNT_TOPIC,
-    BLOCK_HEIGHT,
+    BLOCK_HEIGHT_PREFIX,
     BLOCKS,
     IDENTITY_KEY,
     SPAN_HEIGHTS,
@@ -30,77 +30,83 @@ from storage.schema import (
 )
 from tests.unit.storage.builders import (
     PEOPLE,
-    Busy,
+    BusyChain,
     FailingStore,
     make_certificate,
     make_vote,
-    refused,
+    raises_storage_error,
 )
 from tests.world.chain import Chain, written
 from tests.world.genesis import MYR, THB, address, make_network
 
 
-def check_whole(store: KeyValueStore, world: Busy) -> int:
-    """A restart finds the head with all that belongs to it, nothing later; return its height."""
-    chains = Database(store, world.chain_id).chain  # compares the state with the roots of the head
-    head = chains.head().height
+def assert_consistent(store: KeyValueStore, world: BusyChain) -> int:
+    """Assert that the store has all data up to its head and none above. Return that height."""
+    # Opening the database checks the state against the head's roots.
+    chain_store = Database(store, world.chain_id).chain
+    head = chain_store.head().height
     for digest, block, outcome, certificate in world.steps[: head + 1]:
-        height, receipts = outcome.height, outcome.receipts
-        executed = chains.require_executed(height)
+        height = outcome.height
+        receipts = outcome.receipts
+        executed = chain_store.require_executed(height)
         assert (executed.block_hash, executed.header) == (digest, block.header)
         for root in ("state_root", "history_root", "receipts_root"):
             assert getattr(executed, root) == getattr(outcome, root)
-        assert chains.block(height) == chains.block(digest) == block
-        assert (chains.height_of(digest), chains.certificate(height)) == (height, certificate)
-        assert chains.receipts(height) == receipts
-        assert chains.transaction_ids(height) == [receipt.transaction_id for receipt in receipts]
+        assert chain_store.block(height) == chain_store.block(digest) == block
+        assert (chain_store.height_of(digest), chain_store.certificate(height)) == (
+            height,
+            certificate,
+        )
+        assert chain_store.receipts(height) == receipts
+        assert chain_store.transaction_ids(height) == [
+            receipt.transaction_id for receipt in receipts
+        ]
         for index, receipt in enumerate(receipts):
-            assert chains.locate_transaction(receipt.transaction_id) == Location(height, index)
-            assert chains.receipt(height, index) == receipt
+            assert chain_store.locate_transaction(receipt.transaction_id) == Location(height, index)
+            assert chain_store.receipt(height, index) == receipt
     for later in (head + 1, 2**64 - 1, 2**64, 10**30):
-        assert (chains.executed(later), chains.block(Height(later))) == (None, None)
-        assert chains.certificate(later) is None
-        assert chains.first_certified_at_or_after(later) is None
-        assert chains.receipts(later) == []
-        assert (chains.transaction_ids(later), chains.receipt(later, 0)) == ([], None)
+        assert (chain_store.executed(later), chain_store.block(Height(later))) == (None, None)
+        assert chain_store.certificate(later) is None
+        assert chain_store.first_certified_at_or_after(later) is None
+        assert chain_store.receipts(later) == []
+        assert (chain_store.transaction_ids(later), chain_store.receipt(later, 0)) == ([], None)
     for step in world.steps[head + 1 :]:
         assert all(
-            chains.locate_transaction(r.transaction_id) is None for r in step.outcome.receipts
+            chain_store.locate_transaction(r.transaction_id) is None for r in step.outcome.receipts
         )
     history = [location for location in world.locations(TOPICS[0]) if location.height <= head]
-    assert all_pages(chains, TOPICS[0], 1000) == history
+    assert all_pages(chain_store, TOPICS[0], 1000) == history
     return head
 
 
-def test_everything_about_a_block_is_found_after_a_restart_and_nothing_else() -> None:
-    world = Busy(20)
-    chains = world.chain
-    assert (check_whole(world.store, world), chains.unexecuted_blocks()) == (20, [])
-    assert [block.header.height for block in chains.blocks(3, 7)] == [3, 4, 5, 6, 7]
-    newest = chains.executed_blocks(0, 20, reverse=True)
+def test_all_data_of_stored_blocks_is_found_after_a_restart() -> None:
+    world = BusyChain(20)
+    chain_store = world.chain
+    assert (assert_consistent(world.store, world), chain_store.unexecuted_blocks()) == (20, [])
+    assert [block.header.height for block in chain_store.blocks(3, 7)] == [3, 4, 5, 6, 7]
+    newest = chain_store.executed_blocks(0, 20, reverse=True)
     assert [executed.height for executed in newest] == list(range(20, -1, -1))
-    assert chains.block(ZERO_DIGEST) is None
-    assert chains.receipt(1, -1) is chains.receipt(1, 4096) is None
+    assert chain_store.block(ZERO_DIGEST) is None
+    assert chain_store.receipt(1, -1) is chain_store.receipt(1, 4096) is None
 
 
 def test_the_nearest_finalization_at_or_after_a_height_is_found() -> None:
-    world = Busy(20)
+    world = BusyChain(20)
     certified = [height for height, step in enumerate(world.steps) if step.certificate is not None]
     assert 0 < len(certified) < 20
     for height in range(21):
         expected = next((found for found in certified if found >= height), None)
-        answer = world.chain.first_certified_at_or_after(height)
-        assert (answer and answer[0]) == expected
-        assert answer is None or answer[1] == world.steps[answer[0]].certificate
+        nearest = world.chain.first_certified_at_or_after(height)
+        assert (nearest and nearest[0]) == expected
+        assert nearest is None or nearest[1] == world.steps[nearest[0]].certificate
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
-def test_a_block_stored_with_a_vote_is_kept_once_and_losers_are_dropped(
-    *, is_restarted: bool
-) -> None:
-    world = Busy(1)
-    fork = Busy(1, seed=9)
-    step, other = world.extend(), fork.extend(1)
+def test_a_block_stored_with_a_vote_is_kept_only_if_it_is_finalized(*, is_restarted: bool) -> None:
+    world = BusyChain(1)
+    fork = BusyChain(1, seed=9)
+    step = world.extend()
+    other = fork.extend(1)
     with written(world.store) as batch:
         world.chain.add_block(batch, step.digest, step.block)
         world.chain.add_block(batch, other.digest, other.block)
@@ -116,9 +122,11 @@ def test_a_block_stored_with_a_vote_is_kept_once_and_losers_are_dropped(
     assert world.chain.block(step.digest) == step.block
 
 
-def test_a_block_deleted_between_two_reads_is_just_gone(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The writer thread deletes blocks that lost while the loop reads them: no damage."""
-    world = Busy(1)
+def test_a_block_deleted_during_a_read_is_not_reported_as_corruption(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The writer thread may delete an abandoned block while the event loop is reading it."""
+    world = BusyChain(1)
     digest = world.steps[1].digest
     get = world.store.get
 
@@ -126,38 +134,38 @@ def test_a_block_deleted_between_two_reads_is_just_gone(monkeypatch: pytest.Monk
         data = get(key)
         with written(world.store) as batch:
             batch.delete(BLOCKS.prefix + encode_height(1) + digest)
-            batch.delete(BLOCK_HEIGHT + digest)
+            batch.delete(BLOCK_HEIGHT_PREFIX + digest)
         return data
 
     monkeypatch.setattr(world.store, "get", get_and_delete)
     assert world.chain.block(digest) is None
 
 
-def test_a_stored_block_with_another_hash_is_refused() -> None:
-    """A record of another node in the place of ours has a good checksum."""
-    world = Busy(2)
+def test_a_stored_block_that_does_not_match_its_hash_is_rejected() -> None:
+    """A record that was copied from elsewhere has a valid LevelDB checksum."""
+    world = BusyChain(2)
     one, two = (BLOCKS.prefix + encode_height(at) + world.steps[at].digest for at in (1, 2))
     data = world.store.get(two) or b""
-    for value, reason in ((data, "another hash"), (data[:-1], "block 0000000000000001")):
+    for value, reason in ((data, "different hash"), (data[:-1], "block 0000000000000001")):
         with written(world.store) as batch:
             batch.put(one, value)
-        with refused("store_corrupt", reason):
+        with raises_storage_error("store_corrupt", reason):
             world.chain.block(Height(1))
     with written(world.store) as batch:
         batch.delete(one)
-    with refused("store_corrupt", "missing"):
+    with raises_storage_error("store_corrupt", "missing"):
         list(world.chain.blocks(1, 2))
 
 
-def test_a_database_without_its_first_records_is_refused() -> None:
+def test_a_missing_head_or_sentinel_is_reported_as_corruption() -> None:
     store = MemoryStore()
-    with refused("store_corrupt", "the head"):
+    with raises_storage_error("store_corrupt", "the head"):
         ChainStore(store, ZERO_DIGEST).head()
-    with refused("store_corrupt", "sentinel"):
+    with raises_storage_error("store_corrupt", "sentinel"):
         StateStore(store).predecessor(b"a")
 
 
-def test_scheduled_sets_come_back_in_the_order_of_their_blocks() -> None:
+def test_scheduled_validator_sets_are_returned_in_order_of_height() -> None:
     world = Chain()
     for height in range(1, 258):
         step = world.apply(world.next_block())
@@ -167,11 +175,11 @@ def test_scheduled_sets_come_back_in_the_order_of_their_blocks() -> None:
         assert [height for height, _ in world.chain.schedules(above)] == heights
 
 
-def test_one_proof_is_kept_of_a_voter_in_an_epoch() -> None:
-    """Whoever signs against itself in every view costs others one record."""
+def test_one_piece_of_evidence_is_kept_per_voter_and_epoch() -> None:
+    """A validator that equivocates in every view still uses only one record."""
     world = Chain(make_network())
-    places = [{"voter": 7}, {"epoch": 2}, {"view": 10}, {"view": 11}]
-    proofs = [Evidence(*(replace(vote, **at) for vote in world.double_vote())) for at in places]
+    variations = [{"voter": 7}, {"epoch": 2}, {"view": 10}, {"view": 11}]
+    proofs = [Evidence(*(replace(vote, **at) for vote in world.double_vote())) for at in variations]
     with written(world.store) as batch:
         for proof in proofs:
             world.chain.add_evidence(batch, proof)
@@ -186,12 +194,12 @@ TOPICS = [
 
 
 def all_pages(
-    chains: ChainStore, topic: Topic, limit: int, *, newest_first: bool = False
+    chain_store: ChainStore, topic: Topic, limit: int, *, newest_first: bool = False
 ) -> list[Location]:
     found: list[Location] = []
     cursor = None
     while True:
-        page = chains.history(topic, cursor, limit, newest_first=newest_first)
+        page = chain_store.history(topic, cursor, limit, newest_first=newest_first)
         assert len(page.locations) <= limit
         found += page.locations
         cursor = page.next_cursor
@@ -203,7 +211,7 @@ def all_pages(
     "length", [0, 1, SPAN_HEIGHTS - 1, SPAN_HEIGHTS, 2 * SPAN_HEIGHTS + 5, 3 * SPAN_HEIGHTS]
 )
 def test_histories_are_complete_and_in_order(length: int) -> None:
-    world = Busy(length)
+    world = BusyChain(length)
     restarted = ChainStore(world.store, world.chain_id)
     for topic in TOPICS:
         expected = world.locations(topic)
@@ -214,8 +222,8 @@ def test_histories_are_complete_and_in_order(length: int) -> None:
 
 @pytest.mark.parametrize("every", [1, 5])
 def test_histories_survive_restarts_between_blocks(every: int) -> None:
-    """Entries on their way to the disk are rebuilt; nothing is lost or found twice."""
-    world = Busy(0, seed=3)
+    """Unwritten index entries are rebuilt, without losing or duplicating a transaction."""
+    world = BusyChain(0, seed=3)
     for height in range(3 * SPAN_HEIGHTS + 3):
         if height % every == 0:
             world.restart()
@@ -224,8 +232,8 @@ def test_histories_survive_restarts_between_blocks(every: int) -> None:
         assert all_pages(world.chain, topic, 10) == world.locations(topic)
 
 
-def test_a_block_on_its_way_to_the_disk_is_not_found_yet() -> None:
-    world = Busy(3)
+def test_history_excludes_a_block_until_its_batch_is_written() -> None:
+    world = BusyChain(3)
     before = world.locations(TOPICS[1])
     step = world.extend(4)
     with written(world.store) as batch:
@@ -235,9 +243,8 @@ def test_a_block_on_its_way_to_the_disk_is_not_found_yet() -> None:
     assert all_pages(world.chain, TOPICS[1], 10) == world.locations(TOPICS[1])
 
 
-def test_no_entry_of_a_topic_is_written_twice_or_late() -> None:
-    """Once a span is over and the next one too, all its entries are on disk."""
-    world = Busy(3 * SPAN_HEIGHTS - 1)
+def test_a_span_is_on_disk_by_the_end_of_the_next_span() -> None:
+    world = BusyChain(3 * SPAN_HEIGHTS - 1)
     on_disk = {key: len(value) // 3 for key, value in world.store.iterate(b"x", b"y")}
     for topic in TOPICS:
         for first in (0, SPAN_HEIGHTS):
@@ -248,24 +255,25 @@ def test_no_entry_of_a_topic_is_written_twice_or_late() -> None:
     assert any(key.startswith(ACCOUNT_TOPIC) for key in on_disk)
 
 
-# --- Crashes and power cuts at any moment of a validator's life -----------------------------------
+# --- Crashes and power failures -------------------------------------------------------------------
 
 
-class Validator(Busy):
-    """Does to a store what a validator does; remembers what others have heard from it."""
+class Validator(BusyChain):
+    """Performs a validator's writes, and records the votes and heights that it has published."""
 
     def __init__(self, store: KeyValueStore, seed: int = 0) -> None:
         super().__init__(0, seed, store)
         self.sent: list[Vote] = []
-        """Votes that left: their write had returned."""
+        """Votes that count as sent, because their write has returned."""
         self.acknowledged = 0
-        """Highest height that was reported as final and executed."""
+        """The greatest height that was reported as finalized and executed."""
 
-    def live(self, heights: int) -> None:
-        """Live through some heights, with five writes each; every other view is given up."""
+    def finalize_blocks(self, heights: int) -> None:
+        """Finalize some blocks, with five writes per block. Every other view is nullified."""
         for _ in range(heights):
             step = self.extend(2)
-            view, digest = View(2 * step.outcome.height), step.digest
+            view = View(2 * step.outcome.height)
+            digest = step.digest
             self.vote(view - 1, VoteKind.NULLIFY)
             self.vote(view, VoteKind.NOTARIZE, digest)
             with written(self.store) as batch:
@@ -285,7 +293,7 @@ class Validator(Busy):
 
 
 def check_after_crash(store: KeyValueStore, before: Validator) -> None:
-    """What was acknowledged is whole; a vote that left is remembered, or below the sign floor."""
+    """Assert that no acknowledged block is lost, nor any sent vote above the sign floor."""
     restored = Database(store, before.chain_id).votes.restore(nonce=bytes(16))
     for vote in before.sent:
         assert RoundNumber(vote.epoch, vote.view) <= restored.sign_floor or vote in restored.votes
@@ -293,26 +301,28 @@ def check_after_crash(store: KeyValueStore, before: Validator) -> None:
     for vote in restored.votes:
         if vote.value != NULL_VALUE:
             assert headers[vote.value.block_hash] in (*restored.blocks, restored.finalized)
-    assert before.acknowledged <= check_whole(store, before) <= before.acknowledged + 1
+    assert before.acknowledged <= assert_consistent(store, before) <= before.acknowledged + 1
 
 
 HEIGHTS = 4
 
 
 @pytest.mark.parametrize("failing", [*range(1, 21), *range(21, 11 * SPAN_HEIGHTS, 13)])
-def test_a_crash_in_the_middle_of_any_write_loses_nothing_sent(failing: int) -> None:
-    """Its batch is on the disk, or not: each of the first writes, and some over three spans."""
+def test_a_crash_during_any_write_loses_no_sent_vote_or_acknowledged_block(failing: int) -> None:
+    """The interrupted batch may or may not be on disk.
+
+    The cases cover each of the first writes, and a sample of the writes over three index spans.
+    """
     disk = FailingStore()
     validator = Validator(disk, seed=failing)
     disk.fails_at = failing
     with pytest.raises(WriteError):
-        validator.live(3 * SPAN_HEIGHTS)
+        validator.finalize_blocks(3 * SPAN_HEIGHTS)
     for lost in (0, 1):
         check_after_crash(disk.restarted(without=lost), validator)
 
 
-def test_a_vote_that_is_sent_before_it_is_on_disk_may_be_lost() -> None:
-    """The check above can fail: the write of a vote had returned, and the disk does not have it."""
+def test_the_crash_check_detects_a_lost_vote() -> None:
     store = FailingStore()
     validator = Validator(store)
     validator.vote(1, VoteKind.NULLIFY)
@@ -321,15 +331,16 @@ def test_a_vote_that_is_sent_before_it_is_on_disk_may_be_lost() -> None:
 
 
 @pytest.mark.slow
-def test_a_log_cut_at_any_byte_leaves_the_old_or_the_new_head(tmp_path: Path) -> None:
-    """What a crash leaves of the log is a prefix of whole batches, and can be written to."""
-    path, image = tmp_path / "data", tmp_path / "image"
+def test_a_log_truncated_at_any_byte_leaves_a_consistent_head(tmp_path: Path) -> None:
+    """The database recovers a prefix of complete batches, and accepts new writes."""
+    path = tmp_path / "data"
+    image = tmp_path / "image"
     store = LevelDBStore.create(path)
     validator = Validator(store)
-    validator.live(HEIGHTS)
+    validator.finalize_blocks(HEIGHTS)
     log = max(path.glob("*.log"))
     last_block = log.stat().st_size
-    validator.live(1)
+    validator.finalize_blocks(1)
     store.close()
     end = log.stat().st_size
     assert end - last_block > 1000
@@ -345,8 +356,10 @@ def test_a_log_cut_at_any_byte_leaves_the_old_or_the_new_head(tmp_path: Path) ->
             continue
         with closing(copy), written(copy) as batch:
             if copy.get(IDENTITY_KEY) is not None:
-                heads.add(check_whole(copy, validator))
+                heads.add(assert_consistent(copy, validator))
             batch.put(b"new", b"1")
         with closing(LevelDBStore.open(image)) as copy:
             assert copy.get(b"new") == b"1"
-    assert heads == set(range(HEIGHTS + 1)), "the last cut is one byte short of the last batch"
+    assert heads == set(range(HEIGHTS + 1)), (
+        "the longest truncated log is one byte short of the last batch"
+    )

@@ -1,4 +1,4 @@
-"""What LevelDB does with a damaged, missing, locked or full disk, seen through our adapter."""
+"""LevelDBStore with a corrupt, missing, locked or full database."""
 
 from __future__ import annotations
 
@@ -16,40 +16,40 @@ import pytest
 from storage.errors import StoreCorrupt
 from storage.leveldb import LevelDBStore, plyvel
 from storage.schema import STATE
-from tests.unit.storage.builders import refused
+from tests.unit.storage.builders import raises_storage_error
 from tests.world.chain import written
 
 BATCHES = 12
 
 
 def fill(path: Path) -> list[dict[bytes, bytes]]:
-    """Write some batches; return the content after each, the empty store first."""
-    after: list[dict[bytes, bytes]] = [{}]
+    """Create a database and write some batches. Return its content initially and after each."""
+    snapshots: list[dict[bytes, bytes]] = [{}]
     with closing(LevelDBStore.create(path)) as store:
         for number in range(BATCHES):
             changes = {b"k%04d" % number: bytes([number]) * 300, b"last": b"%d" % number}
             with written(store) as batch:
                 for key, value in changes.items():
                     batch.put(key, value)
-            after.append(after[-1] | changes)
-    return after
+            snapshots.append(snapshots[-1] | changes)
+    return snapshots
 
 
-def only(path: Path, pattern: str) -> Path:
+def single_file(path: Path, pattern: str) -> Path:
     files = [file for file in path.glob(pattern) if file.stat().st_size]
     assert len(files) == 1, files
     return files[0]
 
 
-def into_tables(path: Path) -> None:
-    """Move everything from the log into one table file."""
+def compact_into_table(path: Path) -> None:
+    """Move all data from the write-ahead log into one table file."""
     with plyvel.DB(os.fspath(path)) as database:
         database.compact_range()
     with plyvel.DB(os.fspath(path)) as database:
         database.compact_range()
 
 
-def flip(file: Path, position: int, bit: int) -> None:
+def flip_bit(file: Path, position: int, bit: int) -> None:
     data = bytearray(file.read_bytes())
     data[position] ^= 1 << bit
     file.write_bytes(data)
@@ -57,7 +57,7 @@ def flip(file: Path, position: int, bit: int) -> None:
 
 @contextmanager
 def unprivileged() -> Iterator[None]:
-    """Drop the right to ignore permissions, for tests that run as root."""
+    """Make file permissions apply, even if the tests run as root."""
     if os.geteuid() != 0:
         yield
         return
@@ -68,7 +68,7 @@ def unprivileged() -> Iterator[None]:
         os.seteuid(0)
 
 
-# --- opening ---------------------------------------------------------------------------------
+# --- Opening --------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -80,34 +80,34 @@ def unprivileged() -> Iterator[None]:
         ("*.ldb", "store_corrupt", r"\d+\.ldb"),
     ],
 )
-def test_a_database_that_is_not_whole_is_refused_and_never_replaced(
+def test_an_incomplete_database_is_rejected_and_not_replaced(
     tmp_path: Path, lost: str | None, code: str, reason: str
 ) -> None:
-    """The library would start an empty one here; the message says what is lost and what to do."""
+    """The message names the missing file and the command that recovers from the loss."""
     path = tmp_path / "data"
     if lost is not None:
         fill(path)
-        into_tables(path)
-        only(path, lost).unlink()
+        compact_into_table(path)
+        single_file(path, lost).unlink()
     before = sorted(tmp_path.rglob("*.ldb"))
-    with refused(code, match=f"{reason}.*mbi node rejoin"):
+    with raises_storage_error(code, match=f"{reason}.*mbi node rejoin"):
         LevelDBStore.open(path)
     assert path.exists() is (lost is not None)
     assert sorted(tmp_path.rglob("*.ldb")) == before
 
 
-def test_creating_over_anything_is_refused(tmp_path: Path) -> None:
-    """A database, another directory, a file: creation never touches what is there."""
+def test_create_rejects_a_path_that_is_occupied(tmp_path: Path) -> None:
+    """An existing database, non-empty directory or file is left unchanged."""
     path = tmp_path / "data"
-    after = fill(path)
-    for taken in (path, tmp_path, path / "CURRENT"):
-        with refused("store_exists"):
-            LevelDBStore.create(taken)
-    assert read(path) == after[-1]
+    snapshots = fill(path)
+    for occupied in (path, tmp_path, path / "CURRENT"):
+        with raises_storage_error("store_exists"):
+            LevelDBStore.create(occupied)
+    assert read_all(path) == snapshots[-1]
 
 
-def test_a_second_process_on_the_directory_is_told_so(tmp_path: Path) -> None:
-    """Two nodes on one directory must never run."""
+def test_a_database_cannot_be_opened_twice(tmp_path: Path) -> None:
+    """This holds for another process and for the same process."""
     path = tmp_path / "data"
     fill(path)
     store = LevelDBStore.open(path)
@@ -121,31 +121,30 @@ def test_a_second_process_on_the_directory_is_told_so(tmp_path: Path) -> None:
         [sys.executable, "-c", code, os.fspath(path)], capture_output=True, text=True, check=False
     )
     assert (second.returncode, "in use by another process" in second.stderr) == (1, True)
-    with refused("store_locked"):
+    with raises_storage_error("store_locked"):
         LevelDBStore.open(path)
     store.close()
     LevelDBStore.open(path).close()
 
 
-def test_a_directory_of_another_user_is_refused_with_the_reason(tmp_path: Path) -> None:
-    """Wrong owner or mode; nothing is changed and the message says what to look at."""
+def test_a_directory_without_write_permission_is_rejected_with_advice(tmp_path: Path) -> None:
     path = tmp_path / "data"
     fill(path)
     for entry in (*path.iterdir(), path):
         entry.chmod(0o500 if entry.is_dir() else 0o400)
-    with unprivileged(), refused("store_forbidden", match="mounted read-only"):
+    with unprivileged(), raises_storage_error("store_forbidden", match="mounted read-only"):
         LevelDBStore.open(path)
-    with unprivileged(), refused("store_forbidden"):
+    with unprivileged(), raises_storage_error("store_forbidden"):
         LevelDBStore.create(path / "new")
 
 
-# --- damage ----------------------------------------------------------------------------------
+# --- Corruption -----------------------------------------------------------------------------------
 
 FLIPS = 150
 
 
-def read(path: Path, *, reverse: bool = False) -> dict[bytes, bytes]:
-    """Open a database and read everything, by range and by key."""
+def read_all(path: Path, *, reverse: bool = False) -> dict[bytes, bytes]:
+    """Open a database and read all its content, both by iteration and by key."""
     with closing(LevelDBStore.open(path)) as store:
         found = dict(store.iterate(b"\x01", b"\xfe", reverse=reverse))
         assert {key: store.get(key) for key in found} == found
@@ -154,42 +153,44 @@ def read(path: Path, *, reverse: bool = False) -> dict[bytes, bytes]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("pattern", ["*.ldb", "MANIFEST-*", "CURRENT", "*.log"])
-def test_a_flipped_bit_anywhere_is_never_served(tmp_path: Path, pattern: str) -> None:
-    """The library alone returns wrong values and ends ranges early here.
+def test_a_flipped_bit_never_yields_wrong_data(tmp_path: Path, pattern: str) -> None:
+    """With its default options, LevelDB returns wrong values and ends scans early in these cases.
 
-    The message names the file and the command to recover. Only a record of the log that is made to
-    look unfinished is a cut, as a crash leaves it.
+    The error names the file and the recovery command. A flip that makes a log record look truncated
+    cannot be distinguished from a crash, so it yields an earlier state instead.
     """
-    original, copy = tmp_path / "original", tmp_path / "copy"
-    after = fill(original)
+    original = tmp_path / "original"
+    copy = tmp_path / "copy"
+    snapshots = fill(original)
     if pattern != "*.log":
-        into_tables(original)
-        after = after[-1:]
-    name, size = only(original, pattern).name, only(original, pattern).stat().st_size
-    refusals = []
+        compact_into_table(original)
+        snapshots = snapshots[-1:]
+    name = single_file(original, pattern).name
+    size = single_file(original, pattern).stat().st_size
+    errors = []
     for number in range(FLIPS):
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(original, copy)
-        flip(only(copy, pattern), number * size // FLIPS, number % 8)
+        flip_bit(single_file(copy, pattern), number * size // FLIPS, number % 8)
         try:
-            assert read(copy, reverse=bool(number % 2)) in after, number
+            assert read_all(copy, reverse=bool(number % 2)) in snapshots, number
         except StoreCorrupt as error:
-            refusals.append(str(error))
-    assert all(name in refusal and "mbi node rejoin" in refusal for refusal in refusals)
-    # Bits that mean nothing (the filter, padding of the footer) may be flipped freely.
-    assert len(refusals) > FLIPS * 0.9
+            errors.append(str(error))
+    assert all(name in message and "mbi node rejoin" in message for message in errors)
+    # Some bits do not affect the result, such as those of the filter and the footer's padding.
+    assert len(errors) > FLIPS * 0.9
 
 
-def test_a_table_that_cannot_be_read_at_all_does_not_look_empty(tmp_path: Path) -> None:
-    """With the index of the only table damaged, the library iterates over nothing, silently."""
+def test_an_unreadable_table_does_not_appear_empty(tmp_path: Path) -> None:
+    """If the index of the only table is corrupt, plyvel yields no entries and no error."""
     path = tmp_path / "data"
     fill(path)
-    into_tables(path)
-    table = only(path, "*.ldb")
-    flip(table, table.stat().st_size - 100, 0)
+    compact_into_table(path)
+    table = single_file(path, "*.ldb")
+    flip_bit(table, table.stat().st_size - 100, 0)
     with plyvel.DB(os.fspath(path), paranoid_checks=True) as database:
         assert list(database.iterator(verify_checksums=True)) == []
-        # Damage after the start, which opening would have found.
+        # Bypass `open`, to simulate corruption that occurs while the node is running.
         store = LevelDBStore(path, database)
         for reverse in (False, True):
             with pytest.raises(StoreCorrupt, match=table.name):
@@ -198,23 +199,27 @@ def test_a_table_that_cannot_be_read_at_all_does_not_look_empty(tmp_path: Path) 
         LevelDBStore.open(path)
 
 
-def test_a_damaged_record_of_the_state_is_neither_absent_nor_the_one_before(tmp_path: Path) -> None:
-    """A seek steps over what it cannot read, to the older value in another table."""
-    path, key = tmp_path / "data", STATE.prefix + b"alice"
+def test_a_corrupt_state_record_is_reported_instead_of_its_older_value(tmp_path: Path) -> None:
+    """A LevelDB seek can skip an unreadable record and find the older value in another table."""
+    path = tmp_path / "data"
+    key = STATE.prefix + b"alice"
     LevelDBStore.create(path).close()
     for value in (b"before", b"latest"):
         with closing(LevelDBStore.open(path)) as store:
             with written(store) as batch:
                 batch.put(key, value)
             assert (store.get(key), store.get(key[:-1])) == (value, None)
-    LevelDBStore.open(path).close()  # opening makes a table of the log
+    LevelDBStore.open(path).close()  # Opening converts the log into a table file.
     table = max(path.glob("*.ldb"))
-    flip(table, table.read_bytes().index(b"latest"), 0)
-    with closing(LevelDBStore.open(path)) as store, refused("store_corrupt", match=table.name):
+    flip_bit(table, table.read_bytes().index(b"latest"), 0)
+    with (
+        closing(LevelDBStore.open(path)) as store,
+        raises_storage_error("store_corrupt", match=table.name),
+    ):
         store.get(key)
 
 
-# --- writing ---------------------------------------------------------------------------------
+# --- Writing --------------------------------------------------------------------------------------
 
 
 @contextmanager
@@ -229,24 +234,31 @@ def file_size_limit(limit_bytes: int) -> Iterator[None]:
 
 @pytest.mark.parametrize("room_bytes", [1, 100, 5_000, 40_000, 70_000])
 def test_a_full_disk_fails_the_write_and_every_later_one(tmp_path: Path, room_bytes: int) -> None:
-    """The store never retries; with space back, a restart has every acknowledged batch."""
-    path, keys = tmp_path / "data", list[bytes]()
+    """The store never retries. After a restart, it has every acknowledged batch."""
+    path = tmp_path / "data"
+    keys = list[bytes]()
     with closing(LevelDBStore.create(path)) as store:
-        with file_size_limit(only(path, "*.log").stat().st_size + room_bytes), refused("disk_full"):
+        with (
+            file_size_limit(single_file(path, "*.log").stat().st_size + room_bytes),
+            raises_storage_error("disk_full"),
+        ):
             for number in range(1000):
                 keys.append(b"k%04d" % number)
                 with written(store) as batch:
                     batch.put(keys[-1], bytes(1000))
-        with refused("write_failed", match="earlier write failed"), written(store) as batch:
+        with (
+            raises_storage_error("write_failed", match="earlier write failed"),
+            written(store) as batch,
+        ):
             batch.put(b"later", b"1")
-    assert list(read(path)) in (keys[:-1], keys), "only the failed batch itself may be missing"
+    assert list(read_all(path)) in (keys[:-1], keys), "only the failed batch itself may be missing"
 
 
-# --- records of the state in several tables ---------------------------------------------------
+# --- State records in several table files ---------------------------------------------------------
 
 
-def in_two_tables(path: Path) -> None:
-    """Leave an old table, and a newer one that changes the first and last of its three keys."""
+def create_two_tables(path: Path) -> None:
+    """Create a table with three keys, and a newer table that overwrites the first and the last."""
     LevelDBStore.create(path).close()
     for changes in ({b"sa": b"old", b"sb": b"old", b"sc": b"old"}, {b"sa": b"NEW", b"sc": b"NEW"}):
         with plyvel.DB(os.fspath(path), compression=None) as database:
@@ -256,7 +268,7 @@ def in_two_tables(path: Path) -> None:
 
 
 def test_reading_the_state_starts_no_compaction(tmp_path: Path) -> None:
-    in_two_tables(tmp_path)
+    create_two_tables(tmp_path)
     before = sorted(tmp_path.glob("*.ldb"))
     with closing(LevelDBStore.open(tmp_path)) as store:
         for _ in range(1000):
@@ -264,9 +276,9 @@ def test_reading_the_state_starts_no_compaction(tmp_path: Path) -> None:
     assert sorted(tmp_path.glob("*.ldb")) == before
 
 
-def test_a_damaged_record_does_not_uncover_the_one_it_replaced(tmp_path: Path) -> None:
-    in_two_tables(tmp_path)
+def test_a_corrupt_record_does_not_expose_the_value_that_it_replaced(tmp_path: Path) -> None:
+    create_two_tables(tmp_path)
     newest = max(tmp_path.glob("*.ldb"))
-    flip(newest, newest.read_bytes().index(b"NEW"), 0)
+    flip_bit(newest, newest.read_bytes().index(b"NEW"), 0)
     with closing(LevelDBStore.open(tmp_path)) as store, pytest.raises(StoreCorrupt):
         store.get(b"sa")

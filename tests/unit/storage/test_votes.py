@@ -1,0 +1,153 @@
+"""The vote store: restoring votes after a restart, the sign floor, and pruning."""
+
+from __future__ import annotations
+
+import pytest
+
+from consensus.ports import Persist, Restored, Store
+from ledger.validators import RoundNumber, VoteKind
+from node.home import Database
+from storage.kv import MemoryStore
+from storage.schema import VOTES, encode_round
+from storage.signer import (
+    initialize_store,
+)
+from storage.votes import CERTIFICATE_VIEWS_KEPT, PRUNED_MAX
+from tests.unit.storage.builders import (
+    BusyChain,
+    make_certificate,
+    make_round,
+    make_vote,
+    no_block,
+    raises_storage_error,
+)
+from tests.world.chain import written
+from tests.world.engine import Net
+
+NONCE = bytes(range(16))
+
+
+class Node(BusyChain):
+    """A chain with shortcuts for the operations of its vote store."""
+
+    def prune(self, head: RoundNumber) -> None:
+        with written(self.store) as batch:
+            self.records.votes.prune(batch, head)
+
+    def restored(self) -> Restored:
+        """Return the consensus state that a restarted node would load."""
+        return Database(self.store, self.chain_id).votes.restore(nonce=NONCE)
+
+
+@pytest.fixture
+def node() -> Node:
+    return Node()
+
+
+def test_everything_persisted_is_restored_after_a_restart(node: Node) -> None:
+    """This covers votes, the blocks that they refer to, certificates and the proposal."""
+    assert node.restored() == Restored(node.base, nonce=NONCE)
+    step = node.extend(2)
+    notarize = make_vote(3, VoteKind.NOTARIZE, step.digest)
+    nullify = make_vote(2, VoteKind.NULLIFY)
+    finalize = make_vote(3, VoteKind.FINALIZE, step.digest)
+    notarization = make_certificate(3, step.digest, VoteKind.NOTARIZE)
+    net = Net()
+    proposal = net.proposal(net.block(3), [net.nullification(2)])
+    node.persist(Persist(votes=(nullify,)))
+    node.persist(Persist((notarize,), (step.digest,), proposal=proposal))
+    node.persist(Persist((finalize,), (step.digest,), (notarization,)))
+    restored = node.restored()
+    assert restored.votes == (nullify, notarize, finalize)
+    assert restored.certificates == (notarization,)
+    assert restored.proposals == (proposal,)
+    assert restored.blocks == (step.block.header,)
+    assert node.chain.block(step.digest) == step.block
+
+
+def test_the_finalization_of_the_head_or_of_a_later_block_is_restored(node: Node) -> None:
+    step = node.extend(1)
+    certificate = make_certificate(2, step.digest)
+    with written(node.store) as batch:
+        node.chain.add_finalized(batch, step.digest, step.block, step.outcome, certificate)
+        node.records.votes.add_certificates(batch, Store((certificate,)))
+    restored = node.restored()
+    assert (restored.finalized, restored.finalization) == (step.block.header, certificate)
+    assert restored.certificates == (certificate,)
+
+
+def test_the_sign_floor_only_rises(node: Node) -> None:
+    """Neither a lower floor, nor pruning, nor a restart lowers it."""
+    for floor, expected in (
+        (make_round(7), make_round(7)),
+        (make_round(5), make_round(7)),
+        (make_round(1, epoch=1), make_round(1, epoch=1)),
+    ):
+        node.persist(Persist(sign_floor=floor))
+        assert node.records.votes.sign_floor == expected
+        node.restart()
+        assert node.restored().sign_floor == expected
+    node.prune(make_round(900))
+    assert node.restored().sign_floor == make_round(1, epoch=1)
+
+
+def test_a_later_batch_does_not_lower_a_sign_floor_that_is_not_yet_written(node: Node) -> None:
+    """A batch may be filled before the previous batch is written."""
+    raising = node.store.batch()
+    pruning = node.store.batch()
+    node.records.votes.persist(raising, Persist(sign_floor=make_round(50)), no_block)
+    node.records.votes.prune(pruning, make_round(10))
+    node.store.write(raising)
+    node.store.write(pruning)
+    assert node.restored().sign_floor == make_round(50)
+
+
+def test_only_a_new_sign_floor_ends_the_quarantine(node: Node) -> None:
+    """Pruning, new certificates and restarts do not end it."""
+    node.store = MemoryStore()
+    initialize_store(node.store, node.chain_id, node.base, node.steps[0].outcome, rejoin=True)
+    node.restart()
+    node.prune(make_round(3))
+    node.persist(Persist(certificates=(make_certificate(4),)))
+    assert node.restored().quarantined
+    node.persist(Persist(sign_floor=make_round(9)))
+    restored = node.restored()
+    assert (restored.quarantined, restored.sign_floor) == (False, make_round(9))
+
+
+def test_pruning_is_limited_per_call_and_continues_in_the_next_call(node: Node) -> None:
+    """The first call already writes the final sign floor."""
+    head_view = PRUNED_MAX * 2 + 1
+    votes = [make_vote(view, VoteKind.NULLIFY) for view in range(1, head_view + 3)]
+    node.persist(Persist(votes=(*votes, make_vote(1, VoteKind.NULLIFY, epoch=1))))
+    remaining = []
+    for _ in range(4):
+        node.prune(make_round(head_view))
+        restored = node.restored()
+        assert restored.sign_floor == make_round(head_view)
+        remaining.append(len(restored.votes) - 3)
+    assert remaining == [PRUNED_MAX + 1, 1, 0, 0]
+
+
+def test_a_corrupt_vote_prevents_startup(node: Node) -> None:
+    node.persist(Persist(votes=(make_vote(1, VoteKind.NULLIFY),)))
+    with written(node.store) as batch:
+        batch.put(VOTES.prefix + encode_round(make_round(1), VoteKind.NULLIFY), b"\x93")
+    with raises_storage_error("store_corrupt", "vote"):
+        node.restart()
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_old_certificates_are_pruned_even_if_they_were_stored_late(
+    node: Node, *, is_restarted: bool
+) -> None:
+    kept = 10 + CERTIFICATE_VIEWS_KEPT
+    certificates = tuple(make_certificate(view) for view in (9, 10, 11, kept, kept + 1))
+    node.persist(Persist(certificates=certificates))
+    node.prune(make_round(kept))
+    assert node.restored().certificates == certificates[1:]
+    node.persist(Persist(certificates=(make_certificate(3),)))
+    if is_restarted:
+        node.restart()
+    node.prune(make_round(kept))
+    assert node.restored().certificates == certificates[1:]
