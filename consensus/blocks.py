@@ -1,8 +1,8 @@
-"""The unfinalised blocks that this node knows, and the finalised block that they grow from.
+"""The tree of unfinalized blocks, rooted at the highest finalized block.
 
-A block is judged only after its parent, so a VALID block has a VALID path down to the finalised one
-and every question about paths is a question about one block. Bodies are the driver's; here are
-headers only.
+A block is validated only after its parent. A VALID block therefore always has a path of VALID
+ancestors down to the root, and checking one block is enough to know that its whole path is valid.
+The tree holds only headers. The driver holds the block bodies.
 """
 
 from __future__ import annotations
@@ -18,120 +18,145 @@ from ledger.validators import VoteKind
 from ledger.values import Digest, Height, View
 
 FINAL_VIEWS_KEPT: Final = 1024
-"""Views of finalised blocks remembered to recognise a conflicting finalization."""
+"""Minimum number of recent finalized views remembered to detect a conflicting finalization."""
 
 UNREQUESTED_HEIGHTS_MAX: Final = 1024
-"""Blocks of a chain segment are accepted up to this far above the finalised height."""
+"""Maximum distance above the finalized height of a block that was not requested by its hash. Such
+blocks arrive as part of a chain segment."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, kw_only=True)
 class KnownBlock:
-    """One unfinalised block."""
+    """An unfinalized block and the progress of its validation."""
 
     header: Header
     parent_certificate: Certificate | None
-    payload: bytes | None
-    """Of the proposal; None if the driver has the whole block."""
-    source: PeerId | None
-    """Who offered it."""
+    """The certificate of the parent. It is None for a child of the base block, and for a block that
+    was loaded from disk."""
     seen_ms: int
-    """Monotonic time at which it became known."""
+    """The monotonic time at which this node learned of the block."""
+    payload: bytes | None = None
+    """The payload of the proposal, or None if the driver has the full block."""
+    source: PeerId | None = None
+    """The peer that sent the proposal, or None if the block did not come from a peer's proposal."""
     parent_view: View | None = None
-    """View of the parent certificate, known when that is checked; None also after a restart."""
-    is_linked: bool = False
-    """The parent certificate is checked; it was before a block came to disk."""
+    """The view of the parent certificate. It is None until that certificate has been checked, and
+    for a block that was loaded from disk."""
+    is_parent_certificate_verified: bool = False
+    """Whether the parent certificate has been verified. This holds for every block on disk."""
     verdict: Verdict | None = None
-    """None: not judged yet. INVALID and VALID are for ever."""
-    is_asked: bool = False
-    """The application is judging it."""
+    """The result of validation, or None if the block still has to be validated."""
+    is_verification_pending: bool = False
+    """Whether the application has yet to respond to a ``RequestVerification`` for the block."""
     is_durable: bool = False
-    """Its body is on disk, or will be before the next vote leaves."""
+    """Whether the full block is on disk, or will be before the next vote is sent."""
 
 
 class Gap(NamedTuple):
-    """The first block that is missing on the way down from a block to the finalised one."""
+    """A missing block on the path from a given block down to the finalized block."""
 
     block_hash: Digest
     height: Height | None
-    """None if nothing is known about it but its hash."""
+    """The height of the missing block, or None if only its hash is known."""
+
+
+class Unvalidated(NamedTuple):
+    """A known block that is not VALID, and that keeps its descendants from being validated."""
+
+    block_hash: Digest
+    block: KnownBlock
 
 
 class BlockTree:
-    """Unfinalised blocks by hash, above one finalised block."""
+    """The highest finalized block and the unfinalized blocks above it, indexed by hash.
+
+    Args:
+        final: The header of the highest finalized block.
+        final_hash: The hash of that block.
+        final_view: The view in which that block was certified, or 0 for the base block.
+        base_hash: The hash of the epoch's base block.
+    """
 
     def __init__(
         self, final: Header, final_hash: Digest, final_view: View, base_hash: Digest
     ) -> None:
         self._base_hash: Final = base_hash
         self.is_closed = is_boundary(final) and final_hash != base_hash
-        """Whether the boundary block is final: nothing is built or decided in this epoch (EP4)."""
+        """Whether this epoch's boundary block is final, so that no block can follow it (EP4)."""
         self.final = final
-        """Highest finalised block."""
+        """The header of the highest finalized block."""
         self.final_hash = final_hash
         self.final_view = final_view
-        """View in which it was certified; 0 for the base."""
-        self.final_seen_ms: int | None = None
-        """Monotonic time at which it became known; None if before the start."""
+        """The view in which the highest finalized block was certified, or 0 for the base block."""
+        self._final_seen_ms: int | None = None
+        """The ``seen_ms`` of the highest finalized block, or None if it predates this tree."""
         self._blocks: dict[Digest, KnownBlock] = {}
-        self._final_views: dict[View, Digest] = {final_view: final_hash}
+        self._final_hash_by_view: dict[View, Digest] = {final_view: final_hash}
+        """The recently finalized blocks. It is complete from ``_lowest_final_view`` upwards."""
         self._lowest_final_view = final_view
 
     def __len__(self) -> int:
         return len(self._blocks)
 
     def get(self, block_hash: Digest) -> KnownBlock | None:
-        """Return an unfinalised block."""
+        """Return an unfinalized block, or None if it is not in the tree."""
         return self._blocks.get(block_hash)
 
     def header(self, block_hash: Digest) -> Header | None:
-        """Return the header of the finalised or of an unfinalised block."""
+        """Return the header of the root or of an unfinalized block, or None if it is unknown."""
         if block_hash == self.final_hash:
             return self.final
         block = self._blocks.get(block_hash)
         return None if block is None else block.header
 
-    def is_sound(self, block_hash: Digest) -> bool:
-        """Tell whether the block is finalised or VALID, so that its whole path is."""
+    def is_valid(self, block_hash: Digest) -> bool:
+        """Return whether a block is the root or has the verdict VALID."""
+        if block_hash == self.final_hash:
+            return True
         block = self._blocks.get(block_hash)
-        is_valid = block is not None and block.verdict is Verdict.VALID
-        return is_valid or block_hash == self.final_hash
+        return block is not None and block.verdict is Verdict.VALID
 
     def seen_ms(self, block_hash: Digest) -> int | None:
-        """Return when the block became known; None if it is not or was before the start."""
+        """Return the monotonic time at which this node learned of a block, if that is recorded."""
         if block_hash == self.final_hash:
-            return self.final_seen_ms
+            return self._final_seen_ms
         block = self._blocks.get(block_hash)
         return None if block is None else block.seen_ms
 
-    def add(self, block_hash: Digest, block: KnownBlock) -> KnownBlock:
-        """Remember a block; return the one that was known before, if any."""
-        return self._blocks.setdefault(block_hash, block)
+    def add(self, block_hash: Digest, block: KnownBlock) -> None:
+        """Add a block, unless the tree already has a block with this hash."""
+        self._blocks.setdefault(block_hash, block)
 
-    def drop(self, block_hash: Digest) -> None:
-        """Forget an unfinalised block, as if it had never been heard of."""
+    def remove(self, block_hash: Digest) -> None:
+        """Remove an unfinalized block if it is in the tree."""
         self._blocks.pop(block_hash, None)
 
-    def lowest_unsound(self, block_hash: Digest) -> tuple[Digest, KnownBlock] | Gap | None:
-        """Walk down from a block that is not VALID to the block that has to be judged first.
+    def find_obstacle(self, block_hash: Digest) -> Unvalidated | Gap | None:
+        """Follow the parent links from a block that is not VALID, and find out why it is not.
 
-        Returns the block to judge next, a :class:`Gap` if a block is missing, or None if the way
-        does not lead to the finalised block: then it conflicts with it.
+        Returns:
+            :class:`Unvalidated` for the first block on the way that is INVALID or has a valid
+            parent, or a :class:`Gap` for the first missing block. None means that the path does
+            not lead to the finalized block, so the block conflicts with the finalized chain.
         """
         child: KnownBlock | None = None
         while True:
             block = self._blocks.get(block_hash)
             if block is None:
                 if child is None:
-                    return Gap(block_hash, None)
+                    return Gap(block_hash, height=None)
                 height = Height(child.header.height - 1)
-                return Gap(block_hash, height) if height > self.final.height else None
-            if block.verdict is Verdict.INVALID or self.is_sound(block.header.parent_hash):
-                return block_hash, block
-            child, block_hash = block, block.header.parent_hash
+                if height <= self.final.height:
+                    return None
+                return Gap(block_hash, height)
+            if block.verdict is Verdict.INVALID or self.is_valid(block.header.parent_hash):
+                return Unvalidated(block_hash, block)
+            child = block
+            block_hash = block.header.parent_hash
 
-    def sound_ancestor(self, block_hash: Digest) -> Digest | None:
-        """Return the highest finalised or VALID block on the way down; None if there is a gap."""
-        while not self.is_sound(block_hash):
+    def highest_valid_ancestor(self, block_hash: Digest) -> Digest | None:
+        """Return the block if it is valid, else its nearest valid ancestor, or None at a gap."""
+        while not self.is_valid(block_hash):
             block = self._blocks.get(block_hash)
             if block is None:
                 return None
@@ -139,7 +164,7 @@ class BlockTree:
         return block_hash
 
     def path(self, block_hash: Digest) -> list[Digest]:
-        """Return the hashes from above the finalised block up to a VALID block, oldest first."""
+        """Return the hashes of a VALID block and its unfinalized ancestors, lowest height first."""
         path = []
         while block_hash != self.final_hash:
             path.append(block_hash)
@@ -147,77 +172,96 @@ class BlockTree:
         return path[::-1]
 
     def finalize(self, path: list[Digest], view: View | None) -> list[Header]:
-        """Make the end of ``path`` the finalised block; return the headers of the path.
+        """Make the last block of a path the new root, and remove all blocks up to its height.
 
-        ``view`` is that of its finalization, None if only a descendant has one. Blocks that can no
-        longer be finalised are forgotten.
+        Args:
+            path: A non-empty result of :meth:`path`.
+            view: The view of the last block's finalization, or None if the block is final only
+                because a descendant has a finalization.
+
+        Returns:
+            The headers of the blocks in ``path``.
         """
         headers = []
         for block_hash in path:
             block = self._blocks[block_hash]
             headers.append(block.header)
-            self._final_views[block.header.view] = block_hash
-            self.final_seen_ms = block.seen_ms
-        self.final, self.final_hash = headers[-1], path[-1]
-        self.is_closed = is_boundary(self.final) and self.final_hash != self._base_hash
+            self._final_hash_by_view[block.header.view] = block_hash
+            self._final_seen_ms = block.seen_ms
+        self.final = headers[-1]
+        self.final_hash = path[-1]
         self.final_view = self.final.view if view is None else view
-        self._final_views[self.final_view] = self.final_hash
-        height = self.final.height
-        for block_hash in [h for h, b in self._blocks.items() if b.header.height <= height]:
-            del self._blocks[block_hash]
-        self._judge_anew()
-        if len(self._final_views) > 2 * FINAL_VIEWS_KEPT:
-            kept = sorted(self._final_views)[-FINAL_VIEWS_KEPT:]
-            self._final_views = {v: self._final_views[v] for v in kept}
-            self._lowest_final_view = kept[0]
+        self.is_closed = is_boundary(self.final) and self.final_hash != self._base_hash
+        self._final_hash_by_view[self.final_view] = self.final_hash
+
+        self._blocks = {
+            block_hash: block
+            for block_hash, block in self._blocks.items()
+            if block.header.height > self.final.height
+        }
+        self._reset_orphaned_verdicts()
+        self._prune_final_views()
         return headers
 
-    def is_final(self, certificate: Certificate) -> bool:
-        """Tell whether a certificate is of a finalised block, as far back as is remembered.
+    def _prune_final_views(self) -> None:
+        # Waiting until the history has doubled spreads the cost of sorting over many blocks.
+        if len(self._final_hash_by_view) > 2 * FINAL_VIEWS_KEPT:
+            kept_views = sorted(self._final_hash_by_view)[-FINAL_VIEWS_KEPT:]
+            self._final_hash_by_view = {view: self._final_hash_by_view[view] for view in kept_views}
+            self._lowest_final_view = kept_views[0]
 
-        A boundary block may be certified in many views, for it is repeated (EP2).
-        """
-        value = certificate.value
-        is_known = self._final_views.get(certificate.view) == value.block_hash
-        return is_known or (self.is_closed and value.block_hash == self.final_hash)
+    def certifies_final_block(self, certificate: Certificate) -> bool:
+        """Return whether a certificate is for one of the recently finalized blocks."""
+        block_hash = certificate.value.block_hash
+        if self._final_hash_by_view.get(certificate.view) == block_hash:
+            return True
+        # A boundary block can be repeated (EP2), so it may be certified in other views as well.
+        return self.is_closed and block_hash == self.final_hash
 
-    def contradicts_final(self, finalization: Certificate) -> bool:
-        """Tell whether a finalization is of a block off the chain, as far as that is decided."""
-        view = finalization.view
-        is_decided = view <= self.final_view or self.is_closed
+    def contradicts_final_chain(self, certificate: Certificate) -> bool:
+        """Return whether a certificate finalizes a block that is known not to be on the chain."""
+        is_remembered = certificate.view >= self._lowest_final_view
+        is_decided = certificate.view <= self.final_view or self.is_closed
         return (
-            finalization.kind is VoteKind.FINALIZE
-            and self._lowest_final_view <= view
+            certificate.kind is VoteKind.FINALIZE
+            and is_remembered
             and is_decided
-            and not self.is_final(finalization)
+            and not self.certifies_final_block(certificate)
         )
 
-    def accepts(self, header: Header, *, is_wanted: bool) -> bool:
-        """Tell whether a block may be kept: above the finalised one, and asked for or next."""
-        height = header.height - self.final.height
-        if is_wanted:
-            return height > 0
-        is_linked = header.parent_hash == self.final_hash or header.parent_hash in self._blocks
-        return is_linked and 0 < height <= UNREQUESTED_HEIGHTS_MAX
+    def accepts(self, header: Header, *, is_requested: bool) -> bool:
+        """Return whether a fetched block may be added to the tree.
+
+        The block must be above the finalized height. Unless it was requested by its hash, it must
+        also extend a known block and be within ``UNREQUESTED_HEIGHTS_MAX`` of the root.
+        """
+        distance = header.height - self.final.height
+        if is_requested:
+            return distance > 0
+        is_parent_known = self.header(header.parent_hash) is not None
+        return is_parent_known and 0 < distance <= UNREQUESTED_HEIGHTS_MAX
 
     def shrink(self, blocks_max: int) -> None:
-        """Drop the lowest blocks; what was judged upon them has to be judged again."""
+        """Evict the lowest blocks until at most ``blocks_max`` remain.
+
+        The descendants of an evicted block lose their VALID verdict.
+        """
         excess = len(self._blocks) - blocks_max
         if excess <= 0:
             return
         by_height = sorted(self._blocks.items(), key=lambda item: item[1].header.height)
         for block_hash, _ in by_height[:excess]:
             del self._blocks[block_hash]
-        self._judge_anew()
+        self._reset_orphaned_verdicts()
 
-    def _judge_anew(self) -> None:
-        """Take back the verdict VALID where the path is gone."""
+    def _reset_orphaned_verdicts(self) -> None:
+        """Reset the VALID verdict of every block that no longer has a valid path to the root."""
         for block in sorted(self._blocks.values(), key=lambda block: block.header.height):
-            if block.verdict is Verdict.VALID and not self.is_sound(block.header.parent_hash):
+            if block.verdict is Verdict.VALID and not self.is_valid(block.header.parent_hash):
                 block.verdict = None
 
-    def forget_not_yet(self) -> None:
-        """Let blocks that could not be judged yet be judged again."""
+    def reset_deferred_verdicts(self) -> None:
+        """Reset every NOT_YET verdict, so that those blocks are validated again."""
         for block in self._blocks.values():
             if block.verdict is Verdict.NOT_YET:
                 block.verdict = None

@@ -1,18 +1,22 @@
-"""One node's consensus over all epochs: an engine per epoch, and the way from one to the next.
+"""The replica, which runs consensus across epochs with one engine per epoch.
 
-An :class:`~consensus.engine.Engine` knows one validator set and nothing after it. A replica holds
-the engine of the present epoch, gives it what concerns it, and replaces it when the driver says
-that the boundary block is executed and durable. Messages are sorted by epoch.
+An :class:`~consensus.engine.Engine` works with a single validator set. The :class:`Replica` holds
+the engine of the current epoch, routes each message according to its epoch, and replaces the engine
+when the driver reports that the boundary block has been executed and stored.
 
-* EP5  On ``EpochOpened``: cancel the timers of the old engine, start one over the new set, tell it
-       the connected peers, whether work waits and what was held back for it (EP7).
-* EP6  A peer of an earlier epoch is a straggler: answer it with the finalization that closed that
-       epoch, which its own set can check. Certificates are not answered: they may be such answers.
-* EP7  A message of a later epoch proves nothing here, for its set is not known. If it is of the
-       next epoch, hold it back, a bounded number per peer; tell the engine that the peer is ahead.
-* EP8  A quarantine (RS2) does not end with its epoch: the engine of the next one starts in it.
+The replica implements these rules of protocol sections 8.12 and 8.13:
 
-A halted engine (HA1) is never replaced. Normative text: ``docs/protocol.md``, Epochs.
+* EP5  On ``EpochOpened``, cancel the old engine's timers and start an engine for the new validator
+       set. Pass it the connected peers, the last ``WorkChanged`` and the buffered messages.
+* EP6  Respond to a message of an earlier epoch with that epoch's *closing certificate*, which is
+       the finalization of its boundary block. The lagging peer can verify it with its own validator
+       set. Never respond to a certificate, because it may itself be such a response.
+* EP7  A message of a later epoch cannot be verified, because the validator set is not known yet.
+       Tell the engine that the peer is ahead. If the message belongs to the next epoch, also buffer
+       it, up to a limit per peer.
+* EP8  A quarantine (RS2) that has not ended continues in the next epoch.
+
+A halted engine (HA1) is never replaced.
 """
 
 from __future__ import annotations
@@ -36,7 +40,6 @@ from consensus.ports import (
     Effect,
     EngineConfig,
     EngineStatus,
-    EpochInput,
     EpochOpened,
     Input,
     PeerAhead,
@@ -54,205 +57,240 @@ from ledger.validators import Vote, VoteKind
 from ledger.values import Digest, Epoch, Height, View
 
 CLOSING_CERTIFICATES_KEPT: Final = 64
-"""Closing finalizations kept for stragglers; who is further behind follows the chain by heights."""
+"""Number of recent epochs whose closing certificates are kept in memory for lagging peers. A peer
+that is further behind fetches chain segments instead."""
 
-HELD_BACK_MAX: Final = 32
-"""Messages of the next epoch kept per peer, the newest: some views of votes, and statuses."""
+BUFFERED_MESSAGES_MAX: Final = 32
+"""Number of messages of the next epoch that are buffered per peer, not counting the proposal. It
+covers the votes and statuses of several views."""
 
-HELD_BACK_CERTIFICATES_MAX: Final = 8
-"""Certificates in a message that is kept: more than a relay or a helpful answer has. A page of them
-answers a request, and nobody asks for those of the next epoch; 32 pages would be 17 MB per peer."""
+BUFFERED_CERTIFICATES_MAX: Final = 8
+"""Maximum number of certificates in a buffered message. Only the response to ``GetCertificates``
+has more, and this node never requests certificates of the next epoch. Without this limit, the
+buffer could grow to 17 MB per peer."""
 
 
 @dataclass(slots=True)
-class _PeerEpochs:
-    """A connected peer, as far as it concerns more than one epoch."""
+class _PeerState:
+    """The state of a connected peer that outlasts a single engine."""
 
-    claim: Epoch
-    """Latest epoch of which it has sent anything."""
-    answered_ms: int | None = None
-    """Monotonic time of the last answer to it as a straggler."""
-    proposal: Proposal | None = None
-    """Of the next epoch, the newest only: proposals are large."""
-    others: deque[ConsensusMessage] = field(default_factory=lambda: deque(maxlen=HELD_BACK_MAX))
-    """Of the next epoch, in the order in which they came."""
+    claimed_epoch: Epoch
+    """The highest epoch in the peer's messages, and at least the epoch in which it connected."""
+    last_response_ms: int | None = None
+    """The monotonic time at which the peer was last sent a closing certificate."""
+    buffered_proposal: Proposal | None = None
+    """The peer's latest proposal of the next epoch. Proposals are large, so only one is kept."""
+    buffered_messages: deque[ConsensusMessage] = field(
+        default_factory=lambda: deque(maxlen=BUFFERED_MESSAGES_MAX)
+    )
+    """The peer's other messages of the next epoch, in order of arrival."""
 
-    def hold_back(self, message: ConsensusMessage) -> None:
-        """Keep a message of the next epoch, forgetting the oldest if there are too many."""
+    def buffer(self, message: ConsensusMessage) -> None:
+        """Buffer a message of the next epoch. If the buffer is full, drop its oldest message."""
         if isinstance(message, Proposal):
-            self.proposal = message
-        elif not _is_page(message):
-            self.others.append(message)
+            self.buffered_proposal = message
+        elif not _has_too_many_certificates(message):
+            self.buffered_messages.append(message)
 
-    def release(self) -> list[ConsensusMessage]:
-        """Hand out what was held back."""
-        proposals = [] if self.proposal is None else [self.proposal]
-        messages = [*proposals, *self.others]
-        self.proposal = None
-        self.others.clear()
+    def drain(self) -> list[ConsensusMessage]:
+        """Remove and return the buffered messages, starting with the proposal."""
+        messages = list(self.buffered_messages)
+        if self.buffered_proposal is not None:
+            messages.insert(0, self.buffered_proposal)
+        self.buffered_proposal = None
+        self.buffered_messages.clear()
         return messages
 
 
-def _is_page(message: ConsensusMessage) -> bool:
-    """Tell whether a message carries more certificates than anyone sends unasked."""
+def _has_too_many_certificates(message: ConsensusMessage) -> bool:
     return (
         isinstance(message, CertificateMessage)
-        and len(message.certificates) > HELD_BACK_CERTIFICATES_MAX
+        and len(message.certificates) > BUFFERED_CERTIFICATES_MAX
     )
 
 
 class Replica:
-    """State machine of one node; a driver holds exactly one."""
+    """The consensus state machine of one node, and the entry point of this package.
+
+    Args:
+        config: The configuration of the epoch to start in. This is the epoch of the executed head,
+            or the following epoch if the head is a boundary block.
+        restored: The consensus state that was loaded from disk.
+    """
 
     def __init__(self, config: EngineConfig, restored: Restored) -> None:
-        """Begin in the epoch of ``config``: of the epoch that the executed head is in or opens."""
         self._config = config
         self._engine = Engine(config, restored)
         self._nonce = restored.nonce
-        self._is_in_doubt = restored.quarantined
-        """Own votes may have been forgotten when the present engine began."""
-        self._channels: Final[dict[PeerId, _PeerEpochs]] = {}
-        self._work: WorkChanged | None = None
-        self._closings: Final[dict[Epoch, Certificate]] = {}
-        for closing in restored.closing_certificates:
-            self._keep_closing(closing)
+        self._may_have_lost_votes = restored.quarantined
+        """Whether this node's record of its votes was incomplete when the current engine began."""
+        self._peers: Final[dict[PeerId, _PeerState]] = {}
+        self._last_work_report: WorkChanged | None = None
+        self._closing_certificates: Final[dict[Epoch, Certificate]] = {}
+        for certificate in restored.closing_certificates:
+            self._add_closing_certificate(certificate)
 
     def start(self, now_ms: int) -> list[Effect]:
-        """Return the effects of a start or restart; call once, before the first :meth:`step`."""
+        """Resume from the restored state. Call this exactly once, before the first :meth:`step`.
+
+        Args:
+            now_ms: The time of a monotonic clock, in milliseconds.
+
+        Returns:
+            The effects that the driver must perform, in order.
+
+        Raises:
+            InvariantViolation: The replica has already been started.
+        """
         return self._engine.start(now_ms)
 
     def step(self, now_ms: int, event: Input) -> list[Effect]:
-        """Handle one input at monotonic time ``now_ms`` and return the effects, in order.
+        """Handle one input.
+
+        An invalid message from a peer never raises an error. It is ignored or causes ``Penalize``.
+
+        Args:
+            now_ms: The time of a monotonic clock, in milliseconds.
+            event: The input.
+
+        Returns:
+            The effects that the driver must perform, in order.
 
         Raises:
-            InvariantViolation: ``EpochOpened`` opens no later epoch or names another closing.
+            InvariantViolation: The driver has a bug. Either ``Built`` contains an invalid header,
+                or ``EpochOpened`` has an old epoch number or the wrong closing certificate.
         """
         if isinstance(event, Received):
-            return self._receive(now_ms, event)
-        if isinstance(event, WorkChanged):
-            self._work = event
-        elif isinstance(event, PeerConnected):
-            self._channels[event.peer] = _PeerEpochs(self.epoch)
-        elif isinstance(event, PeerDisconnected):
-            self._channels.pop(event.peer, None)
-        elif isinstance(event, EpochOpened):
+            return self._on_received(now_ms, event)
+        if isinstance(event, EpochOpened):
             return self._open_epoch(now_ms, event)
+        if isinstance(event, WorkChanged):
+            self._last_work_report = event
+        elif isinstance(event, PeerConnected):
+            self._peers[event.peer] = _PeerState(claimed_epoch=self.epoch)
+        elif isinstance(event, PeerDisconnected):
+            self._peers.pop(event.peer, None)
         return self._engine.step(now_ms, event)
 
     @property
     def config(self) -> EngineConfig:
-        """The present epoch: its set, the own index in it, its base."""
+        """The configuration of the current epoch."""
         return self._config
 
     @property
     def epoch(self) -> Epoch:
-        """Present epoch."""
+        """The current epoch."""
         return self._config.epoch
 
     @property
     def view(self) -> View:
-        """Present view of the present epoch."""
+        """The current view."""
         return self._engine.view
 
     @property
     def tip(self) -> Digest:
-        """Highest notarized block, or the finalised one: what the next block likely extends."""
+        """The hash of the highest notarized or finalized block, which is the likely next parent."""
         return self._engine.tip
 
     def must_retain(self, block_hash: Digest, height: Height) -> bool:
-        """Tell whether the driver must keep a block: known here, or final and not executed."""
+        """Return whether the driver must keep the body of a block that it has not executed yet."""
         return self._engine.must_retain(block_hash, height)
 
     def status(self) -> EngineStatus:
-        """Return a snapshot for operators."""
+        """Return a snapshot of the current engine for monitoring."""
         return self._engine.status()
 
-    # --- messages ---------------------------------------------------------------------------------
+    # --- Routing messages by epoch ----------------------------------------------------------------
 
     def _epoch_of(self, message: ConsensusMessage) -> Epoch:
-        """Return the epoch that a message is of; what names none is of the present one."""
+        """Return a message's epoch. A ``StatusRequest`` has none and counts as current."""
         if isinstance(message, (Vote, Proposal, Status, GetCertificates, GetProposal)):
             return message.epoch
         if isinstance(message, CertificateMessage):
             return message.certificates[0].epoch
         return self.epoch
 
-    def _receive(self, now_ms: int, event: Received) -> list[Effect]:
-        epoch, here = self._epoch_of(event.message), self.epoch
-        if epoch == here:
+    def _on_received(self, now_ms: int, event: Received) -> list[Effect]:
+        epoch = self._epoch_of(event.message)
+        if epoch == self.epoch:
             return self._engine.step(now_ms, event)
-        if epoch < here:
+        if epoch < self.epoch:
             return self._on_earlier_epoch(now_ms, event, epoch)
-        return self._look_ahead(now_ms, event, epoch)
+        return self._on_later_epoch(now_ms, event, epoch)
 
     def _on_earlier_epoch(self, now_ms: int, event: Received, epoch: Epoch) -> list[Effect]:
-        """EP6: let a peer of an earlier epoch see how that epoch ended, not too often."""
-        channel, closing = self._channels.get(event.peer), self._closings.get(epoch)
-        if channel is None or closing is None or isinstance(event.message, CertificateMessage):
+        """Send a lagging peer the closing certificate of its epoch, at a limited rate (EP6)."""
+        peer = self._peers.get(event.peer)
+        certificate = self._closing_certificates.get(epoch)
+        if peer is None or certificate is None or isinstance(event.message, CertificateMessage):
             return []
-        window_ms = self._config.timing.retry_ms // 4
-        if channel.answered_ms is not None and now_ms - channel.answered_ms < window_ms:
+        window_ms = self._config.timing.response_window_ms
+        if peer.last_response_ms is not None and now_ms - peer.last_response_ms < window_ms:
             return []
-        channel.answered_ms = now_ms
-        return [Send(event.peer, CertificateMessage((closing,)))]
+        peer.last_response_ms = now_ms
+        return [Send(event.peer, CertificateMessage((certificate,)))]
 
-    def _look_ahead(self, now_ms: int, event: Received, epoch: Epoch) -> list[Effect]:
-        """EP7: keep what the next engine may need, and take the rest for a hint only."""
-        channel = self._channels.get(event.peer)
-        if channel is None:
+    def _on_later_epoch(self, now_ms: int, event: Received, epoch: Epoch) -> list[Effect]:
+        """Buffer a message for the next epoch, and tell the engine that the peer is ahead (EP7)."""
+        peer = self._peers.get(event.peer)
+        if peer is None:
             return []
-        channel.claim = max(channel.claim, epoch)
+        peer.claimed_epoch = max(peer.claimed_epoch, epoch)
         if epoch == self.epoch + 1:
-            channel.hold_back(event.message)
+            peer.buffer(event.message)
         return self._engine.step(now_ms, PeerAhead(event.peer))
 
-    # --- epochs -----------------------------------------------------------------------------------
+    # --- Changing epochs --------------------------------------------------------------------------
 
     def _open_epoch(self, now_ms: int, event: EpochOpened) -> list[Effect]:
-        """EP5, EP8: replace the engine."""
-        config, before = event.config, self._engine.status()
-        self._check_opening(event)
-        if before.halted is not None:
+        """Replace the engine with one for the new epoch (EP5, EP8)."""
+        self._validate_epoch_opened(event)
+        old_status = self._engine.status()
+        if old_status.halted is not None:
             return []
-        effects: list[Effect] = [CancelTimer(timer) for timer in before.timers]
-        # An observer is not quarantined; if it has become a member, its doubt is as old as it is.
-        is_still_in_doubt = self._engine.quarantine is not None or (
-            self._config.me is None and self._is_in_doubt
+        effects: list[Effect] = [CancelTimer(timer) for timer in old_status.timers]
+
+        # An observer's engine has no quarantine, so an observer never learns a safe sign floor. If
+        # it may have lost votes, its quarantine begins when it becomes a validator.
+        is_quarantine_deferred = self._config.me is None and self._may_have_lost_votes
+        is_quarantine_unfinished = self._engine.quarantine is not None
+        self._may_have_lost_votes = (
+            event.restored.quarantined or is_quarantine_unfinished or is_quarantine_deferred
         )
-        self._is_in_doubt = event.restored.quarantined or is_still_in_doubt
-        self._config = config
-        restored = replace(event.restored, quarantined=self._is_in_doubt, nonce=self._nonce)
-        self._engine = Engine(config, restored)
-        self._keep_closing(event.closing_certificate)
+        restored = replace(event.restored, quarantined=self._may_have_lost_votes, nonce=self._nonce)
+        self._config = event.config
+        self._engine = Engine(event.config, restored)
+        self._add_closing_certificate(event.closing_certificate)
+
         effects += self._engine.start(now_ms)
-        inputs: list[EpochInput] = [PeerConnected(peer) for peer in self._channels]
-        if self._work is not None:
-            inputs.append(self._work)
-        for each in inputs:
-            effects += self._engine.step(now_ms, each)
-        for peer, channel in self._channels.items():
-            for message in channel.release():
-                effects += self._receive(now_ms, Received(peer, message))
-            if channel.claim > self.epoch:
-                effects += self._engine.step(now_ms, PeerAhead(peer))
+        for peer_id in self._peers:
+            effects += self._engine.step(now_ms, PeerConnected(peer_id))
+        if self._last_work_report is not None:
+            effects += self._engine.step(now_ms, self._last_work_report)
+        for peer_id, peer in self._peers.items():
+            for message in peer.drain():
+                effects += self._on_received(now_ms, Received(peer_id, message))
+            if peer.claimed_epoch > self.epoch:
+                effects += self._engine.step(now_ms, PeerAhead(peer_id))
         return effects
 
-    def _check_opening(self, event: EpochOpened) -> None:
-        config, closing = event.config, event.closing_certificate
-        opened = config.epoch
-        if opened <= self.epoch:
+    def _validate_epoch_opened(self, event: EpochOpened) -> None:
+        config = event.config
+        if config.epoch <= self.epoch:
             raise InvariantViolation(
-                "later_epoch", f"expected an epoch after {self.epoch}, received {opened}"
+                "later_epoch", f"expected an epoch after {self.epoch}, received {config.epoch}"
             )
-        base = block_hash(config.chain_id, config.base)
-        if closing.kind is not VoteKind.FINALIZE or closing.value.block_hash != base:
+        certificate = event.closing_certificate
+        base_hash = block_hash(config.chain_id, config.base)
+        if certificate.kind is not VoteKind.FINALIZE or certificate.value.block_hash != base_hash:
             raise InvariantViolation(
                 "closing_of_base",
-                f"expected a finalization of {base.hex()}, received {closing.kind.name} of "
-                f"{closing.value.block_hash.hex()}",
+                f"expected a finalization of the boundary block {base_hash.hex()}, received a "
+                f"{certificate.kind.name} certificate of {certificate.value.block_hash.hex()}",
             )
 
-    def _keep_closing(self, closing: Certificate) -> None:
-        self._closings[closing.epoch] = closing
-        if len(self._closings) > CLOSING_CERTIFICATES_KEPT:
-            del self._closings[min(self._closings)]
+    def _add_closing_certificate(self, certificate: Certificate) -> None:
+        self._closing_certificates[certificate.epoch] = certificate
+        if len(self._closing_certificates) > CLOSING_CERTIFICATES_KEPT:
+            oldest_epoch = min(self._closing_certificates)
+            del self._closing_certificates[oldest_epoch]

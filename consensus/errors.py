@@ -1,12 +1,7 @@
-"""Errors of consensus: what a peer or an operator can get wrong, each with a stable code.
+"""Errors for invalid consensus data, each with a stable code.
 
-    ConsensusError
-    ├── InvalidCertificate     not a quorum of valid signatures of the set over one statement
-    └── InvalidHeader          a block breaks a chain rule (A1-A3, V1-V5)
-
-
-All are permanent: the same bytes can never become acceptable. What may change with time is not an
-error but the verdict ``NOT_YET``.
+These errors are permanent: the same data can never become valid. A check whose result may change
+later does not raise an error, but gives the verdict ``NOT_YET``.
 """
 
 from __future__ import annotations
@@ -15,19 +10,21 @@ from typing import ClassVar
 
 
 class ConsensusError(Exception):
-    """Expected refusal of an input; ``code`` is stable and documented, the message explains."""
+    """Base class for the rejection of invalid consensus data."""
 
     code: ClassVar[str] = "consensus_error"
+    """Stable identifier of the error, used in logs and metrics."""
     permanent: ClassVar[bool] = True
+    """Whether the same data will always be rejected."""
 
 
 class InvalidCertificate(ConsensusError):
-    """The bytes do not prove that a quorum made the statement."""
+    """A certificate is malformed, lacks a quorum, or contains an invalid signature."""
 
     code = "invalid_certificate"
 
 
 class InvalidHeader(ConsensusError):
-    """A header breaks a chain rule; the message starts with the name of the rule."""
+    """A header breaks one of the rules A1-A3 or V1-V5. The message starts with the rule number."""
 
     code = "invalid_header"

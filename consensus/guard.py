@@ -1,16 +1,20 @@
-"""The signing guard: the only code that may sign a vote.
+"""The signing guard, which is the only code that signs votes, and the quarantine after data loss.
 
-Safety rests on what a validator remembers about a view: the value it voted for, and whether it gave
-the view up. :meth:`Guard.cast` consults that memory, and the engine writes each new vote to disk
-before it leaves the node. A remote signer would implement exactly this class over its own durable
-store.
+Safety depends on each validator remembering its own votes. :meth:`Guard.cast` signs a vote only if
+it is consistent with the earlier ones, and the engine writes each new vote to disk before sending
+it. The *sign floor* is the round (epoch and view) at or below which the guard signs nothing, so
+votes up to the floor no longer have to be remembered. A remote signer would implement the same
+class on top of its own durable storage.
 
-A validator that may have forgotten own votes is in :class:`Quarantine`: it follows the chain
-without voting until a *quorum* of other validators has answered its status request, each proving
-its view by a certificate of the view before. Above the highest proven view plus one it cannot have
-voted: the certificate that let it into its own last view was signed by a quorum, which shares an
-honest member with those that answered, and honest nodes never report a view lower than their own.
-Normative text: ``docs/protocol.md``, Signing guard and Restart.
+A validator that may have lost votes starts in :class:`Quarantine`. It follows the chain without
+voting until a quorum of other validators have reported their current views, each proven by a
+certificate of the preceding view. It then sets its sign floor to the highest reported view plus
+one. This is safe for the following reason. If the validator voted in view v, then a quorum had
+signed a certificate of view v - 1. That quorum shares an honest validator with the quorum that
+reported, and an honest validator never reports a lower view than it has reached. The highest
+reported view is therefore at least v - 1.
+
+See protocol sections 8.5 (signing guard) and 8.12 (restart).
 """
 
 from __future__ import annotations
@@ -18,6 +22,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from consensus.messages import VOTE_KIND_ORDER
 from ledger.validators import (
     NULL_VALUE,
     RoundNumber,
@@ -32,10 +37,23 @@ from ledger.values import Digest, Epoch, View
 
 
 class Guard:
-    """Own votes of one epoch and the permission to add to them.
+    """Records this node's votes in one epoch and decides whether it may sign another.
 
-    Invariants, for every view: at most one value over NOTARIZE and FINALIZE; never both NULLIFY and
-    FINALIZE; nothing new at or below ``floor``. A vote once made is returned again, byte for byte.
+    The guard maintains these invariants for every view:
+
+    * The NOTARIZE vote and the FINALIZE vote have the same value.
+    * There is never both a NULLIFY vote and a FINALIZE vote.
+    * No vote is signed at or below ``floor``.
+    * A vote is signed only once. Casting it again returns the same bytes.
+
+    Args:
+        chain_id: The id of the chain, which is part of the signed bytes.
+        epoch: The epoch in which the guard signs.
+        me: This node's index in the validator set, or None for an observer.
+        sign: The function that signs with the consensus key, or None for an observer.
+        floor: The sign floor that was loaded from disk.
+        votes: The votes that were loaded from disk. Votes of other validators or other epochs are
+            ignored.
     """
 
     def __init__(
@@ -52,91 +70,123 @@ class Guard:
         self._sign: Final = sign
         self.me: Final = me
         self.floor = floor
-        """Never sign at or below this round."""
+        """The sign floor. It never decreases."""
         self.is_disabled = False
-        """Sign nothing: quarantined or halted."""
+        """Whether all signing is suspended by a quarantine, a halt or the end of the epoch."""
         self._votes: dict[View, dict[VoteKind, Vote]] = {}
         for vote in votes:
-            if (vote.epoch, vote.voter) == (epoch, me):
+            if vote.epoch == epoch and vote.voter == me:
                 self._votes.setdefault(vote.view, {})[vote.kind] = vote
 
+    @property
+    def _can_sign(self) -> bool:
+        return not self.is_disabled and self.me is not None and self._sign is not None
+
     def may_vote(self, view: View) -> bool:
-        """Tell whether this node votes at all in this view."""
-        return (
-            not self.is_disabled
-            and self.me is not None
-            and self._sign is not None
-            and RoundNumber(self._epoch, view) > self.floor
-        )
+        """Return whether this node may vote in a view, leaving aside its earlier votes there."""
+        return self._can_sign and RoundNumber(self._epoch, view) > self.floor
 
     @property
     def votes_from(self) -> View | None:
-        """First view of this epoch in which this node may vote; None if it knows of none."""
-        if self.is_disabled or self.me is None or self._sign is None:
+        """The first view of this epoch in which this node may vote, or None if it cannot sign."""
+        if not self._can_sign:
             return None
-        return View(self.floor.view + 1) if self.floor.epoch == self._epoch else View(1)
+        if self.floor.epoch == self._epoch:
+            return View(self.floor.view + 1)
+        return View(1)
 
     def permits(self, kind: VoteKind, view: View, value: Value) -> bool:
-        """Tell whether a vote may be made: the whole rule of what is ever signed."""
+        """Return whether a vote may be signed. This is the complete rule of protocol section 8.5.
+
+        Args:
+            kind: The kind of the vote.
+            view: The view of the vote, in the guard's epoch.
+            value: The value of the vote, which must be ``NULL_VALUE`` for NULLIFY.
+        """
         if not self.may_vote(view):
             return False
-        mine = self._votes.get(view, {})
+        earlier = self._votes.get(view, {})
         if kind is VoteKind.NULLIFY:
-            return value == NULL_VALUE and VoteKind.FINALIZE not in mine
-        return VoteKind.NULLIFY not in mine and all(vote.value == value for vote in mine.values())
+            return value == NULL_VALUE and VoteKind.FINALIZE not in earlier
+        if VoteKind.NULLIFY in earlier:
+            return False
+        return all(vote.value == value for vote in earlier.values())
 
     def cast(self, kind: VoteKind, view: View, value: Value) -> Vote | None:
-        """Return the signed vote and remember it, or None if it is not permitted."""
+        """Sign and record a vote. The caller must persist the vote before sending it.
+
+        Args:
+            kind: The kind of the vote.
+            view: The view of the vote, in the guard's epoch.
+            value: The value of the vote, which must be ``NULL_VALUE`` for NULLIFY.
+
+        Returns:
+            The signed vote, or None if :meth:`permits` forbids it.
+        """
         if not self.permits(kind, view, value):
             return None
-        mine = self._votes.setdefault(view, {})
-        if kind not in mine:
+        votes = self._votes.setdefault(view, {})
+        if kind not in votes:
             assert self._sign is not None
             assert self.me is not None
             message = vote_signing_bytes(self._chain_id, kind, self._epoch, view, value)
-            mine[kind] = Vote(kind, self._epoch, view, value, self.me, self._sign(message))
-        return mine[kind]
+            votes[kind] = Vote(
+                kind=kind,
+                epoch=self._epoch,
+                view=view,
+                value=value,
+                voter=self.me,
+                signature=self._sign(message),
+            )
+        return votes[kind]
 
     def find_vote(self, view: View, kind: VoteKind) -> Vote | None:
-        """Return the own vote of this kind in this view."""
-        mine = self._votes.get(view)
-        return None if mine is None else mine.get(kind)
+        """Return this node's vote of the given kind in a view, or None if there is none."""
+        votes = self._votes.get(view)
+        return None if votes is None else votes.get(kind)
 
     def votes(self, view: View) -> tuple[Vote, ...]:
-        """Return the own votes in this view, by kind."""
-        mine = self._votes.get(view, {})
-        return tuple(mine[kind] for kind in sorted(mine))
+        """Return this node's votes in a view, in ``VOTE_KIND_ORDER``."""
+        votes = self._votes.get(view, {})
+        return tuple(votes[kind] for kind in VOTE_KIND_ORDER if kind in votes)
 
     @property
     def views(self) -> list[View]:
-        """Views with own votes, oldest first."""
+        """The views for which votes are recorded, in ascending order."""
         return sorted(self._votes)
 
     def raise_floor(self, floor: RoundNumber) -> None:
-        """Never sign at or below ``floor`` again."""
+        """Raise the sign floor to ``floor``, unless it is already higher."""
         self.floor = max(self.floor, floor)
 
-    def forget(self, view: View) -> None:
-        """Drop votes at or below ``view``, which the floor protects from now on (rule P5)."""
+    def prune(self, view: View) -> None:
+        """Raise the sign floor to ``view`` and delete the votes up to that view (P5)."""
         self.raise_floor(RoundNumber(self._epoch, view))
-        for old in [v for v in self._votes if v <= view]:
-            del self._votes[old]
+        obsolete_views = [voted_view for voted_view in self._votes if voted_view <= view]
+        for obsolete_view in obsolete_views:
+            del self._votes[obsolete_view]
 
 
 class Quarantine:
-    """Proven views of the validators that have answered since this start."""
+    """Collects the views that other validators report, until a safe sign floor is known (RS2)."""
 
     def __init__(self, validators: ValidatorSet, nonce: bytes) -> None:
         self._validators: Final = validators
         self.nonce: Final = nonce
-        """Repeated in answers, so that they are known to be newer than the start."""
-        self._answered = 0
+        """The nonce that a status must echo to prove that it was sent after this node started."""
+        self._reporters = 0
+        """The validators that have reported a view, as a bit mask."""
         self._highest_view = View(0)
 
     def report(self, index: int, view: View) -> View | None:
-        """Record one proven view; once a quorum has answered, return the highest unsafe view."""
-        self._answered |= 1 << index
+        """Record the proven view of the validator with this index.
+
+        Returns:
+            The highest view in which this node may have voted, or None if the validators that have
+            reported so far are not a quorum.
+        """
+        self._reporters |= 1 << index
         self._highest_view = max(self._highest_view, view)
-        if not self._validators.has_quorum(self._answered):
+        if not self._validators.has_quorum(self._reporters):
             return None
         return View(self._highest_view + 1)

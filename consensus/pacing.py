@@ -1,10 +1,18 @@
-"""When something has to happen, and how long the engine waits for it.
+"""The idle policy, which decides when the chain needs a block, and the timeout backoff.
 
-A chain without work has no views, no blocks and no timers (but a slow beacon). Work is:
-transactions or a change of the set that wait, a block that is notarized and does not become final,
-a state root that no final header carries yet, or other validators that have work. Waiting never
-decides anything that is signed into the chain: a late timer costs time, never safety. Normative
-text: ``docs/protocol.md``, Idle policy and Timers.
+An idle chain changes no views, produces no blocks and runs no timers except for the beacon. It
+becomes active for one of these reasons, which are labeled as in protocol section 8.9:
+
+(a) Transactions are waiting.
+(b) A change of the validator set is waiting.
+(c) A notarized block has not become final in time.
+(d) The latest state root is not in any finalized header. A header carries the state root of an
+    earlier height, so the last transactions need a further, empty *seal block* to publish theirs.
+
+:class:`Activity` tracks these four reasons. The engine adds the remaining ones, (e) to (g): the
+beacon, and messages which show that other validators are active.
+
+Timing affects only liveness. A timer that fires early or late never endangers safety.
 """
 
 from __future__ import annotations
@@ -18,94 +26,117 @@ from ledger.block import Header
 from ledger.values import Height, View
 
 BACKOFF_MIN: Final = 1000
-"""Factor on ``lead_ms`` and ``view_ms`` in thousandths: none."""
+"""The lowest backoff factor, in thousandths. It leaves the timeouts unchanged."""
 
 BACKOFF_MAX: Final = 8000
-"""Cap of the factor: no view waits longer than 16 s, however long a halt was."""
+"""The highest backoff factor, in thousandths. It limits the default view timeout to 16 s, so the
+chain resumes quickly even after a long outage."""
 
 JITTER_PERCENT: Final = 10
-"""Retries are spread by this much, so that nodes do not all repeat at the same moment."""
+"""Maximum deviation of a retry interval. It keeps the nodes from all retrying at the same time."""
 
 
 class Backoff:
-    """Factor by which waiting grows after own timeouts: x 1.5 each, x 0.9 per finalised block.
+    """The factor that lengthens the LEAD and VIEW timeouts after views have timed out.
 
-    A slow decay instead of a reset: on a slow network a reset would fail every second view.
+    The factor decays gradually. If one finalized block reset it, every second view would time out
+    on a slow network.
     """
 
     def __init__(self) -> None:
         self.factor = BACKOFF_MIN
-        """In thousandths."""
+        """The factor in thousandths, between ``BACKOFF_MIN`` and ``BACKOFF_MAX``."""
 
     def grow(self) -> None:
-        """Record an own timeout."""
+        """Multiply the factor by 1.5 after a timeout."""
         self.factor = min(BACKOFF_MAX, self.factor * 3 // 2)
 
     def decay(self) -> None:
-        """Record a finalised block."""
+        """Multiply the factor by 0.9 after a finalized block."""
         self.factor = max(BACKOFF_MIN, self.factor * 9 // 10)
 
     def scaled(self, period_ms: int) -> int:
-        """Return the period times the factor."""
+        """Return the period multiplied by the factor."""
         return period_ms * self.factor // BACKOFF_MIN
 
 
-def jittered(period_ms: int, who: int, attempt: int) -> int:
-    """Return the period plus or minus ten percent, by a digest of who waits and how often."""
-    span = period_ms * JITTER_PERCENT // 100
-    draw = int.from_bytes(sha256(b"%d/%d" % (who, attempt)).digest()[:8], "big")
-    return period_ms - span + draw % (2 * span + 1)
+def jittered(period_ms: int, seed: int, attempt: int) -> int:
+    """Vary a period pseudo-randomly. The variation comes from a hash, so it is deterministic.
+
+    Args:
+        period_ms: The nominal period.
+        seed: A number that differs between validators, such as the validator index.
+        attempt: The number of retries so far.
+
+    Returns:
+        A period in milliseconds within ``JITTER_PERCENT`` of the nominal period.
+    """
+    deviation_max_ms = period_ms * JITTER_PERCENT // 100
+    digest = sha256(b"%d/%d" % (seed, attempt)).digest()
+    offset_ms = int.from_bytes(digest[:8], "big") % (2 * deviation_max_ms + 1)
+    return period_ms - deviation_max_ms + offset_ms
 
 
-def _is_full(header: Header) -> bool:
-    """Tell whether a block changes the state by itself: transactions, or another validator set."""
+def _changes_state(header: Header) -> bool:
+    """Return whether a block has transactions or changes the validator set."""
     return header.transaction_count > 0 or is_boundary(header)
 
 
 class Activity:
-    """What this node knows about work; the engine adds what it sees of others in the view."""
+    """Tracks the reasons (a) to (d) for which the chain needs another block."""
 
     def __init__(self, head: Header) -> None:
-        self.pending = False
-        """(a), (b) Transactions wait, or a change of the validator set."""
-        self.abandoned = View(0)
-        """(a) Highest nullified view whose block had transactions, which now wait for another."""
-        self.unfinalized_ms: int | None = None
-        """(c) Since when a notarized block has been above the finalised one."""
+        self.has_pending_work = False
+        """Whether the application has reported transactions (a) or a validator set change (b)."""
+        self.abandoned_view = View(0)
+        """The highest nullified view whose proposal had transactions. They count as waiting (a)
+        until the finalized view reaches this view."""
+        self.unfinalized_since_ms: int | None = None
+        """The monotonic time since which a notarized block has been waiting to become final (c), or
+        None if there is no such block."""
         self.is_seal_due = False
-        """(d) The sealing block has been waited for long enough."""
-        self.sealed = head.executed_height
-        """Height whose state root is in the finalised header."""
-        # An empty head says nothing about its parent. The others know; whoever wants a seal block
-        # alone waits for it in vain. If all have just started, the beacon's block is the seal.
-        self._last_full = head.height if _is_full(head) else Height(0)
+        """Whether the SEAL timer has expired and a seal block is still needed (d)."""
+        self._sealed_height = head.executed_height
+        """The height whose state root is in the highest finalized header."""
+        # An empty head does not show whether its ancestors still need a seal block, so we assume
+        # that they do not. A node that wrongly assumed the opposite would stay active on its own.
+        # If a seal block is needed, the other validators produce it. If they have all restarted,
+        # the next beacon block serves as the seal block.
+        self._last_change_height = head.height if _changes_state(head) else Height(0)
+        """The height of the last finalized block that is known to have changed the state."""
 
     @property
     def needs_seal(self) -> bool:
-        """Whether the root of the last block that is not empty is in no finalised header yet."""
-        return self._last_full > self.sealed
+        """Whether the state root after the last state change is not in a finalized header yet."""
+        return self._last_change_height > self._sealed_height
 
-    def is_sealable(self, executed: Height) -> bool:
-        """Tell whether that block is executed here, so that a header can carry its root."""
-        return self.needs_seal and executed >= self._last_full
+    def is_sealable(self, executed_height: Height) -> bool:
+        """Return whether a seal block is needed and this node has computed the root for it."""
+        return self.needs_seal and executed_height >= self._last_change_height
 
-    def finalized(self, headers: Iterable[Header]) -> None:
-        """Record newly finalised blocks, oldest first."""
+    def on_finalized(self, headers: Iterable[Header]) -> None:
+        """Record newly finalized blocks, given in order of height."""
         for header in headers:
-            self.sealed = header.executed_height
-            if _is_full(header):
-                self._last_full = header.height
+            self._sealed_height = header.executed_height
+            if _changes_state(header):
+                self._last_change_height = header.height
         if not self.needs_seal:
             self.is_seal_due = False
 
-    def has_transactions(self, final_view: View) -> bool:
-        """Tell whether transactions wait as far as this node knows: reason (a)."""
-        return self.pending or self.abandoned > final_view
+    def has_work(self, final_view: View) -> bool:
+        """Return whether transactions (a) or a validator set change (b) are waiting."""
+        return self.has_pending_work or self.abandoned_view > final_view
 
-    def needs_block(self, final_view: View, now_ms: int, patience_ms: int) -> bool:
-        """Tell whether the view needs a block, empty if need be: reasons (c), (d)."""
-        return (
-            self.is_seal_due
-            or self.abandoned > final_view
-            or (self.unfinalized_ms is not None and now_ms - self.unfinalized_ms >= patience_ms)
+    def needs_block(self, final_view: View, now_ms: int, finality_timeout_ms: int) -> bool:
+        """Return whether the chain needs a block even if the leader has no transactions for it.
+
+        Args:
+            final_view: The view of the highest finalized block.
+            now_ms: The monotonic time.
+            finality_timeout_ms: The time that a notarized block may take to become final (c).
+        """
+        is_finality_overdue = (
+            self.unfinalized_since_ms is not None
+            and now_ms - self.unfinalized_since_ms >= finality_timeout_ms
         )
+        return self.is_seal_due or self.abandoned_view > final_view or is_finality_overdue

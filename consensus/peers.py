@@ -1,172 +1,219 @@
-"""What is known about peers: who is connected, who was heard, and who has seen which certificates.
+"""The engine's record of its connected peers.
 
-Nothing here influences safety. Certificates are relayed only to peers that have not shown that they
-know them, answers are limited so that no peer can make this node talk without end, and a leader
-that cannot be heard is not waited for.
+The engine uses this record for three optimizations, none of which affects safety:
+
+* It relays a certificate only to the peers that may not have it (RE1).
+* It limits the rate of responses to each peer (AN1).
+* It does not wait for a leader that is unreachable or has announced that it cannot vote.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import Final
 
 from consensus.messages import Certificate
 from consensus.ports import PeerId
-from ledger.validators import ValidatorSet, VoteKind, members_of
+from ledger.validators import ValidatorSet, Vote, VoteKind, members_of
 from ledger.values import View
 
 RESPONSES_MAX: Final = 16
-"""Answers to one peer within a quarter of the retry period: a page of every kind and some votes."""
-
+"""Maximum number of responses to one peer per rate-limit window. It leaves room for one response of
+every kind and for responses to several outdated votes."""
 
 NO_VIEW: Final = View(0)
-"""Below every view."""
+"""A placeholder that is lower than every real view."""
+
+
+class ResponseKind(Enum):
+    """The reason for a response. A peer gets one response per kind and view in each window."""
+
+    OUTDATED_MESSAGE = auto()
+    """The peer sent a vote or proposal for a view that has ended, and gets certificates."""
+    PEER_AHEAD = auto()
+    """The peer appears to be far ahead, and gets this node's status so that it can help."""
+    PEER_BEHIND = auto()
+    """The peer's status shows that it is behind, and it gets the certificates that it lacks."""
+    STATUS_REQUEST = auto()
+    CERTIFICATE_REQUEST = auto()
+    PROPOSAL_REQUEST = auto()
 
 
 @dataclass(slots=True)
 class _PeerState:
-    """A connected peer."""
+    """The progress that a peer has shown on its current connection."""
 
     index: int | None
-    """In the validator set; None for an observer."""
-    spoke: View = NO_VIEW
-    """Highest view of its own NOTARIZE and NULLIFY votes: it knows how the view before ended."""
-    notarized: View = NO_VIEW
-    """Highest view of whose notarization it knows."""
-    finalized: View = NO_VIEW
-    """Highest view of whose finalization it knows."""
+    """The peer's index in the validator set, or None for an observer."""
+    voted_view: View = NO_VIEW
+    """The highest view in which the peer has voted NOTARIZE or NULLIFY. The peer needs no
+    certificates of lower views."""
+    notarized_view: View = NO_VIEW
+    """The highest view whose notarization the peer is known to have."""
+    finalized_view: View = NO_VIEW
+    """The highest view whose finalization the peer is known to have."""
     votes_from: View | None = NO_VIEW
-    """First view in which it says that it may vote; None if in none."""
+    """The first view in which the peer claims that it may vote, or None if it cannot vote."""
 
 
 @dataclass(slots=True)
-class _Answers:
-    """What a peer was answered of late, over all its connections."""
+class _ResponseWindow:
+    """The recent responses to one peer. Reconnecting does not reset them."""
 
-    window_ms: int = 0
-    """Start of the present window."""
-    given: set[tuple[str, View]] = field(default_factory=set)
+    start_ms: int = 0
+    """The monotonic time at which the current window began."""
+    sent: set[tuple[ResponseKind, View]] = field(default_factory=set)
+    """The responses sent in the current window, at most ``RESPONSES_MAX``."""
 
 
 class PeerBook:
-    """Connected peers of one engine."""
+    """The connected peers of one engine. In a bit mask, bit i stands for validator i."""
 
     def __init__(self, validators: ValidatorSet, me: int | None) -> None:
         self._validators = validators
         self._me = me
+        self._own_mask = 0 if me is None else 1 << me
         self._peers: dict[PeerId, _PeerState] = {}
-        self._answers: dict[PeerId, _Answers] = {}
-        self._heard_ms: dict[int, int] = {}
+        self._response_windows: dict[PeerId, _ResponseWindow] = {}
+        self._last_seen_ms: dict[int, int] = {}
+        """The monotonic time of each validator's last message or connection, by validator index."""
 
     @property
     def all(self) -> tuple[PeerId, ...]:
-        """Connected peers in the order of their connection."""
+        """The connected peers, in the order in which they connected."""
         return tuple(self._peers)
 
     @property
     def connected(self) -> int:
-        """Connected validators, this node included, as a bit mask."""
-        mask = 0 if self._me is None else 1 << self._me
-        for peer in self._peers.values():
-            if peer.index is not None:
-                mask |= 1 << peer.index
+        """The connected validators, including this node, as a bit mask."""
+        mask = self._own_mask
+        for state in self._peers.values():
+            if state.index is not None:
+                mask |= 1 << state.index
         return mask
 
     def silent(self, view: View) -> int:
-        """Return which connected validators say that they may not vote in this view, as a mask."""
+        """Return the connected validators that claim to be unable to vote in a view, as a mask."""
         mask = 0
-        for peer in self._peers.values():
-            is_silent = peer.votes_from is None or peer.votes_from > view
-            if is_silent and peer.index is not None:
-                mask |= 1 << peer.index
+        for state in self._peers.values():
+            is_silent = state.votes_from is None or state.votes_from > view
+            if is_silent and state.index is not None:
+                mask |= 1 << state.index
         return mask
 
-    def is_awaited(self, view: View) -> bool:
-        """Tell whether a connected validator may vote only in a later view than this one."""
+    def has_waiting_validator(self, view: View) -> bool:
+        """Return whether a connected validator has to wait for a later view before it may vote."""
         return any(
-            peer.index is not None and peer.votes_from is not None and peer.votes_from > view
-            for peer in self._peers.values()
+            state.index is not None and state.votes_from is not None and state.votes_from > view
+            for state in self._peers.values()
         )
 
     def connect(self, peer: PeerId, now_ms: int) -> None:
-        """Record an open channel; what the peer had shown before may be lost to it."""
-        self._peers[peer] = _PeerState(self._validators.index_of_node(peer))
-        self.hear(peer, now_ms)
+        """Record a new connection. The peer may have restarted, so its progress is reset."""
+        self._peers[peer] = _PeerState(index=self._validators.index_of_node(peer))
+        self.record_activity(peer, now_ms)
 
     def disconnect(self, peer: PeerId) -> None:
-        """Record a closed channel."""
+        """Record that the connection to a peer has closed."""
         self._peers.pop(peer, None)
 
-    def hear(self, peer: PeerId, now_ms: int) -> None:
-        """Record a sign of life."""
+    def record_activity(self, peer: PeerId, now_ms: int) -> None:
+        """Record that a peer has connected or sent a message."""
         index = self._validators.index_of_node(peer)
         if index is not None:
-            self._heard_ms[index] = now_ms
+            self._last_seen_ms[index] = now_ms
 
-    def of_members(self, mask: int) -> tuple[PeerId, ...]:
-        """Return the connected ones of these validators, or every connected peer if none is."""
-        nodes = (PeerId(self._validators[i].node_key) for i in members_of(mask))
-        return tuple(node for node in nodes if node in self._peers) or self.all
+    def select(self, mask: int) -> tuple[PeerId, ...]:
+        """Return the connected validators in a mask, or all connected peers if there are none."""
+        candidates = (PeerId(self._validators[index].node_key) for index in members_of(mask))
+        connected = tuple(peer for peer in candidates if peer in self._peers)
+        return connected or self.all
 
-    def is_inactive(self, index: int, now_ms: int, inactive_ms: int) -> bool:
-        """Tell whether this validator cannot be heard although a quorum can."""
+    def is_unreachable(self, index: int, now_ms: int, inactive_ms: int) -> bool:
+        """Return whether a validator is disconnected or quiet while a quorum is not.
+
+        Without a reachable quorum, the fault may be in this node's own network, and no validator
+        counts as unreachable.
+
+        Args:
+            index: The validator's index.
+            now_ms: The monotonic time.
+            inactive_ms: The time without messages after which a validator counts as quiet.
+        """
         if index == self._me:
             return False
+        validator_bit = 1 << index
         connected = self.connected
-        if not connected >> index & 1:
+        if not connected & validator_bit:
             return self._validators.has_quorum(connected)
-        recent = 0 if self._me is None else 1 << self._me
-        for member, heard_ms in self._heard_ms.items():
-            if now_ms - heard_ms < inactive_ms:
-                recent |= 1 << member
-        return not recent >> index & 1 and self._validators.has_quorum(recent)
+        recently_seen = self._own_mask
+        for other, last_seen_ms in self._last_seen_ms.items():
+            if now_ms - last_seen_ms < inactive_ms:
+                recently_seen |= 1 << other
+        is_quiet = not recently_seen & validator_bit
+        return is_quiet and self._validators.has_quorum(recently_seen)
 
-    def note_vote(self, peer: PeerId, kind: VoteKind, view: View) -> None:
-        """Remember what an own vote of the peer shows: it knows how it got there."""
-        known = self._peers.get(peer)
-        if known is None:
+    def record_vote(self, peer: PeerId, vote: Vote) -> None:
+        """Record the progress that a peer shows by sending its own vote."""
+        state = self._peers.get(peer)
+        if state is None:
             return
-        if known.votes_from is None or known.votes_from > view:
-            known.votes_from = view
-        if kind is VoteKind.FINALIZE:
-            known.notarized = max(known.notarized, view)
+        if state.votes_from is None or state.votes_from > vote.view:
+            state.votes_from = vote.view
+        if vote.kind is VoteKind.FINALIZE:
+            state.notarized_view = max(state.notarized_view, vote.view)
         else:
-            known.spoke = max(known.spoke, view)
+            state.voted_view = max(state.voted_view, vote.view)
 
-    def note_silence(self, peer: PeerId, votes_from: View | None) -> None:
-        """Remember from which view on the peer says that it may vote."""
-        known = self._peers.get(peer)
-        if known is not None:
-            known.votes_from = votes_from
+    def record_votes_from(self, peer: PeerId, votes_from: View | None) -> None:
+        """Record the first view in which a peer claims that it may vote."""
+        state = self._peers.get(peer)
+        if state is not None:
+            state.votes_from = votes_from
 
-    def note_certificate(self, peer: PeerId, certificate: Certificate) -> None:
-        """Remember that the peer has shown a certificate."""
-        known = self._peers.get(peer)
-        if known is None:
+    def record_certificate(self, peer: PeerId, certificate: Certificate) -> None:
+        """Record that a peer has a certificate."""
+        state = self._peers.get(peer)
+        if state is None:
             return
         if certificate.kind is VoteKind.FINALIZE:
-            known.finalized = max(known.finalized, certificate.view)
+            state.finalized_view = max(state.finalized_view, certificate.view)
         elif certificate.kind is VoteKind.NOTARIZE:
-            known.notarized = max(known.notarized, certificate.view)
+            state.notarized_view = max(state.notarized_view, certificate.view)
 
-    def knows(self, peer: PeerId, certificate: Certificate) -> bool:
-        """Tell whether the peer has shown that it knows this certificate or does not need it."""
-        known = self._peers[peer]
-        beyond = max(known.spoke - 1, known.finalized)
+    def may_need(self, peer: PeerId, certificate: Certificate) -> bool:
+        """Return False if a connected peer has shown that it has a certificate or is past it."""
+        state = self._peers[peer]
+        completed_view = max(state.voted_view - 1, state.finalized_view)
         if certificate.kind is VoteKind.NOTARIZE:
-            beyond = max(beyond, known.notarized)
-        return beyond >= certificate.view
+            completed_view = max(completed_view, state.notarized_view)
+        return certificate.view > completed_view
 
-    def may_answer(self, peer: PeerId, what: str, view: View, now_ms: int, window_ms: int) -> bool:
-        """Use up the right to one answer of this sort to this peer within the window."""
+    def reserve_response(
+        self, peer: PeerId, kind: ResponseKind, view: View, now_ms: int, window_ms: int
+    ) -> bool:
+        """Count a response against a peer's rate limit, if the limit allows it (AN1).
+
+        Args:
+            peer: The recipient of the response.
+            kind: The reason for the response.
+            view: The view that the response concerns.
+            now_ms: The monotonic time.
+            window_ms: The length of a rate-limit window.
+
+        Returns:
+            True if the response may be sent. False if the peer is not connected, or if it has
+            already had this response or ``RESPONSES_MAX`` responses in the current window.
+        """
         if peer not in self._peers:
             return False
-        answers = self._answers.setdefault(peer, _Answers())
-        if now_ms - answers.window_ms >= window_ms:
-            answers.window_ms = now_ms
-            answers.given.clear()
-        key = (what, view)
-        if key in answers.given or len(answers.given) >= RESPONSES_MAX:
+        window = self._response_windows.setdefault(peer, _ResponseWindow())
+        if now_ms - window.start_ms >= window_ms:
+            window.start_ms = now_ms
+            window.sent.clear()
+        response = (kind, view)
+        if response in window.sent or len(window.sent) >= RESPONSES_MAX:
             return False
-        answers.given.add(key)
+        window.sent.add(response)
         return True

@@ -1,25 +1,30 @@
-"""Chain rules: whose turn it is, what a proposal may extend, and whether its header is right.
+"""Leader rotation, and the validity rules that need only headers and certificates.
 
-These are the rules that depend on certificates and headers only. What depends on transactions,
-execution results or the wall clock is judged by the application (``RequestVerification``). The
-builder of a block and its judges call the same functions.
+Leaders take turns in a fixed rotation that alternates between the two chambers (protocol section
+8.2). The order is public and predictable. That is acceptable in a permissioned network, and it lets
+an auditor confirm that every organisation gets its turns.
 
-* A1  The parent's view is lower than the proposal's and not below the finalised view.
-* A2  A notarization or finalization of the parent is held for the parent's view (or it is
-  the base).
-* A3  A nullification is held for **every** view between, whatever else is held for it.
-* V1  Version, epoch, height, view, proposer, validator set, links and sizes are what they
-  must be; the block names the certificate of its parent.
-* V2  Time grows strictly. (The comparison with the clock is the application's: NOT_YET.)
-* V3  ``parent.executed_height <= executed_height <= parent.height``. (Roots are the application's.)
-* V4  A block more than :data:`EXECUTION_LAG_MAX` above the executed height is empty.
-* V5  A header that names another validator set makes a *boundary block*: it has no transactions,
-  and no block is built on it in its epoch (EP1). (Which set is named is the application's.)
+The leader and the voters apply the same validity rules (protocol section 8.7). The ancestry rules
+decide which block a proposal may extend:
 
-Leaders take turns in a fixed rotation that alternates between the chambers. The order is public and
-predictable, which is acceptable on an allow-listed network and lets anyone audit that every
-organisation gets its turns. Normative text: ``docs/protocol.md``, Leader and Validity of
-a proposal.
+* A1  The parent's view is below the proposal's view, and not below the finalized view.
+* A2  The parent is the finalized block, or has a notarization or finalization in its view.
+* A3  **Every** view between the parent's view and the proposal's view has a nullification. Other
+  certificates of those views do not matter.
+
+The header rules compare a header with its parent:
+
+* V1  The version, epoch, height, proposer, validator set, hash links and sizes are correct, and the
+  header commits to a certificate of its parent.
+* V2  The timestamp is later than the parent's.
+* V3  ``parent.executed_height <= executed_height <= parent.height``.
+* V4  A block more than :data:`EXECUTION_LAG_MAX` above its ``executed_height`` is empty.
+* V5  A header that names the next validator set belongs to a *boundary block*. Such a block has no
+  transactions, and no child in its own epoch (EP1).
+
+The application checks the rest when it receives ``RequestVerification``: the timestamp against the
+clock (V2), the state and history roots (V3), the choice of the next validator set (V5) and the
+transactions (V6).
 """
 
 from __future__ import annotations
@@ -37,19 +42,33 @@ from ledger.block import BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX, HEADER_VERSION
 from ledger.validators import Chamber, ValidatorSet, Value, VoteKind, members_of
 from ledger.values import ZERO_DIGEST, Digest, Epoch, View
 
+EXECUTION_LAG_MAX: Final = 8
+"""Maximum number of heights by which a block with transactions may be ahead of execution. The limit
+applies back-pressure when execution is slower than consensus."""
+
 
 def leader_order(chain_id: Digest, epoch: Epoch, validators: ValidatorSet) -> tuple[int, ...]:
-    """Return the order of turns: chambers interleaved, rotated by a digest of chain and epoch.
+    """Return the leader rotation of an epoch (protocol section 8.2).
 
-    The leader of a view is ``order[view % n]``.
+    The two chambers are interleaved, and the result is rotated by a hash of the chain id and the
+    epoch, so that different epochs start with different leaders.
+
+    Args:
+        chain_id: The id of the chain.
+        epoch: The number of the epoch.
+        validators: The validator set of the epoch.
+
+    Returns:
+        Every validator index exactly once, in the order that :func:`leader` expects.
     """
-    government, commercial = (list(members_of(validators.chamber_mask(c))) for c in Chamber)
+    government = members_of(validators.chamber_mask(Chamber.GOVERNMENT))
+    commercial = members_of(validators.chamber_mask(Chamber.COMMERCIAL))
     interleaved = [
         index for pair in zip_longest(government, commercial) for index in pair if index is not None
     ]
     digest = sha256(chain_id + pack(">Q", epoch)).digest()
-    turn = int.from_bytes(digest, "big") % validators.size
-    return tuple(interleaved[turn:] + interleaved[:turn])
+    offset = int.from_bytes(digest, "big") % validators.size
+    return tuple(interleaved[offset:] + interleaved[:offset])
 
 
 def leader(order: tuple[int, ...], view: View) -> int:
@@ -57,39 +76,41 @@ def leader(order: tuple[int, ...], view: View) -> int:
     return order[view % len(order)]
 
 
-EXECUTION_LAG_MAX: Final = 8
-"""Blocks with transactions may run ahead of execution by this many heights (back-pressure)."""
-
-
 @dataclass(frozen=True, slots=True)
 class EpochRules:
-    """What all headers of an epoch have in common."""
+    """The parameters against which all headers of an epoch are validated."""
 
     epoch: Epoch
     validators: ValidatorSet
     order: tuple[int, ...]
-    """Of turns, see :func:`leader_order`."""
+    """The leader rotation, as returned by :func:`leader_order`."""
     base_hash: Digest
-    """Of the block that opened the epoch."""
+    """The hash of the base block: genesis, or the boundary block of the previous epoch."""
 
 
 def validate_header(header: Header, parent: Header, parent_hash: Digest, rules: EpochRules) -> None:
-    """Check a header against its parent's: V1 to V5 as far as headers tell.
+    """Apply the parts of V1-V5 that need only a header and its parent.
+
+    Args:
+        header: The header to validate.
+        parent: The header of its parent, which must already be valid.
+        parent_hash: The block hash of ``parent``.
+        rules: The parameters of the epoch.
 
     Raises:
-        InvalidHeader: naming the first rule that is broken.
+        InvalidHeader: A rule is broken. The message names the first such rule.
     """
-    for rule, field, received, expected in (
-        ("V1", "version", header.version, HEADER_VERSION),
-        ("V1", "epoch", header.epoch, rules.epoch),
-        ("V1", "height", header.height, parent.height + 1),
-        ("V1", "parent_hash", header.parent_hash, parent_hash),
-        ("V1", "proposer", header.proposer, leader(rules.order, header.view)),
-        ("V1", "validator_set_hash", header.validator_set_hash, rules.validators.hash),
-        ("V1", "previous_boundary_hash", header.previous_boundary_hash, rules.base_hash),
+    for field, received, expected in (
+        ("version", header.version, HEADER_VERSION),
+        ("epoch", header.epoch, rules.epoch),
+        ("height", header.height, parent.height + 1),
+        ("parent_hash", header.parent_hash, parent_hash),
+        ("proposer", header.proposer, leader(rules.order, header.view)),
+        ("validator_set_hash", header.validator_set_hash, rules.validators.hash),
+        ("previous_boundary_hash", header.previous_boundary_hash, rules.base_hash),
     ):
         if received != expected:
-            raise InvalidHeader(f"{rule}: expected {field} {expected!r}, received {received!r}")
+            raise InvalidHeader(f"V1: expected {field} {expected!r}, received {received!r}")
     for rule, field, value, low, high in (
         ("V1", "transaction_count", header.transaction_count, 0, BLOCK_TRANSACTIONS_MAX),
         ("V1", "body_bytes", header.body_bytes, 0, BLOCK_BYTES_MAX),
@@ -101,56 +122,81 @@ def validate_header(header: Header, parent: Header, parent_hash: Digest, rules: 
         raise InvalidHeader(
             f"V2: expected a time after {parent.time_ms}, received {header.time_ms}"
         )
-    if header.transaction_count and header.height - header.executed_height > EXECUTION_LAG_MAX:
+    execution_lag = header.height - header.executed_height
+    if header.transaction_count and execution_lag > EXECUTION_LAG_MAX:
         raise InvalidHeader(
-            f"V4: expected an empty block {header.height - header.executed_height} heights above "
-            f"execution, received {header.transaction_count} transactions"
+            f"V4: a block that is {execution_lag} heights ahead of execution must be empty, "
+            f"but it has {header.transaction_count} transactions"
         )
     if is_boundary(parent) and parent_hash != rules.base_hash:
-        raise InvalidHeader(f"V5: expected no block on the boundary block {parent_hash.hex()}")
+        raise InvalidHeader(
+            f"V5: the boundary block {parent_hash.hex()} cannot have a child in its own epoch"
+        )
     if is_boundary(header) and (header.transaction_count or header.body_bytes):
         raise InvalidHeader(
-            f"V5: expected an empty boundary block, received {header.body_bytes} bytes"
+            f"V5: a boundary block must be empty, but it has {header.transaction_count} "
+            f"transactions and {header.body_bytes} body bytes"
         )
 
 
 def is_boundary(header: Header) -> bool:
-    """Tell whether a block names the validator set of the next epoch, and so ends its own (V5)."""
+    """Return whether a block names the next validator set and therefore ends its epoch (V5)."""
     return header.next_validator_set_hash != ZERO_DIGEST
 
 
 def value_matches_block(header: Header, parent_view: View | None, view: View, value: Value) -> bool:
-    """Tell whether a value describes a block truly in a view: as new, or repeated (EP2).
+    """Return whether the views in a vote or certificate are consistent with its block.
 
-    ``parent_view`` is the view of the block's own parent certificate, None if that is not known.
+    In the block's own view, ``value.parent_view`` must be the view of the block's parent
+    certificate. In a later view, the block must be a repeated boundary block (EP2), and
+    ``value.parent_view`` is an earlier view in which that block was certified.
+
+    Args:
+        header: The header of the block. The caller compares its hash with ``value.block_hash``.
+        parent_view: The view of the block's parent certificate, or None to skip that comparison.
+        view: The view of the vote or certificate.
+        value: The value of the vote or certificate.
     """
     if view == header.view:
-        return parent_view in (None, value.parent_view)
+        return parent_view is None or parent_view == value.parent_view
     return is_boundary(header) and header.view <= value.parent_view < view
 
 
 def validate_parent_certificate(
     header: Header, certificate: Certificate | None, rules: EpochRules
 ) -> View:
-    """Check that the block names this certificate of its parent; return the parent's view.
+    """Check that a header commits to this certificate, and that it certifies the parent (V1).
 
-    The certificate's signatures are the caller's business (V1).
+    The caller must verify the certificate's signatures.
+
+    Args:
+        header: The header of the child block.
+        certificate: The parent certificate. It must be None exactly if the parent is the base.
+        rules: The parameters of the epoch.
+
+    Returns:
+        The view in which the parent was certified, or 0 if the parent is the base block.
 
     Raises:
-        InvalidHeader: the certificate is missing, not wanted, of another block or not the named
-        one.
+        InvalidHeader: The certificate is missing or unexpected, does not match the header's hash
+            of it, or does not certify the parent in an earlier view.
     """
     if certificate_hash(certificate) != header.parent_certificate_hash:
-        raise InvalidHeader("V1: the parent certificate is not the one that the header names")
+        raise InvalidHeader("V1: the parent certificate does not match parent_certificate_hash")
+    is_child_of_base = header.parent_hash == rules.base_hash
     if certificate is None:
-        if header.parent_hash != rules.base_hash:
+        if not is_child_of_base:
             raise InvalidHeader("V1: expected a certificate of the parent, received none")
         return View(0)
     if certificate.kind is VoteKind.NULLIFY or certificate.value.block_hash != header.parent_hash:
-        raise InvalidHeader("V1: the parent certificate is not of the parent")
-    if header.parent_hash == rules.base_hash or certificate.view >= header.view:
         raise InvalidHeader(
-            f"V1: expected a parent certificate below view {header.view} and none for the base, "
+            f"V1: the parent certificate does not certify the parent {header.parent_hash.hex()}"
+        )
+    if is_child_of_base:
+        raise InvalidHeader("V1: a child of the base block must not have a parent certificate")
+    if certificate.view >= header.view:
+        raise InvalidHeader(
+            f"V1: expected a parent certificate below view {header.view}, "
             f"received view {certificate.view}"
         )
     return certificate.view
@@ -164,41 +210,57 @@ def missing_ancestry(
     final_hash: Digest,
     rounds: Rounds,
 ) -> list[View]:
-    """Return the views whose certificates A1 to A3 still need; empty if the rules hold.
+    """Apply the ancestry rules A1-A3 to a proposal, and list the certificates that are missing.
 
-    The lowest of them, no more than are asked for at once: a node may be a million views behind.
+    Args:
+        view: The view of the proposal.
+        parent_view: The view in which the proposal claims that its parent was certified.
+        parent_hash: The hash of the parent, or of the block itself in a repeated proposal (EP3).
+        final_view: The view of the highest finalized block.
+        final_hash: The hash of the highest finalized block.
+        rounds: The certificates that this node has.
+
+    Returns:
+        The views whose certificates are missing, in ascending order. The list is empty if the
+        rules hold. A node may be millions of views behind, so only the lowest ``SKIPS_MAX``
+        missing nullifications are listed.
 
     Raises:
-        InvalidHeader: a rule is broken whatever certificates may still come.
+        InvalidHeader: A rule is broken, and no further certificate could change that.
     """
     if not final_view <= parent_view < view:
         raise InvalidHeader(
             f"A1: expected a parent view from {final_view} to {view - 1}, received {parent_view}"
         )
-    missing = []
+
     if parent_view == final_view:
-        certified: Digest | None = final_hash
+        certified_hash: Digest | None = final_hash
     else:
-        certificate = rounds[parent_view].certified
-        certified = None if certificate is None else certificate.value.block_hash
-    if certified is None:
+        certificate = rounds[parent_view].block_certificate
+        certified_hash = None if certificate is None else certificate.value.block_hash
+    missing = []
+    if certified_hash is None:
         missing.append(parent_view)
-    elif certified != parent_hash:
-        raise InvalidHeader(f"A2: another block is certified in view {parent_view}")
-    between = range(parent_view + 1, view)
-    missing.extend(islice((View(v) for v in between if not rounds[v].is_skipped), SKIPS_MAX))
+    elif certified_hash != parent_hash:
+        raise InvalidHeader(f"A2: a block other than the parent is certified in view {parent_view}")
+
+    skipped_views = range(parent_view + 1, view)
+    not_nullified = (View(skipped) for skipped in skipped_views if not rounds[skipped].is_nullified)
+    missing.extend(islice(not_nullified, SKIPS_MAX))
     return missing
 
 
 def is_repeated(proposal: Proposal) -> bool:
-    """Tell whether a proposal claims to repeat a block of an earlier view (EP2)."""
+    """Return whether a proposal offers a block from an earlier view again (EP2)."""
     return proposal.header.view < proposal.view
 
 
-def names_its_certificate(proposal: Proposal) -> bool:
-    """Tell whether the certificate is the one the header names, or of the block that is repeated.
+def has_matching_certificate(proposal: Proposal) -> bool:
+    """Return whether ``proposal.parent_certificate`` matches the signed part of the proposal.
 
-    Neither is signed by the leader as such: who passes a proposal on could change it.
+    The leader's signature does not cover this field, so a peer that forwards the proposal could
+    replace it. In a new proposal, it must match the hash in the header. In a repeated proposal, it
+    must certify the repeated block in ``value.parent_view``.
     """
     certificate = proposal.parent_certificate
     if not is_repeated(proposal):

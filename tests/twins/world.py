@@ -146,7 +146,7 @@ Delivery = tuple[Instance, Input]
 class Twin(engine_module.Engine):
     """Goes on when it sees votes of the other: a traitor does not stop."""
 
-    def is_forgotten(self, certificate: Certificate) -> bool:
+    def contains_unknown_own_vote(self, certificate: Certificate) -> bool:
         return False
 
 

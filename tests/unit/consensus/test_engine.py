@@ -10,7 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.catchup import FETCH_BY_HASH_MAX
-from consensus.epochs import CLOSING_CERTIFICATES_KEPT, HELD_BACK_CERTIFICATES_MAX, HELD_BACK_MAX
+from consensus.epochs import (
+    BUFFERED_CERTIFICATES_MAX,
+    BUFFERED_MESSAGES_MAX,
+    CLOSING_CERTIFICATES_KEPT,
+)
 from consensus.messages import (
     SKIPS_MAX,
     Certificate,
@@ -431,7 +435,7 @@ def test_what_is_held_back_is_bounded(change: Change) -> None:
         vote = change.after.vote(VoteKind.NULLIFY, 0, view)
         node.feed(Received(peer, vote))
         node.feed(Received(peer, change.after.proposal(change.after.block(view))))
-    assert sum(vote.kind is NULLIFY for vote in node.in_memory(Vote)) == HELD_BACK_MAX
+    assert sum(vote.kind is NULLIFY for vote in node.in_memory(Vote)) == BUFFERED_MESSAGES_MAX
     assert [proposal.view for proposal in node.in_memory(Proposal)] == [299]
     node.feed(PeerDisconnected(peer))
     assert (node.in_memory(Vote), node.in_memory(Proposal)) == ([], [])
@@ -449,7 +453,7 @@ def test_pages_are_not_held_back_and_the_rest_is_given_out_once(change: Change) 
     """A page is half a megabyte, and would be checked all at once when the epoch opens."""
     node, peer = change.node, change.peer
     skip = change.after.nullification(1)
-    for count in (HELD_BACK_CERTIFICATES_MAX, HELD_BACK_CERTIFICATES_MAX + 1):
+    for count in (BUFFERED_CERTIFICATES_MAX, BUFFERED_CERTIFICATES_MAX + 1):
         node.feed(Received(peer, CertificateMessage((skip,) * count)))
     assert len(node.in_memory(CertificateMessage)) == 1
     change.finish()

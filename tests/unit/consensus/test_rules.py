@@ -158,7 +158,9 @@ def test_every_view_between_is_nullified() -> None:
 
 
 def known(block: Block, verdict: Verdict | None = None) -> KnownBlock:
-    return KnownBlock(block.header, block.parent_certificate, None, None, 0, verdict=verdict)
+    return KnownBlock(
+        header=block.header, parent_certificate=block.parent_certificate, seen_ms=0, verdict=verdict
+    )
 
 
 def tree(*valid: Block) -> BlockTree:
@@ -174,8 +176,8 @@ def test_shrinking_leaves_no_valid_block_without_its_path() -> None:
     found = tree(*CHAIN)
     found.shrink(4)
     assert len(found) == 4
-    assert not any(found.is_sound(b.hash) for b in CHAIN)
-    assert found.lowest_unsound(CHAIN[5].hash) == Gap(CHAIN[1].hash, CHAIN[1].header.height)
+    assert not any(found.is_valid(b.hash) for b in CHAIN)
+    assert found.find_obstacle(CHAIN[5].hash) == Gap(CHAIN[1].hash, CHAIN[1].header.height)
     found.shrink(4)
     assert len(found) == 4
 
@@ -186,8 +188,8 @@ def test_a_fork_that_lost_is_not_valid_any_more() -> None:
     child = NET.block(3, lost)
     found = tree(*CHAIN[:2], NET.block(1, time_ms=9_999), lost, child)
     found.finalize([b.hash for b in CHAIN[:2]], View(2))
-    assert not found.is_sound(child.hash)
-    assert found.lowest_unsound(child.hash) is None
+    assert not found.is_valid(child.hash)
+    assert found.find_obstacle(child.hash) is None
 
 
 # --- Who leads ------------------------------------------------------------------------------------

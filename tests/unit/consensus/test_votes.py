@@ -81,7 +81,7 @@ def test_forgotten_votes_leave_a_floor_behind() -> None:
     """P5: records may go only where the floor protects instead."""
     guard = make_guard()
     guard.cast(VoteKind.NOTARIZE, View(3), A)
-    guard.forget(View(3))
+    guard.prune(View(3))
     assert guard.votes(View(3)) == ()
     assert guard.cast(VoteKind.NOTARIZE, View(3), B) is None
 
