@@ -1,4 +1,4 @@
-"""Texts name what there is: commands, options, routes, metrics, files, constants and decisions."""
+"""The commands, routes, metrics, files, constants and settings that documents name all exist."""
 
 from __future__ import annotations
 
@@ -49,8 +49,9 @@ def _commands(command: click.Command, name: str) -> Iterator[tuple[str, frozense
 COMMANDS = dict(_commands(cli, "mbi"))
 
 
-def test_guide_names_routes_that_there_are() -> None:
-    named = re.findall(r"`(GET|POST) (/[^`?]*)", (DOCS / "operating.md").read_text())
+@pytest.mark.parametrize("page", PAGES, ids=_name)
+def test_methods_of_routes_in_documents_exist(page: Path) -> None:
+    named = re.findall(r"`(GET|POST) (/[^`?]*)", page.read_text())
     assert {*named} <= {(route.method, route.path) for route in ROUTES}
 
 
@@ -85,7 +86,7 @@ def test_metrics_in_documents_exist(page: Path) -> None:
     assert set(named) <= exposed
 
 
-def test_files_and_decisions_that_texts_name_exist() -> None:
+def test_files_and_decision_records_named_in_documents_and_code_exist() -> None:
     folders = "|".join((*FOLDERS, "clients", "docs", "native", "tests"))
     path = re.compile(rf"(?<![\w/.-])(?:{folders})/[\w./-]*\w\.(?:py|md|rs|js|ya?ml)\b")
     decisions = {int(file.name[:4]) for file in (DOCS / "adr").glob("0*.md")}
@@ -110,7 +111,7 @@ def test_tasks_in_documents_exist(page: Path) -> None:
     assert set(re.findall(r"(?:`|^    )make ([a-z-]+)", page.read_text(), re.MULTILINE)) <= {*tasks}
 
 
-def test_guide_lists_every_setting_and_no_other() -> None:
+def test_operating_guide_lists_exactly_the_settings_that_exist() -> None:
     rows = re.findall(r"^\| (`\w+\.\w+`.*?) \|", (DOCS / "operating.md").read_text(), re.MULTILINE)
     sections = ((name, type(getattr(NodeConfig(), name))) for name in NodeConfig.__struct_fields__)
     settings = {f"{name}.{key}" for name, kind in sections for key in kind.__struct_fields__}

@@ -1,9 +1,9 @@
 """``docs/guide`` as its reader goes through it: every command, page after page, on one network.
 
-In a block ``sh`` each line is a command that succeeds, unless it ends with ``# refused: CODE``. A
+Each line of an ``sh`` block must succeed, unless it ends with ``# fails with: CODE``. A
 word in capitals stands for the id that was printed last. The lines of the block ``text`` below it
 must be in what the commands print, in this order; spaces do not count. The guide ends in
-``docs/operating.md``, whose blocks of other kinds need other networks, and have their own tests.
+``docs/api.md``.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tests.cluster.cluster import Cluster
 from tests.unit.mbi.commands import mbi, mbi_json
 
 DOCS: Final = Path("docs").resolve()
-PAGES: Final = [*sorted(DOCS.glob("guide/[1-9]-*.md")), DOCS / "operating.md"]
+PAGES: Final = [*sorted(DOCS.glob("guide/[1-9]-*.md")), DOCS / "api.md"]
 PRINTED: Final = {
     "ADDRESS": re.compile(r"mbi1\w{38}"),
     "SETTLEMENT": re.compile(r"settlement ([0-9a-f]{64})"),
@@ -58,7 +58,7 @@ def test_the_page_is_true(page: Path) -> None:
             continue
         shown = ""
         for line in content.replace("\\\n", "").splitlines():
-            command, _, refused = line.partition("  # refused: ")
+            command, _, refused = line.partition("  # fails with: ")
             for word, pattern in PRINTED.items():
                 if word in command:
                     command = command.replace(word, pattern.findall(printed)[-1])

@@ -24,7 +24,7 @@ PORT: Final = "26101"
 def blocks() -> list[str]:
     """Return the blocks of commands of the section, and of the page that goes on from it."""
     text = (ROOT / "README.md").read_text()
-    section = text[text.index("## In containers") : text.index("## How fast")]
+    section = text[text.index("## Docker Compose") : text.index("## Benchmark")]
     return re.findall(
         r"```(?:ba)?sh\n(.*?)```", section + (ROOT / "docs/operating.md").read_text(), re.DOTALL
     )

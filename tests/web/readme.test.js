@@ -14,7 +14,7 @@ execSync(`git clone --quiet ../.. '${clone}'`);
 const port = Number(new URL(nodes[0].http).port) + 99;
 const moved = (text) => text.replace(/\b26\d{3}\b/g, (found) => found - 26100 + port);
 const readme = moved(readFileSync(join(clone, "README.md"), "utf8"));
-const section = readme.split("\n## ").find((one) => one.startsWith("Start"));
+const section = readme.split("\n## ").find((one) => one.startsWith("Your first payment"));
 const [first, overHttp, second] = [...section.matchAll(/```sh\n(.*?)\n```/gs)].map(([, block]) => block);
 const env = { ...process.env, MAKEFLAGS: "", VENV: ".venv", ARGS: `--port ${port}`, MBI_NODE: moved("http://127.0.0.1:26101") };
 
