@@ -23,17 +23,18 @@ from ledger.transaction import Receipt
 from ledger.validators import Vote
 from ledger.values import Digest, Height
 from storage.errors import StoreCorrupt
-from storage.index import TopicIndex, first_height, put_parts
+from storage.index import TopicIndex, first_height_in_memory
 from storage.kv import prefix_end
+from storage.relations import put_relations
 from storage.schema import (
     BLOCK_HEIGHT_PREFIX,
     BLOCKS,
     CERTIFICATES,
+    ENCODED_INDEXES,
     EVIDENCE,
     EXECUTED,
     HEAD_KEY,
     HISTORY_PAGE_PREFIX,
-    INDEX,
     RECEIPTS,
     SCHEDULES,
     STATE,
@@ -312,7 +313,7 @@ class ChainStore:
             CERTIFICATES.put(batch, height_key, certificate)
         RECEIPTS.put(batch, height_key, outcome.receipts)
         put = batch.put
-        for receipt, index in zip(outcome.receipts, INDEX, strict=False):
+        for receipt, index in zip(outcome.receipts, ENCODED_INDEXES, strict=False):
             put(TRANSACTION_PREFIX + receipt.transaction_id, height_key + index)
         topics = self._load_topic_index()
         topics.add(height, block.transactions, outcome.receipts)
@@ -333,7 +334,7 @@ class ChainStore:
         """Return the topic index. The first call rebuilds its in-memory part from recent blocks."""
         if self._topic_index is None:
             head = self.head().height
-            first = first_height(head)
+            first = first_height_in_memory(head)
             index = TopicIndex(self._store, first)
             for height, block in enumerate(self.blocks(first, head), first):
                 index.add(Height(height), block.transactions, self.receipts(height))
@@ -423,7 +424,7 @@ def put_state(batch: Batch, outcome: BlockOutcome) -> None:
         put(prefix + key, encode(record))
     for key, page in outcome.history_writes:
         put(HISTORY_PAGE_PREFIX + key, page)
-    put_parts(batch, outcome)
+    put_relations(batch, outcome)
 
 
 def _decode_block_key(key: bytes) -> tuple[Height, Digest]:

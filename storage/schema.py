@@ -198,7 +198,7 @@ class Topic(bytes):
     @classmethod
     def account(cls, address: Address) -> Topic:
         """Return the topic of an account."""
-        return cls(ACCOUNT_TOPIC + address)
+        return cls(ACCOUNT_TOPIC_PREFIX + address)
 
     @classmethod
     def object(cls, name: str) -> Topic:
@@ -233,10 +233,10 @@ BLOCK_HEIGHT_PREFIX: Final = b"n"
 TRANSACTION_PREFIX: Final = b"t"
 TOPIC_PREFIX: Final = b"x"
 RELATION_PREFIX: Final = b"a"
-ACCOUNT_TOPIC: Final = TOPIC_PREFIX + bytes((_TopicKind.ACCOUNT, ADDRESS_BYTES))
+ACCOUNT_TOPIC_PREFIX: Final = TOPIC_PREFIX + bytes((_TopicKind.ACCOUNT, ADDRESS_BYTES))
 HISTORY_PAGE_PREFIX: Final = b"p"
 
-INDEX: Final = tuple(index.to_bytes(2, "big") for index in range(BLOCK_TRANSACTIONS_MAX))
+ENCODED_INDEXES: Final = tuple(index.to_bytes(2, "big") for index in range(BLOCK_TRANSACTIONS_MAX))
 """The 2-byte encoding of each position in a block. A lookup is four times as fast as encoding."""
 
 _HEIGHT = BinaryLayout(">Q")

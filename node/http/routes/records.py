@@ -56,7 +56,7 @@ from node.http.routing import (
     read_position,
 )
 from node.node import Node
-from storage.index import related_ids
+from storage.relations import related_ids
 from storage.schema import TRANSACTION_PREFIX, Location, Topic
 
 LOOKED_AT_MAX: Final = 1000

@@ -19,7 +19,7 @@ from storage.errors import StoreCorrupt, WriteError
 from storage.kv import KeyValueStore, MemoryStore
 from storage.leveldb import LevelDBStore
 from storage.schema import (
-    ACCOUNT_TOPIC,
+    ACCOUNT_TOPIC_PREFIX,
     BLOCK_HEIGHT_PREFIX,
     BLOCKS,
     IDENTITY_KEY,
@@ -252,7 +252,7 @@ def test_a_span_is_on_disk_by_the_end_of_the_next_span() -> None:
             expected = sum(first <= height < first + SPAN_HEIGHTS for height in heights)
             assert on_disk.get(topic + first.to_bytes(8, "big"), 0) == expected
     assert max(key[-8:] for key in on_disk) == SPAN_HEIGHTS.to_bytes(8, "big")
-    assert any(key.startswith(ACCOUNT_TOPIC) for key in on_disk)
+    assert any(key.startswith(ACCOUNT_TOPIC_PREFIX) for key in on_disk)
 
 
 # --- Crashes and power failures -------------------------------------------------------------------

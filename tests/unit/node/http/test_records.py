@@ -10,7 +10,7 @@ from ledger.values import format_address
 from mbi.wallet import operation
 from node.clock import now_ms
 from node.http.routes import records
-from storage.index import related_ids
+from storage.relations import related_ids
 from storage.schema import Topic
 from tests.unit.node.http.conftest import Served
 

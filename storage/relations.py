@@ -1,0 +1,71 @@
+"""Secondary indexes for two queries that the order of the state's keys cannot serve.
+
+* The holders of an asset: the asset's topic is related to each holder's address. An account stays
+  in this index when its balance falls to zero. Only a new holding causes a write, so a payment
+  between existing holders adds no cost.
+* The settlements that currently lock funds of an account: the account's topic is related to each
+  settlement's id.
+
+A relation is stored as a key with an empty value.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ledger.instruments.settlements import Delivered, Locked
+from ledger.records import HOLDING_ASSET_OFFSET, Holding
+from storage.kv import prefix_end
+from storage.schema import RELATION_PREFIX, Topic
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from ledger.execution import BlockOutcome
+    from storage.kv import Batch, KeyValueStore
+
+
+def put_relations(batch: Batch, outcome: BlockOutcome) -> None:
+    """Add to a batch the relations that an executed block creates or removes."""
+    for key in outcome.new_keys:
+        if key.startswith(Holding.prefix):
+            holder = key[len(Holding.prefix) : HOLDING_ASSET_OFFSET]
+            asset = key[HOLDING_ASSET_OFFSET:].decode()
+            batch.put(_key_prefix(Topic.object(f"asset:{asset}")) + holder, b"")
+    for receipt in outcome.receipts:
+        for event in receipt.events:
+            if type(event) is Locked:
+                batch.put(_key_prefix(Topic.account(event.giver)) + event.settlement, b"")
+            elif type(event) is Delivered:
+                batch.delete(_key_prefix(Topic.account(event.giver)) + event.settlement)
+
+
+def related_ids(
+    store: KeyValueStore, topic: Topic, after: bytes | None = None, *, descending: bool = False
+) -> Iterator[bytes]:
+    """Iterate over the holders of an asset, or the settlements that lock an account's funds.
+
+    Args:
+        store: The store to read.
+        topic: The topic of the asset or the account.
+        after: The last id of the previous page, or None to start at the beginning.
+        descending: Whether to iterate in descending instead of ascending byte order.
+
+    Yields:
+        Addresses for an asset's topic, and settlement ids for an account's topic.
+    """
+    prefix = _key_prefix(topic)
+    start = prefix
+    stop = prefix_end(prefix)
+    if after is not None:
+        if descending:
+            stop = prefix + after
+        else:
+            start = prefix + after + b"\0"
+    for key, _ in store.iterate(start, stop, reverse=descending):
+        yield key[len(prefix) :]
+
+
+def _key_prefix(topic: Topic) -> bytes:
+    # The final zero byte lets `prefix_end` work even if the topic ends in 0xff.
+    return RELATION_PREFIX + topic + b"\0"
