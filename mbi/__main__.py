@@ -1,4 +1,4 @@
-"""Runs the command: ``python -m mbi``."""
+"""Entry point for ``python -m mbi``."""
 
 from __future__ import annotations
 

@@ -5,8 +5,8 @@
 
 Answers are the API's JSON documents as they are (``/openapi.json`` on every node); errors are those
 of :mod:`mbi.errors`. Each call blocks, and opens its own connection, so a client can be shared by
-threads and never holds one open. It never waits longer than ``timeout`` seconds beyond what it
-asked the node to wait.
+threads and never holds one open. It never waits longer than ``timeout`` seconds beyond the
+time that it asked the node to wait.
 """
 
 from __future__ import annotations
@@ -28,17 +28,17 @@ Tell = Callable[[str], None]
 TIMEOUT_S: Final = 10.0
 """How long a client waits for an answer unless told otherwise."""
 POLL_FIRST_S: Final = 0.05
-"""Before a transaction is asked for again; doubled each time. A node waits for one only while it
-takes the submission, so whoever comes later has to ask."""
+"""First interval between status requests for a transaction; it doubles each time. A node
+long-polls only in the submitting request, so later callers have to poll."""
 POLL_MAX_S: Final = 1.0
-"""Longest pause between two such questions."""
+"""Longest interval between two status requests."""
 FINAL_STATES: Final = frozenset({"finalized", "failed", "rejected", "expired"})
 """Once a transaction is in one of these states, it stays there."""
 PAGE_MAX: Final = 100
 SERVER_WAIT_S: Final = 30.0
 """Longest wait that a node grants to one request."""
 LATE_S: Final = 2.0
-"""A transaction that waits longer has a reason, and a person who waits wants to hear it."""
+"""Time after which the user is told why a transaction is still pending."""
 
 JSON: Final = "application/json"
 MSGPACK: Final = "application/msgpack"
@@ -57,10 +57,10 @@ class NotReady(Unreachable):
 
 @dataclass(frozen=True, slots=True)
 class SubmitAnswer:
-    """What a node says about one submitted transaction."""
+    """The status of a submitted transaction, as reported by a node."""
 
     id: str
-    """Hex; empty if the bytes could not be decoded."""
+    """The transaction id in hex; empty if the bytes could not be decoded."""
     status: str
     """pending, finalized, failed, rejected, expired or unknown."""
     document: Json
@@ -93,7 +93,7 @@ class Client:
         return dict(self.get("/v1/status"))
 
     def consensus(self) -> Json:
-        """Return view, votes, validators, who is missing and the halt reason."""
+        """Return view, votes, validators, missing validators and the halt reason."""
         return dict(self.get("/v1/consensus"))
 
     def items(self, path: str, **query: str | int | None) -> Iterator[Json]:
@@ -111,7 +111,7 @@ class Client:
                 return
 
     def simulate(self, wire: bytes) -> Json:
-        """Return what execution would answer now, without sending anything."""
+        """Return the outcome that a transaction would have now, without submitting it."""
         return dict(self._ask("POST", "/v1/transactions/simulate", wire))
 
     def submit(self, wire: bytes, wait_s: float | None = None) -> SubmitAnswer:
@@ -128,7 +128,7 @@ class Client:
             if not error.may_have_arrived:
                 raise
             raise OutcomeUnknown(
-                f"{error}; the outcome is unknown: ask with `mbi tx status ID`; "
+                f"{error}; the outcome is unknown: check it with `mbi tx status ID`; "
                 "sending the same bytes again is safe"
             ) from error
 
@@ -151,7 +151,7 @@ class Client:
         except Unreachable as error:
             raise OutcomeUnknown(
                 f"transaction {answer.id} was submitted and its outcome is unknown: {error}; "
-                f"ask again with: mbi tx wait {answer.id}"
+                f"keep waiting with: mbi tx wait {answer.id}"
             ) from error
 
     def transaction(self, transaction_id: str) -> SubmitAnswer:
@@ -185,7 +185,8 @@ class Client:
             if time.monotonic() + pause > deadline:
                 raise OutcomeUnknown(
                     f"transaction {answer.id} is {answer.status} after {timeout:g} s"
-                    f"{f' ({reason})' if reason else ''}; ask again with: mbi tx wait {answer.id}"
+                    f"{f' ({reason})' if reason else ''}; "
+                    f"keep waiting with: mbi tx wait {answer.id}"
                 )
             time.sleep(pause)
             pause = min(2 * pause, POLL_MAX_S)
@@ -201,7 +202,8 @@ class Client:
         patience_s: float = 0.0,
     ) -> Any:
         """Return the answer to one request: bytes if msgpack was asked for, else the document."""
-        place, patience = urlsplit(self.url), self._timeout + patience_s
+        place = urlsplit(self.url)
+        patience = self._timeout + patience_s
         is_tls = place.scheme == "https"
         opened = http.client.HTTPSConnection if is_tls else http.client.HTTPConnection
         connection = opened(place.hostname or "", place.port, timeout=patience)
@@ -212,22 +214,22 @@ class Client:
                 connection.connect()
             except OSError as error:
                 raise Unreachable(
-                    f"node {self.url} cannot be reached ({error}); is it running? start one with "
-                    "`mbi dev`, or name another with --node URL"
+                    f"node {self.url} cannot be reached ({error}); start a local network with "
+                    "`mbi dev`, or choose another node with --node URL"
                 ) from error
             connection.request(method, place.path + target, body or None, headers)
             answer = connection.getresponse()
             content = answer.read(ANSWER_BYTES_MAX)
         except TimeoutError as error:
             raise Unreachable(
-                f"node {self.url} did not answer {what} within {patience:g} s; "
-                "try again or raise --timeout",
+                f"node {self.url} did not respond to {what} within {patience:g} s; "
+                "try again or increase --timeout",
                 may_have_arrived=True,
             ) from error
         except (http.client.HTTPException, OSError) as error:
             raise Unreachable(
-                f"node {self.url} broke off before it answered {what} ({error}); "
-                "is it running? try again",
+                f"node {self.url} closed the connection before responding to {what} ({error}); "
+                "check that it is running and try again",
                 may_have_arrived=True,
             ) from error
         finally:
@@ -237,7 +239,7 @@ class Client:
         return self._interpret(what, answer.status, answer.headers.get_content_type(), content)
 
     def _interpret(self, what: str, status: int, kind: str, body: bytes) -> Any:
-        """Return the decoded answer, or raise what its status means.
+        """Return the decoded answer, or raise the error for its HTTP status.
 
         Raises:
             NotReady: the node answers 503.
@@ -249,7 +251,7 @@ class Client:
                 document = msgspec.json.decode(body)
             except msgspec.DecodeError as error:
                 raise Unreachable(
-                    f"{self.url} sent an answer that cannot be decoded: {error}; try again",
+                    f"{self.url} sent a response that cannot be decoded: {error}; try again",
                     may_have_arrived=True,
                 ) from error
             if status < HTTPStatus.BAD_REQUEST:
@@ -261,8 +263,8 @@ class Client:
                     raise NotReady(f"node {self.url} is not ready: {detail}")
                 raise ApiProblem(status, code, detail, str(document.get("request_id", "")))
         raise Unreachable(
-            f"{self.url} answered {what} with HTTP {status} and {kind}, "
-            "as no node does; check the URL and any proxy between",
+            f"{self.url} responded to {what} with HTTP {status} and {kind}, "
+            "which is not a node's response; check the URL and any proxy",
             # A proxy answers so (502, 504) when it lost the node, perhaps after passing bytes on.
             may_have_arrived=status >= HTTPStatus.INTERNAL_SERVER_ERROR,
         )

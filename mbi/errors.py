@@ -1,16 +1,18 @@
-"""Errors of the client side, and the exit code that each one gives a command.
+"""Client-side errors, and the exit code of the ``mbi`` command for each.
 
-    MbiError                 expected; a command prints one line and ends
-    ├── UsageError           2  the call or the configuration is wrong
-    ├── Unreachable          3  no answer from the node, or it is not ready
-    ├── OutcomeUnknown       4  no answer, or none in time: what was sent may take effect
-    ├── IntegrityViolation   5  what a node says contradicts proofs or other nodes
-    └── OperationFailed      1  the node or the ledger refused
-        ├── ApiProblem          a problem document of the HTTP API (RFC 9457)
-        └── ProcessFailed       a node process ended or could not be started
+::
 
-Every message says what happened, with which value, and what to do next;
-:func:`command` writes calls that can be pasted.
+    MbiError                    an expected failure; the command prints it without a traceback
+    ├── UsageError           2  the arguments or the configuration are invalid
+    ├── Unreachable          3  the node did not respond, or is not ready
+    ├── OutcomeUnknown       4  the request timed out or its response was lost
+    ├── IntegrityViolation   5  a node's data fails verification
+    └── OperationFailed      1  the node rejected the request, or the transaction failed
+        ├── ApiProblem          the HTTP API returned a problem document (RFC 9457)
+        └── ProcessFailed       a node process exited or could not be started
+
+An error message says what went wrong, with the offending value, and what to do next. Use
+:func:`command_line` to suggest a command that the user can paste into a shell.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from typing import ClassVar
 
 
 class ExitCode(IntEnum):
-    """What a command returns to the shell; scripts rely on these numbers."""
+    """Exit codes of the ``mbi`` command. Scripts rely on these numbers."""
 
     OK = 0
     FAILED = 1
@@ -36,21 +38,22 @@ class ExitCode(IntEnum):
 
 
 class MbiError(Exception):
-    """Expected failure of something the user asked for."""
+    """Base class of all expected client-side failures."""
 
     code: ClassVar[str] = "mbi_error"
+    """Stable identifier of the error, printed with ``--json``."""
     exit_code: ClassVar[ExitCode] = ExitCode.FAILED
 
 
 class UsageError(MbiError):
-    """The command line, a setting or an input file is wrong; nothing was attempted."""
+    """An argument, a setting or an input file is invalid, so nothing was attempted."""
 
     code = "usage"
     exit_code = ExitCode.USAGE
 
 
 class Unreachable(MbiError):
-    """The node did not answer, or answered that it is not ready."""
+    """The node did not respond, or responded that it is not ready."""
 
     code = "unreachable"
     exit_code = ExitCode.UNREACHABLE
@@ -58,31 +61,38 @@ class Unreachable(MbiError):
     def __init__(self, message: str, *, may_have_arrived: bool = False) -> None:
         super().__init__(message)
         self.may_have_arrived = may_have_arrived
-        """Whether the node may have acted on the request although no answer came."""
+        """Whether the node may have processed the request although no response arrived."""
 
 
 class OutcomeUnknown(MbiError):
-    """No answer came, or none in time; what was asked for may still happen."""
+    """The request timed out or its response was lost. It may still take effect."""
 
     code = "outcome_unknown"
     exit_code = ExitCode.UNKNOWN
 
 
 class IntegrityViolation(MbiError):
-    """Data of a node fails a cryptographic check or contradicts another node."""
+    """A node's data fails a cryptographic check or contradicts the data of another node."""
 
     code = "integrity_violation"
     exit_code = ExitCode.INTEGRITY
 
 
 class OperationFailed(MbiError):
-    """The node understood and refused, or the ledger recorded a failure."""
+    """The node rejected a well-formed request, or a transaction failed during execution."""
 
     code = "operation_failed"
 
 
 class ApiProblem(OperationFailed):
-    """A problem document of the HTTP API; ``problem_code`` is its stable code."""
+    """An error response of the HTTP API (an RFC 9457 problem document).
+
+    Attributes:
+        status: HTTP status code.
+        problem_code: The API's stable error code, such as ``nonce_used``.
+        detail: Human-readable explanation.
+        request_id: Id of the request in the node's log, or an empty string.
+    """
 
     code = "api_problem"
 
@@ -96,18 +106,18 @@ class ApiProblem(OperationFailed):
 
 
 class ProcessFailed(OperationFailed):
-    """A child process ended unexpectedly or did not become ready."""
+    """A node process exited unexpectedly or could not be started."""
 
     code = "process_failed"
 
 
-def command(*words: object) -> str:
-    """Return a call of ``mbi`` as one types it here, with whatever needs quotes in quotes."""
-    return shlex.join([*_own_name(), *map(str, words)])
+def command_line(*arguments: object) -> str:
+    """Return a shell-quoted ``mbi`` command that works when pasted into the user's shell."""
+    return shlex.join([*_program(), *map(str, arguments)])
 
 
-def _own_name() -> list[str]:
-    """Return how this program is called: its name if the shell finds it, else by its path."""
+def _program() -> list[str]:
+    """Return the shortest way to invoke this program, which may not be on the ``PATH``."""
     if shutil.which("mbi"):
         return ["mbi"]
     script = os.path.abspath(sys.argv[0])

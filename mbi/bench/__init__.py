@@ -1,5 +1,7 @@
-"""The benchmark behind ``mbi bench run``: how much a network makes final, and how soon.
+"""The benchmark behind ``mbi bench run``, which measures throughput and latency to finality.
 
-``load`` decides what is sent and signs it, ``run`` sends it and watches the chain, ``result``
-compares the nodes afterwards and turns all of it into figures and a page.
+* :mod:`~mbi.bench.load` defines the workloads, funds accounts and signs the transactions.
+* :mod:`~mbi.bench.run` sends them, using :mod:`~mbi.bench.http`, and records when they finalize.
+* :mod:`~mbi.bench.integrity` verifies afterwards that the nodes agree and the balances are right.
+* :mod:`~mbi.bench.result` computes the statistics and renders the HTML report.
 """

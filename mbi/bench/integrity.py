@@ -1,13 +1,9 @@
-"""What a benchmark has shown: whether the nodes are right, the figures, and the page of both.
+"""Verifies after a benchmark run that the network processed the load correctly.
 
-A fast wrong ledger has no throughput, so what the load did is held against what the nodes have.
-Every difference is a sentence. What could not be checked because the network had not come to rest
-is no violation and no success either, and is said apart.
-
-All figures come from whole seconds of the load. *Finalized per second* counts what was seen in
-final blocks in the steady window: after a fifth of the load, at most five seconds, until its end.
-The whole window counts, so that a network that stalls cannot look fast. Latencies are of what was
-due in it, from that moment on.
+Throughput is meaningless if the ledger is wrong. These checks confirm that all nodes have the same
+blocks and state roots, that each finalized transaction is in exactly one block, and that every
+balance matches the payments. A check that cannot be completed, for example because a node is still
+catching up, is reported separately and counts as neither a pass nor a violation.
 """
 
 from __future__ import annotations
@@ -17,131 +13,172 @@ from collections import Counter
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
 from ledger.crypto import SigningKey
 from ledger.instruments.accounts import address_of
 from ledger.values import format_address
-from mbi.bench.run import Bench, decode_ids, read_supply
+from mbi.bench.run import Benchmark, decode_transaction_ids, read_supply
 from mbi.client import Client
 from mbi.errors import MbiError, Unreachable
 
-CATCH_UP_S: Final = 60.0
-"""How long every node has to reach the height of the others."""
-POLL_S: Final = 0.1
-READERS: Final = 8
-"""Accounts that are read at a time."""
+CATCH_UP_TIMEOUT_S: Final = 60.0
+"""Time allowed for all nodes to reach the height of the most advanced node."""
+POLL_INTERVAL_S: Final = 0.1
+BALANCE_READERS: Final = 8
+"""Number of threads that read account balances."""
 
 
 @dataclass(slots=True)
 class Integrity:
-    """Outcome of the checks."""
+    """The outcome of the integrity checks."""
 
     problems: list[str] = field(default_factory=list)
-    """What is wrong."""
+    """A description of each violation."""
     unfinished: list[str] = field(default_factory=list)
-    """What could not be checked."""
+    """A description of each check that could not be completed."""
     failed: Counter[str] = field(default_factory=Counter)
-    """Final transactions without effect, by code."""
+    """Number of transactions that were finalized but failed during execution, by error code."""
     blocks: int = 0
+    """Number of blocks that were compared."""
     state_root: str = ""
+    """State root after the last of those blocks."""
 
     @property
     def verdict(self) -> str:
-        """``passed``, ``violated`` or ``incomplete``."""
-        return "violated" if self.problems else "incomplete" if self.unfinished else "passed"
+        """The overall result: ``passed``, ``violated`` or ``incomplete``."""
+        if self.problems:
+            return "violated"
+        return "incomplete" if self.unfinished else "passed"
 
 
-BlockSummary = tuple[str, str, list[bytes]]
-"""Hash, state root, and transactions."""
+class _BlockSummary(NamedTuple):
+    hash: str
+    state_root: str
+    transaction_ids: list[bytes]
 
 
-def check_integrity(bench: Bench) -> Integrity:
-    """Compare blocks, state roots and transactions of all nodes, then every balance."""
-    found = Integrity()
-    if both := bench.refused.keys() & bench.final_s.keys():
-        found.problems.append(f"{len(both)} transactions are final although they were refused")
+def check_integrity(benchmark: Benchmark) -> Integrity:
+    """Compare the blocks of all nodes, and then verify the balance of every account."""
+    result = Integrity()
+    contradictory = benchmark.rejected.keys() & benchmark.finalized_s.keys()
+    if contradictory:
+        result.problems.append(
+            f"{len(contradictory)} transactions were finalized although they were rejected"
+        )
     try:
-        last = _common_height(bench.target.urls)
-        chain = _chain(bench.target.urls[0], bench.first_height, last)
-        for url in bench.target.urls[1:]:
-            if _chain(url, bench.first_height, last) != chain:
-                found.problems.append(f"{url} has other blocks or state roots than the first node")
-        found.blocks, found.state_root = len(chain), chain[0][1] if chain else ""
-        times = Counter(item for _, _, ids in chain for item in ids)
-        if wrong := sum(times[bench.load.ids[number]] != 1 for number in bench.final_s):
-            found.problems.append(f"{wrong} final transactions are in no block, or in several")
-        if bench.waiting:
-            found.unfinished.append(
-                f"{bench.waiting} transactions still waited for a block: balances not compared"
+        last_height = _wait_for_common_height(benchmark.target.urls)
+        inclusions = _check_blocks(benchmark, result, last_height)
+        if benchmark.left_in_mempool:
+            result.unfinished.append(
+                f"{benchmark.left_in_mempool} transactions were still pending, "
+                "so the balances were not checked"
             )
         else:
-            _check_balances(bench, found, times, last)
+            _check_balances(benchmark, result, inclusions, last_height)
+            _check_supply(benchmark, result)
     except (MbiError, msgspec.DecodeError) as error:
-        found.unfinished.append(f"not all nodes could be asked: {error}")
-    return found
+        result.unfinished.append(f"could not query all nodes: {error}")
+    return result
 
 
-def _common_height(urls: tuple[str, ...]) -> int:
-    """Return the greatest height of all when every node has it."""
-    wanted, deadline = 0, time.monotonic() + CATCH_UP_S
-    while True:
-        heights = [int(Client(url).status()["height"]) for url in urls]
-        wanted = wanted or max(heights)
-        if min(heights) >= wanted:
-            return wanted
+def _wait_for_common_height(urls: tuple[str, ...]) -> int:
+    """Wait until all nodes reach the highest height that any node has now, and return it."""
+    deadline = time.monotonic() + CATCH_UP_TIMEOUT_S
+    heights = _read_heights(urls)
+    target_height = max(heights)
+    while min(heights) < target_height:
         if time.monotonic() > deadline:
-            raise Unreachable(f"heights are {heights} a minute after the load")
-        time.sleep(POLL_S)
+            raise Unreachable(
+                f"the nodes' heights are {heights} after waiting {CATCH_UP_TIMEOUT_S:g} s"
+            )
+        time.sleep(POLL_INTERVAL_S)
+        heights = _read_heights(urls)
+    return target_height
 
 
-def _chain(url: str, first: int, last: int) -> list[BlockSummary]:
-    """Return the blocks of the run as a node has them, from the last to the first."""
-    client, chain = Client(url), []
+def _read_heights(urls: tuple[str, ...]) -> list[int]:
+    return [int(Client(url).status()["height"]) for url in urls]
+
+
+def _check_blocks(benchmark: Benchmark, result: Integrity, last_height: int) -> Counter[bytes]:
+    """Compare the run's blocks on all nodes, and return how often each transaction id occurs."""
+    first_url, *other_urls = benchmark.target.urls
+    blocks = _read_blocks(first_url, benchmark.first_height, last_height)
+    for url in other_urls:
+        if _read_blocks(url, benchmark.first_height, last_height) != blocks:
+            result.problems.append(f"{url} has different blocks or state roots than the first node")
+    result.blocks = len(blocks)
+    result.state_root = blocks[0].state_root if blocks else ""
+    inclusions = Counter(tx_id for block in blocks for tx_id in block.transaction_ids)
+    misplaced = sum(inclusions[benchmark.load.ids[number]] != 1 for number in benchmark.finalized_s)
+    if misplaced:
+        result.problems.append(f"{misplaced} finalized transactions are not in exactly one block")
+    return inclusions
+
+
+def _read_blocks(url: str, first_height: int, last_height: int) -> list[_BlockSummary]:
+    """Return a node's blocks in an inclusive range of heights, newest first."""
+    client = Client(url)
+    blocks = []
     for block in client.items("/v1/blocks", order="desc"):
         height = block["height"]
-        if height < first:
+        if height < first_height:
             break
-        if height <= last:
-            ids = decode_ids(client.file(f"/v1/blocks/{height}/ids"))[2]
-            chain.append((block["hash"], block["state_root"], ids))
-    return chain
+        if height <= last_height:
+            ids = decode_transaction_ids(client.file(f"/v1/blocks/{height}/ids"))
+            blocks.append(_BlockSummary(block["hash"], block["state_root"], ids))
+    return blocks
 
 
-def _check_balances(bench: Bench, found: Integrity, final: Counter[bytes], last: int) -> None:
-    """Compare what every account holds with what the final transactions make of it."""
-    expected = [bench.load.funds] * len(bench.load.keys)
+def _check_balances(
+    benchmark: Benchmark, result: Integrity, inclusions: Counter[bytes], last_height: int
+) -> None:
+    """Compare every account's balance with the balance that the finalized payments imply."""
+    load = benchmark.load
+    client = Client(benchmark.target.urls[0])
+    expected = [load.initial_balance] * len(load.account_keys)
 
-    def move(numbers: Iterable[int], unit: int) -> None:
+    def apply_payments(numbers: Iterable[int], amount: int) -> None:
         for number in numbers:
-            for source, to in bench.plan.payments(number):
-                expected[source] -= unit
-                expected[to] += unit
+            for payer, payee in benchmark.plan.payments(number):
+                expected[payer] -= amount
+                expected[payee] += amount
 
-    numbers = {item: number for number, item in enumerate(bench.load.ids) if item in final}
-    move(numbers.values(), 1)
-    client, asset = Client(bench.target.urls[0]), bench.target.asset
-
-    def held(key: SigningKey) -> int:
+    def read_balance(key: SigningKey) -> int:
         account = client.get(f"/v1/accounts/{format_address(address_of(key.public_key))}")
-        return sum(int(has["amount"]) for has in account["balances"] if has["asset"] == asset)
+        asset = benchmark.target.asset
+        return sum(int(item["amount"]) for item in account["balances"] if item["asset"] == asset)
 
-    with ThreadPoolExecutor(READERS) as threads:
-        balances = list(threads.map(held, bench.load.keys))
+    numbers_by_id = {tx_id: number for number, tx_id in enumerate(load.ids) if tx_id in inclusions}
+    apply_payments(numbers_by_id.values(), 1)
+    with ThreadPoolExecutor(BALANCE_READERS) as pool:
+        balances = list(pool.map(read_balance, load.account_keys))
     if balances != expected:
-        # Transactions that failed are final and had no effect.
-        for height in range(bench.first_height, last + 1):
-            for item in client.items(f"/v1/blocks/{height}/transactions"):
-                number = numbers.get(bytes.fromhex(item["id"]))
-                if number is not None and item["status"] == "failed":
-                    found.failed[item["code"]] += 1
-                    move([number], -1)
-    if wrong := sum(has != should for has, should in zip(balances, expected, strict=True)):
-        found.problems.append(
-            f"{wrong} of {len(balances)} balances are not what the final transactions make"
+        # A failed transaction is in a block but moves no funds, so undo its payments. Finding
+        # failures is slow, which is why it is done only after a mismatch.
+        for height in range(benchmark.first_height, last_height + 1):
+            for transaction in client.items(f"/v1/blocks/{height}/transactions"):
+                number = numbers_by_id.get(bytes.fromhex(transaction["id"]))
+                if number is not None and transaction["status"] == "failed":
+                    result.failed[transaction["code"]] += 1
+                    apply_payments([number], -1)
+    wrong = sum(actual != computed for actual, computed in zip(balances, expected, strict=True))
+    if wrong:
+        result.problems.append(
+            f"{wrong} of {len(balances)} balances do not match the finalized transactions"
         )
-    # Elsewhere others may issue and redeem meanwhile.
-    if bench.target.nodes and (supply := read_supply(bench.target)) != bench.supply:
-        found.problems.append(f"the supply was {bench.supply} and is {supply}, though none issued")
+
+
+def _check_supply(benchmark: Benchmark, result: Integrity) -> None:
+    # On an existing network, other users may mint or burn the asset during the run.
+    if not benchmark.target.nodes:
+        return
+    supply = read_supply(benchmark.target)
+    if supply != benchmark.initial_supply:
+        result.problems.append(
+            f"the supply changed from {benchmark.initial_supply} to {supply}, "
+            "although the benchmark only transfers funds"
+        )

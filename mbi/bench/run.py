@@ -1,354 +1,329 @@
-"""Sends the load, watches one node for what becomes final, and waits for the end.
+"""Sends the benchmark load and records when each transaction is finalized.
 
-In the open loop a request is due at its place in the schedule whatever the network does, and
-latency counts from there, also if the generator is late. The closed loop keeps a number of
-transactions under way. Each node gets its requests in turn, over a few connections.
+In an *open loop*, requests follow a fixed schedule regardless of how the network responds. Latency
+is measured from the scheduled time even if the generator sends late, which avoids coordinated
+omission. In a *closed loop*, the generator keeps a fixed number of transactions in flight.
+
+Requests go to all nodes in round-robin order. Finality is observed on the first node.
 """
 
 from __future__ import annotations
 
 import asyncio
 import gc
-import re
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import closing, suppress
+from http import HTTPStatus
 from typing import Any, Final, NamedTuple
-from urllib.parse import urlsplit
 
 import msgspec
 from msgspec import Struct
 
-from mbi.bench.load import Load, Plan, Target, prepare
-from mbi.client import MSGPACK, Client
+from mbi.bench.http import HttpConnection, HttpResponse
+from mbi.bench.load import Load, Plan, Target, prepare_load
+from mbi.client import Client
 from mbi.errors import MbiError, Unreachable
 from mbi.localnet.network import NodeEntry
 from mbi.localnet.processes import READY_TIMEOUT_S, process_of, start_node, wait_ready
 
 CONNECTIONS_PER_NODE: Final = 16
-"""More would only queue in the node; fewer could make the generator the bottleneck."""
-ANSWER_TIMEOUT_S: Final = 30.0
-"""A node that answers later than this is broken; its transactions count as unknown."""
-LOOK_S: Final = 0.05
-"""Between two looks whether the load has ended."""
-RETRY_S: Final = 0.2
-QUIET_S: Final = 2.0
-"""After this long without anything final the nodes are asked whether something waits."""
-DRAIN_S: Final = 30.0
-"""After this long without anything final nobody waits for the rest."""
-REPORT_S: Final = 5.0
-DOWN_S: Final = 5.0
-"""How long a killed validator is away: the others do without it in many views."""
-HTTP_OK: Final = 200
-HTTP_ACCEPTED: Final = 202
+"""More connections would only queue in the node. Fewer could make the generator the bottleneck."""
+POLL_INTERVAL_S: Final = 0.05
+RECONNECT_DELAY_S: Final = 0.2
+STALL_S: Final = 2.0
+"""Time without a finalized transaction after which the mempools are checked for pending ones."""
+DRAIN_TIMEOUT_S: Final = 30.0
+"""Time without a finalized transaction after which the benchmark stops waiting for the rest."""
+PROGRESS_INTERVAL_S: Final = 5.0
+DOWNTIME_S: Final = 5.0
+"""Time before a killed validator is restarted, long enough for it to miss many views."""
 
-_HEADER: Final = re.compile(rb"\r\n(content-length|retry-after|connection): *(\w+)")
+_SUCCESS_STATUSES: Final = (HTTPStatus.OK.value, HTTPStatus.ACCEPTED.value)
 
 
-class HttpResponse(NamedTuple):
-    """What a node says."""
-
-    status: int
-    body: bytes
-    retry_after_s: int
-    """How long it asks to be left alone; 0 if it does not ask."""
-
-
-class Listener(asyncio.Protocol):
-    """Puts answers together from what comes over one socket."""
-
-    answer: asyncio.Future[HttpResponse] | None = None
-    is_last = False
-    """The server takes no more requests on it."""
-    _data = b""
-
-    def data_received(self, data: bytes) -> None:
-        """Hand the answer over once it is whole."""
-        self._data += data
-        head, end, body = self._data.partition(b"\r\n\r\n")
-        headers = dict(_HEADER.findall(head.lower()))
-        is_whole = end and len(body) >= int(headers.get(b"content-length", 0))
-        if is_whole and self.answer is not None and not self.answer.done():
-            self._data, self.is_last = b"", headers.get(b"connection") == b"close"
-            retry_after_s = int(headers.get(b"retry-after", 0))
-            self.answer.set_result(HttpResponse(int(head[9:12]), body, retry_after_s))
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        """Tell whoever waits."""
-        if self.answer is not None and not self.answer.done():
-            self.answer.set_exception(ConnectionError(exc or "closed, or silent for too long"))
-
-
-class HttpConnection:
-    """The least HTTP that a load generator needs: one request at a time to one node.
-
-    An ordinary client library costs more processor time per request than the node that is measured,
-    and the generator usually shares the machine with the nodes.
-    """
-
-    def __init__(self, url: str) -> None:
-        self._place = urlsplit(url)
-        self._transport: asyncio.Transport | None = None
-
-    async def ask(self, path: str, body: bytes = b"") -> HttpResponse:
-        """POST a body, or GET without one; raises :class:`Unreachable` if no answer comes."""
-        place, loop = self._place, asyncio.get_running_loop()
-        head = (
-            f"{'POST' if body else 'GET'} {path} HTTP/1.1\r\nHost: {place.netloc}\r\n"
-            f"Accept: {MSGPACK}\r\nContent-Type: {MSGPACK}\r\n"
-            f"Content-Length: {len(body)}\r\n\r\n"
-        )
-        try:
-            if self._transport is None or self._transport.is_closing():
-                is_tls = place.scheme == "https"
-                port = place.port or (443 if is_tls else 80)
-                async with asyncio.timeout(ANSWER_TIMEOUT_S):
-                    self._transport, self._listener = await loop.create_connection(
-                        Listener, str(place.hostname), port, ssl=is_tls or None
-                    )
-            self._listener.answer = loop.create_future()
-            self._transport.write(head.encode() + body)
-            deadline = loop.call_later(ANSWER_TIMEOUT_S, self._transport.abort)
-            try:
-                return await self._listener.answer
-            finally:
-                deadline.cancel()
-                if self._listener.is_last:
-                    self.close()
-        except OSError as error:
-            raise Unreachable(f"{place.netloc} did not answer {path}: {error!r}") from error
-
-    def close(self) -> None:
-        """End the connection; the next request opens another."""
-        if self._transport is not None:
-            self._transport.close()
-
-
-class Result(Struct, gc=False):
-    """What a node says about one transaction of a batch, as far as it matters here."""
+class _BatchItem(Struct, gc=False):
+    """The fields that the benchmark needs from one item of a batch response."""
 
     status: str
     code: str | None
 
 
-_decode_results: Final = msgspec.json.Decoder(dict[str, list[Result]]).decode
-decode_ids: Final = msgspec.msgpack.Decoder(tuple[int, int, list[bytes]]).decode
-"""Height, time and transactions of a block."""
+_decode_batch_response: Final = msgspec.json.Decoder(dict[str, list[_BatchItem]]).decode
+_decode_ids_response: Final = msgspec.msgpack.Decoder(tuple[int, int, list[bytes]]).decode
 
 
-class Usage(NamedTuple):
-    """What a node has used since its process began."""
+def decode_transaction_ids(body: bytes) -> list[bytes]:
+    """Return the transaction ids in a response of ``/v1/blocks/HEIGHT/ids``."""
+    _height, _time_ms, ids = _decode_ids_response(body)
+    return ids
+
+
+class ResourceUsage(NamedTuple):
+    """A sample of a node's resource usage."""
 
     cpu_s: float
+    """User and system CPU time since the process started."""
     rss_bytes: int
     disk_bytes: int
 
 
-def usage_of(node: NodeEntry) -> Usage | None:
-    """Look at the process and the data of a node; None if it has ended."""
-    process, disk_bytes = process_of(node), 0
+def sample_usage(node: NodeEntry) -> ResourceUsage | None:
+    """Return the node's current resource usage, or None if it is not running."""
+    process = process_of(node)
     if process is None:
         return None
+    disk_bytes = 0
     for path in (node.home_path / "data").rglob("*"):
-        with suppress(FileNotFoundError):  # the database deletes files as it compacts
+        with suppress(FileNotFoundError):  # compaction deletes files while the node runs
             disk_bytes += path.stat().st_size
-    return Usage(sum(process.cpu_times()[:2]), process.memory_info().rss, disk_bytes)
+    cpu_times = process.cpu_times()
+    return ResourceUsage(
+        cpu_s=cpu_times.user + cpu_times.system,
+        rss_bytes=process.memory_info().rss,
+        disk_bytes=disk_bytes,
+    )
 
 
-class Bench:
-    """One benchmark of one network, and what became of its transactions, by their number."""
+class Benchmark:
+    """One benchmark run and its raw measurements.
 
-    def __init__(self, target: Target, plan: Plan, tell: Callable[[str], None]) -> None:
-        self.target, self.plan, self._tell = target, plan, tell
-        self.load = Load([], [], [], [], 0)
-        self.supply = self.first_height = 0
-        """Of the asset, and of the first block, when the load began."""
-        self.began_s = 0.0
-        """Like all moments here on the monotonic clock."""
+    Transactions are identified by their number in the load. Times are ``time.monotonic`` values.
+
+    Args:
+        target: The network under test.
+        plan: The parameters of the run.
+        on_progress: Called with progress messages for the user.
+    """
+
+    def __init__(self, target: Target, plan: Plan, on_progress: Callable[[str], None]) -> None:
+        self.target = target
+        self.plan = plan
+        self._on_progress = on_progress
+        self.load = Load(
+            schedule_s=[], ids=[], request_bodies=[], account_keys=[], initial_balance=0
+        )
+        self.initial_supply = 0
+        """Total supply of the asset before the run."""
+        self.first_height = 0
+        """Height of the first block that can contain transactions of the load."""
+        self.started_s = 0.0
         self.due_s: dict[int, float] = {}
-        """When each was due, as far as they were sent."""
+        """Time at which each sent transaction was due."""
         self.accepted = 0
-        self.refused: dict[int, str] = {}
-        """Codes."""
-        self.final_s: dict[int, float] = {}
-        """When each was seen in a final block."""
-        self.waiting = 0
-        """Transactions that still waited for a block when nobody waited for them any more."""
+        """Number of transactions that a node accepted."""
+        self.rejected: dict[int, str] = {}
+        """Error code of each rejected transaction."""
+        self.finalized_s: dict[int, float] = {}
+        """Time at which each transaction was seen in a finalized block."""
+        self.left_in_mempool = 0
+        """Number of transactions that were still pending when the benchmark stopped waiting."""
         self.events: list[tuple[float, str]] = []
+        """Times and descriptions of events to mark in the report, such as a killed validator."""
         self.lateness_s_max = 0.0
-        """From when a request was due to when it left: the generator's own lag."""
-        self.used: dict[str, tuple[Usage, Usage]] = {}
-        """By each node before and after, but not by one that ended meanwhile."""
-        self._room = asyncio.Event()
-        """Set when a closed loop may have room again, and at its end."""
+        """Longest delay of the generator itself, from a request's due time until it was sent."""
+        self.usage: dict[str, tuple[ResourceUsage, ResourceUsage]] = {}
+        """Resource usage before and after the run, for each node that ran without interruption."""
+        self._wake_senders = asyncio.Event()
+        """Event that is set when fewer transactions are in flight, and when the load ends."""
 
     @property
-    def open(self) -> int:
-        """Transactions that were sent and may still become final."""
-        return len(self.due_s) - len(self.refused) - len(self.final_s)
+    def in_flight(self) -> int:
+        """Number of sent transactions that are neither rejected nor finalized."""
+        return len(self.due_s) - len(self.rejected) - len(self.finalized_s)
 
     async def run(self) -> None:
-        """Prepare, send, and wait until everything is final; raises an ``MbiError``."""
-        urls, nodes = self.target.urls, self.target.nodes
-        self._tell(f"funding {self.plan.accounts:,} accounts and signing the load")
-        self.supply = await asyncio.to_thread(read_supply, self.target)
-        self.load = await asyncio.to_thread(prepare, self.target, self.plan)
-        status = await asyncio.to_thread(Client(urls[0]).status)
-        self.first_height = int(status["height"]) + 1
-        before = {node.name: usage_of(node) for node in nodes}
-        numbers = {item: number for number, item in enumerate(self.load.ids)}
-        gc.freeze()  # or the collector walks through the whole load while the clock runs
-        self.began_s = time.monotonic()
-        asyncio.get_running_loop().call_later(self.plan.duration_s + LOOK_S, self._room.set)
-        try:
-            await _race(self._watch(numbers), self._report(), self._send_all(before))
-        except msgspec.DecodeError as error:
-            raise Unreachable(f"a node sent an answer that cannot be decoded: {error}") from error
-        for node in nodes:
-            if (was := before.get(node.name)) and (now := usage_of(node)):
-                self.used[node.name] = was, now
+        """Prepare and send the load, then wait until the network has processed it.
 
-    async def _send_all(self, before: dict[str, Usage | None]) -> None:
-        """Send the load, and wait for what becomes of it."""
-        urls = self.target.urls
-        # The connections to a node share its requests.
-        requests = [iter(range(i, len(self.load.bodies), len(urls))) for i in range(len(urls))]
-        await asyncio.gather(
-            self._kill(before),
-            *(
-                self._send(turn, requests[turn])
-                for turn in range(len(urls))
-                for _ in range(CONNECTIONS_PER_NODE)
-            ),
-        )
-        if self.plan.in_flight is not None and len(self.due_s) == len(self.load.ids):
-            self._tell("the signed load ran out: the network is faster than the figure; use --rate")
+        Raises:
+            MbiError: The accounts could not be funded, or a node failed or sent invalid data.
+        """
+        self._on_progress(f"funding {self.plan.accounts:,} accounts and signing transactions")
+        self.initial_supply = await asyncio.to_thread(read_supply, self.target)
+        self.load = await asyncio.to_thread(prepare_load, self.target, self.plan)
+        status = await asyncio.to_thread(Client(self.target.urls[0]).status)
+        self.first_height = int(status["height"]) + 1
+        usage_before = {node.name: sample_usage(node) for node in self.target.nodes}
+        numbers_by_id = {tx_id: number for number, tx_id in enumerate(self.load.ids)}
+        gc.freeze()  # keep the garbage collector from scanning the load during the measurement
+
+        self.started_s = time.monotonic()
+        loop = asyncio.get_running_loop()
+        loop.call_later(self.plan.duration_s + POLL_INTERVAL_S, self._wake_senders.set)
+        try:
+            await _run_until_first_finishes(
+                self._watch_blocks_forever(numbers_by_id),
+                self._report_progress_forever(),
+                self._send_load(),
+            )
+        except msgspec.DecodeError as error:
+            raise Unreachable(f"a node sent a response that cannot be decoded: {error}") from error
+
+        for node in self.target.nodes:
+            before = usage_before[node.name]
+            after = sample_usage(node)
+            if before and after and node != self._node_to_kill:
+                self.usage[node.name] = (before, after)
+
+    @property
+    def _node_to_kill(self) -> NodeEntry | None:
+        return None if self.plan.kill_at_s is None else self.target.nodes[-1]
+
+    async def _send_load(self) -> None:
+        """Send all requests, then wait until their transactions are finalized."""
+        node_count = len(self.target.urls)
+        senders = []
+        for node_index in range(node_count):
+            # All connections to a node take their requests from one shared iterator.
+            requests = iter(range(node_index, len(self.load.request_bodies), node_count))
+            senders += [self._send(node_index, requests) for _ in range(CONNECTIONS_PER_NODE)]
+        await asyncio.gather(self._kill_and_restart_validator(), *senders)
+        is_closed_loop = self.plan.in_flight is not None
+        if is_closed_loop and len(self.due_s) == len(self.load.ids):
+            self._on_progress(
+                "ran out of pre-signed transactions, so the result understates the network's "
+                "throughput; use --rate to offer a higher load"
+            )
         await self._drain()
 
-    async def _report(self) -> None:
-        """Tell how far the load is, for ever."""
+    async def _report_progress_forever(self) -> None:
         while True:
-            await asyncio.sleep(REPORT_S)
-            passed_s = time.monotonic() - self.began_s
-            self._tell(
-                f"  after {passed_s:.0f} s: {len(self.final_s):,} final, {self.open:,} under way"
+            await asyncio.sleep(PROGRESS_INTERVAL_S)
+            elapsed_s = time.monotonic() - self.started_s
+            self._on_progress(
+                f"  after {elapsed_s:.0f} s: {len(self.finalized_s):,} finalized, "
+                f"{self.in_flight:,} in flight"
             )
 
-    async def _send(self, turn: int, requests: Iterator[int]) -> None:
-        """Send one request after the other over one connection."""
-        urls, size = self.target.urls, self.plan.request_size
+    async def _send(self, node_index: int, requests: Iterator[int]) -> None:
+        """Send the requests with the given indexes to one node, one at a time."""
+        urls = self.target.urls
+        size = self.plan.request_size
         path = "/v1/transactions/batch" if size > 1 else "/v1/transactions"
         with (
-            closing(HttpConnection(urls[turn])) as connection,
-            closing(HttpConnection(urls[(turn + 1) % len(urls)])) as spare,
+            closing(HttpConnection(urls[node_index])) as primary,
+            closing(HttpConnection(urls[(node_index + 1) % len(urls)])) as fallback,
         ):
             for index in requests:
                 numbers = range(index * size, min((index + 1) * size, len(self.load.ids)))
-                due_s = await self._wait_turn(numbers)
+                due_s = await self._wait_until_due(numbers)
                 if due_s is None:
                     return
                 self.due_s.update(dict.fromkeys(numbers, due_s))
                 self.lateness_s_max = max(self.lateness_s_max, time.monotonic() - due_s)
-                # As any client would: the same bytes can become final only once.
-                for way in (connection, spare):
+                # Retrying on the next node is safe, since a transaction is finalized at most once.
+                for connection in (primary, fallback):
                     with suppress(Unreachable):
-                        answer = await way.ask(path, self.load.bodies[index])
-                        self._note(numbers, answer)
-                        if self.plan.in_flight is not None and answer.retry_after_s:
-                            await asyncio.sleep(answer.retry_after_s)
+                        response = await connection.request(path, self.load.request_bodies[index])
+                        self._record_response(numbers, response)
+                        if self.plan.in_flight is not None and response.retry_after_s:
+                            await asyncio.sleep(response.retry_after_s)
                         break
 
-    async def _wait_turn(self, numbers: range) -> float | None:
-        """Return when a request is due, at that moment; None if the time for it is over."""
+    async def _wait_until_due(self, numbers: range) -> float | None:
+        """Wait until a request is due. Return its due time, or None if the run has ended."""
         if self.plan.in_flight is None:
-            due_s = self.began_s + self.load.due_s[numbers[0]]
-            if (early_s := due_s - time.monotonic()) > 0:
-                await asyncio.sleep(early_s)
+            due_s = self.started_s + self.load.schedule_s[numbers[0]]
+            delay_s = due_s - time.monotonic()
+            if delay_s > 0:
+                await asyncio.sleep(delay_s)
             return due_s
-        while (now_s := time.monotonic()) < self.began_s + self.plan.duration_s:
-            if self.open + len(numbers) <= self.plan.in_flight:
+        end_s = self.started_s + self.plan.duration_s
+        while (now_s := time.monotonic()) < end_s:
+            if self.in_flight + len(numbers) <= self.plan.in_flight:
                 return now_s
-            self._room.clear()
-            await self._room.wait()
+            self._wake_senders.clear()
+            await self._wake_senders.wait()
         return None
 
-    def _note(self, numbers: range, answer: HttpResponse) -> None:
-        """Take the answer to a request."""
-        before = len(self.refused)
-        if answer.status not in (HTTP_OK, HTTP_ACCEPTED):
-            code = str(msgspec.json.decode(answer.body).get("code", f"http_{answer.status}"))
-            self.refused.update(dict.fromkeys(numbers, code))
+    def _record_response(self, numbers: range, response: HttpResponse) -> None:
+        """Record which transactions of a request were accepted and which were rejected."""
+        rejected_before = len(self.rejected)
+        if response.status not in _SUCCESS_STATUSES:
+            code = str(msgspec.json.decode(response.body).get("code", f"http_{response.status}"))
+            self.rejected.update(dict.fromkeys(numbers, code))
         elif self.plan.request_size > 1:
-            results = zip(numbers, _decode_results(answer.body)["items"], strict=True)
-            self.refused |= {n: str(one.code) for n, one in results if one.status == "rejected"}
-        if refused := len(self.refused) - before:
-            self._room.set()
-        self.accepted += len(numbers) - refused
+            items = _decode_batch_response(response.body)["items"]
+            for number, item in zip(numbers, items, strict=True):
+                if item.status == "rejected":
+                    self.rejected[number] = str(item.code)
+        newly_rejected = len(self.rejected) - rejected_before
+        if newly_rejected:
+            self._wake_senders.set()
+        self.accepted += len(numbers) - newly_rejected
 
-    async def _watch(self, numbers: dict[bytes, int]) -> None:
-        """Follow the chain on the first node, for ever."""
+    async def _watch_blocks_forever(self, numbers_by_id: dict[bytes, int]) -> None:
+        """Long-poll the first node for blocks, and record when each transaction appears."""
         height = self.first_height
         with closing(HttpConnection(self.target.urls[0])) as connection:
             while True:
                 try:
-                    answer = await connection.ask(f"/v1/blocks/{height}/ids?timeout=10")
+                    response = await connection.request(f"/v1/blocks/{height}/ids?timeout=10")
                 except Unreachable:
-                    await asyncio.sleep(RETRY_S)
+                    await asyncio.sleep(RECONNECT_DELAY_S)
                     continue
-                if answer.status == HTTP_OK:
-                    height, seen_s = height + 1, time.monotonic()
-                    ids = decode_ids(answer.body)[2]
-                    self.final_s |= {numbers[item]: seen_s for item in ids if item in numbers}
-                    self._room.set()
-                else:
-                    await asyncio.sleep(LOOK_S)
+                if response.status != HTTPStatus.OK:
+                    await asyncio.sleep(POLL_INTERVAL_S)
+                    continue
+                seen_s = time.monotonic()
+                self.finalized_s |= {
+                    numbers_by_id[tx_id]: seen_s
+                    for tx_id in decode_transaction_ids(response.body)
+                    if tx_id in numbers_by_id
+                }
+                self._wake_senders.set()
+                height += 1
 
-    async def _kill(self, before: dict[str, Usage | None]) -> None:
-        """Kill the last validator at the stated moment, and start it again."""
-        if self.plan.kill_at_s is None:
+    async def _kill_and_restart_validator(self) -> None:
+        """Kill a validator at the planned time, if there is one, and restart it later."""
+        node = self._node_to_kill
+        if node is None or self.plan.kill_at_s is None:
             return
-        node = self.target.nodes[-1]
         await asyncio.sleep(self.plan.kill_at_s)
         self.target.children[node.name].kill()
-        del before[node.name]
         self.events.append((time.monotonic(), f"{node.name} killed"))
         await asyncio.to_thread(self.target.children[node.name].wait)
-        await asyncio.sleep(DOWN_S)
+        await asyncio.sleep(DOWNTIME_S)
         self.target.children[node.name] = start_node(node, exit_with_parent=True)
         await asyncio.to_thread(wait_ready, [node], READY_TIMEOUT_S)
-        self.events.append((time.monotonic(), f"{node.name} is back"))
+        self.events.append((time.monotonic(), f"{node.name} recovered"))
 
     async def _drain(self) -> None:
-        """Wait until all is final, nothing waits any more, or nothing becomes final any more."""
-        progress_s, final = time.monotonic(), len(self.final_s)
-        while self.open:
-            if len(self.final_s) > final:
-                progress_s, final = time.monotonic(), len(self.final_s)
-            quiet_s = time.monotonic() - progress_s
-            if quiet_s > QUIET_S:
-                self.waiting = await asyncio.to_thread(self._most_waiting)
-                if not self.waiting or quiet_s > DRAIN_S:
+        """Wait until no transaction is in flight, the mempools are empty, or the chain stalls."""
+        last_progress_s = time.monotonic()
+        finalized_count = len(self.finalized_s)
+        while self.in_flight:
+            if len(self.finalized_s) > finalized_count:
+                last_progress_s = time.monotonic()
+                finalized_count = len(self.finalized_s)
+            stalled_s = time.monotonic() - last_progress_s
+            if stalled_s > STALL_S:
+                self.left_in_mempool = await asyncio.to_thread(self._largest_mempool_size)
+                if not self.left_in_mempool or stalled_s > DRAIN_TIMEOUT_S:
                     return
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
-    def _most_waiting(self) -> int:
-        """Return the most transactions that wait on a node, at least one while that is unknown."""
+    def _largest_mempool_size(self) -> int:
+        """Return the largest number of pending transactions on any node."""
         try:
-            pools = [Client(url).get("/v1/mempool") for url in self.target.urls]
+            mempools = [Client(url).get("/v1/mempool") for url in self.target.urls]
         except MbiError:
-            return 1
-        return max(int(pool["transactions"]) for pool in pools)
+            return 1  # a node that does not respond may still have pending transactions
+        return max(int(mempool["transactions"]) for mempool in mempools)
 
 
 def read_supply(target: Target) -> int:
-    """Return how much there is of the asset."""
-    found = Client(target.urls[0]).get(f"/v1/assets/{target.asset}")
-    return int(found["asset"]["supply"])
+    """Return the total supply of the benchmark's asset, in minor units."""
+    response = Client(target.urls[0]).get(f"/v1/assets/{target.asset}")
+    return int(response["asset"]["supply"])
 
 
-async def _race(*works: Coroutine[Any, Any, None]) -> None:
-    """Run all until one ends; raise its error as it is, where a task group would wrap it."""
-    tasks = [asyncio.create_task(work) for work in works]
+async def _run_until_first_finishes(*coroutines: Coroutine[Any, Any, None]) -> None:
+    """Run the coroutines concurrently until one finishes, then cancel the others.
+
+    Unlike a ``TaskGroup``, this raises an exception without wrapping it in an ``ExceptionGroup``.
+    """
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:

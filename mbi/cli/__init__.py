@@ -1,4 +1,8 @@
-"""The ``mbi`` command: one module per group of commands, loaded when used."""
+"""The ``mbi`` command.
+
+Each group of commands has its own module, which is imported only when the group is used. This
+module defines the root command and turns expected exceptions into error messages and exit codes.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,7 @@ import contextlib
 import importlib
 import os
 import sys
-from typing import cast
+from typing import NamedTuple, cast
 
 import click
 
@@ -19,8 +23,8 @@ from p2p.errors import IdentityError
 from storage.errors import OpenError, StorageError
 
 
-class _Commands(MbiGroup):
-    """Imports a command only when it is called, so that help and completion stay quick."""
+class _LazyGroup(MbiGroup):
+    """A group that imports each command on first use, so that ``mbi --help`` starts quickly."""
 
     def list_commands(self, _: click.Context) -> list[str]:
         return list(COMMANDS)
@@ -28,76 +32,102 @@ class _Commands(MbiGroup):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in COMMANDS:
             return None
-        module = importlib.import_module(COMMANDS[cmd_name][0])
-        command = (
-            module.records(cmd_name) if cmd_name in RECORD_COMMANDS else getattr(module, cmd_name)
-        )
-        return cast("click.Command", command)
+        module = importlib.import_module(COMMANDS[cmd_name].module)
+        if cmd_name in RECORD_COMMANDS:
+            return cast("click.Command", module.make_record_group(cmd_name))
+        return cast("click.Command", getattr(module, cmd_name))
 
     def format_commands(self, _: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
-            formatter.write_dl([(name, purpose) for name, (_, purpose) in COMMANDS.items()])
+            formatter.write_dl([(name, entry.summary) for name, entry in COMMANDS.items()])
 
 
-@click.group(cls=_Commands)
+@click.group(cls=_LazyGroup)
 @click.version_option(package_name="mbi-node", prog_name="mbi")
 def cli() -> None:
-    r"""Run, use and measure an MBI network.
+    r"""Run, use and benchmark a blockchain in the style of the Malaysia Blockchain Infrastructure.
 
     \b
-    First steps:
-      mbi dev                          a network on this machine until Ctrl-C
-      mbi tx send --from alice --to bob --asset issuer/MYR --amount 100 --wait
-      mbi bench run --rate 500         measure it
-      mbi doctor                       what is wrong with my machine?
+    Getting started:
+      mbi dev                     start a local network
+      mbi account new mary        create an account with test funds
+      mbi tx send --from mary --to bob --asset issuer/MYR --amount 10 --wait
+      mbi bench run --rate 500    measure throughput and latency
+      mbi doctor                  check this machine for problems
 
     \b
-    Exit codes: 0 ok, 1 operation failed, 2 usage or configuration, 3 node unreachable or not
-    ready, 4 outcome unknown (too late, or the answer was lost), 5 integrity violation, 130
-    interrupted.
+    Exit codes:
+        0  success
+        1  operation failed
+        2  invalid arguments or configuration
+        3  node unreachable or not ready
+        4  outcome unknown (timeout, or the response was lost)
+        5  integrity violation (a node's data failed verification)
+      130  interrupted
     """
 
 
+class _Failure(NamedTuple):
+    """An error in the form in which the command reports it."""
+
+    exit_code: ExitCode
+    code: str
+    detail: str
+
+
 def main() -> None:
-    """Run the command line and exit with its code."""
+    """Run the ``mbi`` command with the arguments of this process, then exit."""
     sys.exit(run(sys.argv[1:]))
 
 
-def run(words: list[str]) -> int:
-    """Run the command line; return the exit code. Every expected error becomes one clear line."""
-    # Known before parsing, so that an error in the words before it is printed as JSON, too.
-    session = Session(is_json="--json" in words)
+def run(arguments: list[str]) -> int:
+    """Run the ``mbi`` command in this process.
+
+    An expected error is printed to stderr without a traceback. With ``--json`` it is also printed
+    to stdout as a JSON document.
+
+    Args:
+        arguments: The command line without the program name.
+
+    Returns:
+        The exit code; see :class:`mbi.errors.ExitCode`.
+    """
+    # Look for --json before parsing, so that a syntax error earlier on the line is JSON too.
+    session = Session(is_json="--json" in arguments)
     try:
-        # A command returns nothing, unless it ended with an `Exit`: then click returns its code.
-        return cli.main(words, prog_name="mbi", standalone_mode=False, obj=session) or ExitCode.OK
+        # click returns None on success, or the code of a `click.exceptions.Exit`.
+        exit_code = cli.main(arguments, prog_name="mbi", standalone_mode=False, obj=session)
+        return exit_code or ExitCode.OK
     except click.ClickException as error:
-        context = getattr(error, "ctx", None)
-        where = f"; see: {context.command_path} --help" if context else ""
-        failure = ExitCode.USAGE, "usage", f"{error.format_message().rstrip('.')}{where}"
+        failure = _usage_failure(error)
     except (click.Abort, KeyboardInterrupt):
-        failure = ExitCode.INTERRUPTED, "interrupted", "interrupted"
+        failure = _Failure(ExitCode.INTERRUPTED, "interrupted", "interrupted")
     except MbiError as error:
-        failure = error.exit_code, error.code, str(error)
+        failure = _Failure(error.exit_code, error.code, str(error))
     except (LedgerError, NodeError, IdentityError, OpenError) as error:
-        failure = ExitCode.USAGE, error.code, str(error)
+        failure = _Failure(ExitCode.USAGE, error.code, str(error))
     except StorageError as error:
-        failure = ExitCode.FAILED, error.code, str(error)
+        failure = _Failure(ExitCode.FAILED, error.code, str(error))
     except OSError as error:
-        failure = _refused(error)
-    exit_code, code, detail = failure
-    # The output itself may be what was refused.
+        failure = _os_failure(error)
+    # The original error may have been a failure to write to stdout or stderr.
     with contextlib.suppress(OSError, click.exceptions.Exit):
-        session.output.error(detail)
-        session.output.document(
-            {"error": {"code": code, "detail": detail, "exit_code": int(exit_code)}}
-        )
-    return exit_code
+        session.output.error(failure.detail)
+        session.output.document({"error": failure._asdict()})
+    return failure.exit_code
 
 
-def _refused(error: OSError) -> tuple[ExitCode, str, str]:
-    """Say what the operating system refused: a path that the user can change, or anything else."""
+def _usage_failure(error: click.ClickException) -> _Failure:
+    detail = error.format_message().rstrip(".")
+    if isinstance(error, click.UsageError) and error.ctx is not None:
+        detail += f"; see: {error.ctx.command_path} --help"
+    return _Failure(ExitCode.USAGE, "usage", detail)
+
+
+def _os_failure(error: OSError) -> _Failure:
+    """Describe an operating system error. An unusable path counts as a usage error."""
     reason = error.strerror or str(error)
     if error.filename is None:
-        return ExitCode.FAILED, "system_refused", f"the system refused: {reason}"
+        return _Failure(ExitCode.FAILED, "os_error", f"operating system error: {reason}")
     path = os.fsdecode(error.filename)
-    return ExitCode.USAGE, "system_refused", f"{path} cannot be used: {reason}"
+    return _Failure(ExitCode.USAGE, "os_error", f"{path} cannot be used: {reason}")

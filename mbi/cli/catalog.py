@@ -1,34 +1,73 @@
-"""The list of top-level commands."""
+"""The catalog of top-level commands.
 
-RECORD_COMMANDS = {
-    "account": ("Make accounts, show them and what they did.", "id", "alice"),
-    "asset": ("Show assets.", "id", "issuer/MYR"),
-    "organisation": ("Show members of the network.", "id", "issuer"),
-    "licence": ("Show licences of organisations.", "holder", "issuer"),
-    "title": ("Show titles to unique things.", "id", "land/LOTS:GRN-48213"),
-    "settlement": ("Show settlements.", "id", "5f0c..."),
-    "order": ("Show orders of agencies.", "id", "5f0c..."),
-    "anchor": ("Show anchored documents.", "reference", "invoice-17"),
-}
-"""What has ``mbi NAME list`` and ``show``: purpose, the field that ``show`` takes, and an example.
-Not taken from the classes: help would have to load the ledger, and not each is meant for people."""
+``mbi --help`` is printed from these tables alone, so it does not have to import the commands and
+their dependencies.
+"""
 
-COMMANDS = {
-    "dev": ("mbi.cli.localnet", "Run a local network until Ctrl-C."),
-    "localnet": ("mbi.cli.localnet", "Make and run a network on this machine, in the background."),
-    "node": ("mbi.cli.node", "Run and inspect one node."),
-    "genesis": ("mbi.cli.genesis", "Make and check genesis files."),
-    "keys": ("mbi.cli.keys", "Make and look after key files."),
-    **{name: ("mbi.cli.queries", purpose) for name, (purpose, _, _) in RECORD_COMMANDS.items()},
-    "block": ("mbi.cli.queries", "Show blocks."),
-    "validators": ("mbi.cli.queries", "List who votes, and who can be reached."),
-    "tx": ("mbi.cli.tx", "Build, sign, send and follow transactions."),
-    "network": ("mbi.cli.network", "Change validators, parameters, or what organisations may do."),
-    "bench": ("mbi.cli.bench", "Measure throughput and latency to finality."),
-    "audit": ("mbi.cli.audit", "Verify instead of trusting."),
-    "wait": ("mbi.cli.tools", "Wait until a node is ready, or has reached a height."),
-    "doctor": ("mbi.cli.tools", "Look for what could stop a node from working."),
-    "version": ("mbi.cli.tools", "Print the versions of this software and of what it runs on."),
-    "completions": ("mbi.cli.tools", "Print a completion script for your shell."),
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+
+class CommandEntry(NamedTuple):
+    """A top-level command."""
+
+    module: str
+    """Module that defines the command, in a function with the command's name."""
+    summary: str
+    """One-line description for ``mbi --help``."""
+
+
+class RecordCommand(NamedTuple):
+    """A kind of ledger record that has the commands ``mbi KIND list`` and ``mbi KIND show``."""
+
+    summary: str
+    lookup_field: str
+    """Field of the record that ``show`` takes as its argument."""
+    example: str
+    """Example value of that field, for the help text."""
+
+
+# This table is not derived from the ledger's record classes: importing them would slow down
+# `mbi --help`, and some of them are internal.
+RECORD_COMMANDS: Final = {
+    "account": RecordCommand("Create accounts; show their balances and history.", "id", "alice"),
+    "asset": RecordCommand("Show assets, such as currencies and securities.", "id", "issuer/MYR"),
+    "organisation": RecordCommand("Show the member organisations.", "id", "issuer"),
+    "licence": RecordCommand("Show the licences that organisations hold.", "holder", "issuer"),
+    "title": RecordCommand(
+        "Show titles to unique property, such as land.", "id", "gov-2/LAND:GRN-1024"
+    ),
+    "settlement": RecordCommand("Show settlements (atomic exchanges of assets).", "id", "5f0c..."),
+    "order": RecordCommand("Show orders issued by enforcement agencies.", "id", "5f0c..."),
+    "anchor": RecordCommand(
+        "Show document hashes recorded on the chain.", "reference", "invoice-17"
+    ),
 }
-"""Module and purpose of each command, which has the name of its function."""
+
+COMMANDS: Final = {
+    "dev": CommandEntry("mbi.cli.localnet", "Run a temporary local network until Ctrl-C."),
+    "localnet": CommandEntry(
+        "mbi.cli.localnet", "Create and run a local network in the background."
+    ),
+    "node": CommandEntry("mbi.cli.node", "Run and inspect a single node."),
+    "genesis": CommandEntry("mbi.cli.genesis", "Create and validate genesis files."),
+    "keys": CommandEntry("mbi.cli.keys", "Create and manage key files."),
+    **{
+        name: CommandEntry("mbi.cli.queries", record.summary)
+        for name, record in RECORD_COMMANDS.items()
+    },
+    "block": CommandEntry("mbi.cli.queries", "Show blocks."),
+    "validators": CommandEntry("mbi.cli.queries", "List the current validators."),
+    "tx": CommandEntry("mbi.cli.tx", "Build, sign, submit and track transactions."),
+    "network": CommandEntry(
+        "mbi.cli.network", "Change validators, parameters or an organisation's rights."
+    ),
+    "bench": CommandEntry("mbi.cli.bench", "Measure throughput and latency."),
+    "audit": CommandEntry("mbi.cli.audit", "Verify the chain and proofs without trusting a node."),
+    "wait": CommandEntry("mbi.cli.tools", "Wait until a node is ready or reaches a block height."),
+    "doctor": CommandEntry("mbi.cli.tools", "Check this machine for common problems."),
+    "version": CommandEntry("mbi.cli.tools", "Print the versions of mbi and its dependencies."),
+    "completions": CommandEntry("mbi.cli.tools", "Print a shell completion script."),
+}
+"""All top-level commands by name, in the order in which ``mbi --help`` lists them."""

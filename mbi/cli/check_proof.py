@@ -1,11 +1,21 @@
-"""Checks a proof file: what became of a transaction, or what the state held under a key.
+"""Standalone checker for proof files.
 
     python check_proof.py payment.proof genesis.json CHAIN_ID [EPOCH:HASH]...
 
-It shares no code with the node that made the proof: read it, copy it, and run it anywhere with
-msgpack and py-ed25519-zebra-bindings. Genesis and chain id are what you trust: take them from your
-network, not from whoever hands you the proof. What is proved and what is not, LC1 to LC4 and the
-names of the steps are in ``docs/protocol.md``, section 10.
+A proof file shows either the outcome of a transaction, or the value of a state key at one block
+height. The checker is a light client and works in three steps:
+
+1. It follows the validator set changes from the genesis validators to a finalized header.
+2. It computes the state root and receipts root that the file's claim implies for its block.
+3. It verifies that the finalized header commits to exactly these roots for that block.
+
+The genesis file and the chain id are the only inputs that you have to trust. Obtain them from the
+network's operators, not from the sender of the proof. Optional EPOCH:HASH checkpoints also protect
+against a chain that was forged with the keys of former validators.
+
+This file shares no code with the node that produced the proof. You can read it, copy it, and run it
+anywhere with the packages msgpack and py-ed25519-zebra-bindings. The file format, the rules LC1 to
+LC4 and the failure codes are specified in ``docs/protocol.md``, section 10.
 """
 
 import json
@@ -19,183 +29,431 @@ from typing import Any
 import msgpack
 from ed25519_zebra import ed_verify
 
+HASH_BYTES = 32
+SIGNATURE_BYTES = 64
+ZERO_HASH = bytes(HASH_BYTES)
+TREE_ARITY = 16
 PART_BYTES_MAX = 1024 * 1024
-"""Of what is decoded at once: a byte of a hostile file can take seventy of memory."""
+"""Largest part that is decoded at once. One byte of hostile msgpack can use 70 bytes of memory."""
 
-EPOCH, HEIGHT, VIEW, TIME, TRANSACTIONS_ROOT, TRANSACTION_COUNT = 1, 2, 3, 6, 7, 8
-SET_HASH, EXECUTED, HISTORY_ROOT, NEXT_SET, BASE = 11, 12, 14, 15, 16
-"""Places of the fields in a header."""
+FILE_PREFIX = b"\x99\x01\xc4\x20"
+"""The msgpack bytes before the chain id: an array of 9 fields, version 1, then a 32-byte string."""
+DIGEST_PREFIX = b"\xc4\x20"
+"""The msgpack bytes before the closing digest, which announce a 32-byte string."""
+PARTS_AFTER_CHANGES = 5
+"""The certified header, its certificate, the history path, the claim's header, and the claim."""
 
-MALFORMED = (LookupError, TypeError, ValueError, struct.error, msgpack.UnpackException)
+# Headers, validators, transactions and receipts are msgpack arrays. These are indexes into them.
+HEADER_VERSION = 0
+HEADER_EPOCH = 1
+HEADER_HEIGHT = 2
+HEADER_VIEW = 3
+HEADER_TIME_MS = 6
+HEADER_TRANSACTIONS_ROOT = 7
+HEADER_TRANSACTION_COUNT = 8
+HEADER_VALIDATOR_SET_HASH = 11
+HEADER_EXECUTED_HEIGHT = 12
+HEADER_HISTORY_ROOT = 14
+HEADER_NEXT_VALIDATOR_SET_HASH = 15
+HEADER_PREVIOUS_BOUNDARY_HASH = 16
+VALIDATOR_CHAMBER = 2
+VALIDATOR_CONSENSUS_KEY = 3
+TRANSACTION_SIGNERS = 6
+RECEIPT_TRANSACTION_ID = 0
+RECEIPT_CODE = 2
+
+SUPPORTED_HEADER_VERSION = 1
+CERTIFICATE_TAG = 2
+FINALIZE_VOTE = 3
+TRANSACTION_CLAIM_TAG = 1
+STATE_CLAIM_TAG = 2
+CHAMBERS = {"government": 1, "commercial": 2}
+
+MALFORMED_INPUT = (LookupError, TypeError, ValueError, struct.error, msgpack.UnpackException)
+"""Exceptions that are raised when decoded data does not have the expected structure."""
+
+ClaimResult = tuple[dict[str, Any], bytes, bytes]
+"""The claimed facts, and the state root and receipts root that they imply for their block."""
 
 
 class ProofRejected(Exception):
-    """The file proves nothing: the name of the step that fails, and why."""
+    """The proof is invalid. The message starts with a failure code from protocol section 10.4."""
 
 
-def demand(holds: bool, step: str, why: str) -> None:
-    """Raise unless a step holds."""
-    if not holds:
-        raise ProofRejected(f"{step}: {why}")
+def require(condition: bool, code: str, reason: str) -> None:
+    """Raise :class:`ProofRejected` with the failure code and reason unless the condition holds."""
+    if not condition:
+        raise ProofRejected(f"{code}: {reason}")
 
 
 def tagged_hash(tag: str, *parts: bytes) -> bytes:
-    """Return the hash of parts behind a domain tag."""
+    """Return the SHA-256 hash of a domain tag, padded to 16 bytes, followed by the parts."""
     return sha256(struct.pack("16s", tag.encode()) + b"".join(parts)).digest()
 
 
+def block_hash(chain_id: bytes, header: Any) -> bytes:
+    """Return the hash of the block with this header."""
+    return tagged_hash("MBI-HEAD-v1", chain_id, msgpack.packb(header))
+
+
+def validator_set_hash(validators: Any) -> bytes:
+    """Return the hash of a list of validators that is sorted by consensus key."""
+    return tagged_hash("MBI-VSET-v1", msgpack.packb(validators))
+
+
+def ceil_div(dividend: int, divisor: int) -> int:
+    """Divide and round up."""
+    return (dividend + divisor - 1) // divisor
+
+
 def merkle_root_from_path(
-    leaf: bytes, index: int, count: int, path: list[bytes], step: str
+    leaf: bytes, index: int, count: int, path: list[bytes], code: str
 ) -> bytes:
-    """Return the root that a path leads to from a leaf (protocol 6.1)."""
-    demand(0 <= index < count, step, f"no leaf {index} among {count}")
-    digest, nodes = leaf, count
+    """Compute the root of a Merkle tree from one leaf and its path (protocol section 6.1).
+
+    Args:
+        leaf: Hash of the leaf.
+        index: Position of the leaf, counted from 0.
+        count: Number of leaves in the tree.
+        path: For each level from the bottom up, the concatenated hashes of the node's siblings.
+        code: Failure code to report.
+
+    Returns:
+        The root, which the caller must compare with a trusted value.
+
+    Raises:
+        ProofRejected: The index or the shape of the path does not fit a tree of ``count`` leaves.
+    """
+    require(0 <= index < count, code, f"leaf index {index} is outside a tree of {count} leaves")
+    digest = leaf
+    level_size = count
     for siblings in path:
-        place = index % 16
-        size = min(16, nodes - (index - place))
-        demand(nodes > 1 and len(siblings) == 32 * (size - 1), step, "a path of another shape")
-        digest = tagged_hash("MBI-NODE-v1", siblings[: 32 * place], digest, siblings[32 * place :])
-        index, nodes = index // 16, -(-nodes // 16)
-    demand(nodes == 1, step, "a path that ends below the root")
+        position = index % TREE_ARITY
+        group_start = index - position
+        group_size = min(TREE_ARITY, level_size - group_start)
+        require(level_size > 1, code, "the Merkle path is too long")
+        has_all_siblings = len(siblings) == HASH_BYTES * (group_size - 1)
+        require(has_all_siblings, code, "the Merkle path has the wrong number of siblings")
+        split = HASH_BYTES * position
+        digest = tagged_hash("MBI-NODE-v1", siblings[:split], digest, siblings[split:])
+        index //= TREE_ARITY
+        level_size = ceil_div(level_size, TREE_ARITY)
+    require(level_size == 1, code, "the Merkle path is too short")
     return tagged_hash("MBI-ROOT-v1", struct.pack(">Q", count), digest)
 
 
-def check_signatures(message: bytes, keys: list[bytes], signatures: bytes, step: str) -> None:
-    """Check one signature of each key; they stand side by side."""
-    demand(len(signatures) == 64 * len(keys), step, "not one signature of each signer")
-    for place, key in enumerate(keys):
-        signature = signatures[64 * place : 64 * place + 64]
-        demand(ed_verify(signature, message, key), step, f"a signature of key {key.hex()}")
+def verify_signatures(message: bytes, keys: list[bytes], signatures: bytes, code: str) -> None:
+    """Verify one Ed25519 signature per key.
+
+    Args:
+        message: The signed bytes.
+        keys: The signers' public keys.
+        signatures: The concatenated signatures, in the order of ``keys``.
+        code: Failure code to report.
+
+    Raises:
+        ProofRejected: A signature is missing, surplus or invalid.
+    """
+    has_one_per_key = len(signatures) == SIGNATURE_BYTES * len(keys)
+    require(has_one_per_key, code, "expected exactly one signature per signer")
+    for index, key in enumerate(keys):
+        start = SIGNATURE_BYTES * index
+        signature = signatures[start : start + SIGNATURE_BYTES]
+        require(ed_verify(signature, message, key), code, f"invalid signature of key {key.hex()}")
 
 
-def verify_finalization(chain_id: bytes, header: Any, certificate: Any, members: Any) -> bytes:
-    """LC2: return the hash of a header that a quorum of the members has finalised."""
-    step, size = "light_not_finalized", len(members)
-    digest = tagged_hash("MBI-HEAD-v1", chain_id, msgpack.packb(header))
-    tag, kind, epoch, view, (parent, block), bitmap, signatures = certificate
-    demand([tag, kind, epoch, block] == [2, 3, header[EPOCH], digest], step, "another statement")
-    is_repeated = header[NEXT_SET] != bytes(32) and header[VIEW] <= parent < view
-    demand(view == header[VIEW] or is_repeated, step, "a certificate of another view")
+def verify_finalization(chain_id: bytes, header: Any, certificate: Any, validators: Any) -> bytes:
+    """Verify that a quorum of validators finalized a header (rule LC2).
+
+    Args:
+        chain_id: The trusted chain id.
+        header: The decoded header.
+        certificate: The decoded finalization certificate.
+        validators: The validators of the header's epoch, sorted by consensus key.
+
+    Returns:
+        The hash of the finalized block.
+
+    Raises:
+        ProofRejected: The certificate does not finalize this header.
+    """
+    code = "light_not_finalized"
+    digest = block_hash(chain_id, header)
+    tag, vote_kind, epoch, view, (parent_view, certified_hash), bitmap, signatures = certificate
+    is_finalization = tag == CERTIFICATE_TAG and vote_kind == FINALIZE_VOTE
+    is_for_header = epoch == header[HEADER_EPOCH] and certified_hash == digest
+    require(is_finalization and is_for_header, code, "the certificate does not finalize this block")
+
+    # A boundary block, the last block of an epoch, may be proposed again in a later view.
+    is_boundary = header[HEADER_NEXT_VALIDATOR_SET_HASH] != ZERO_HASH
+    is_reproposal = is_boundary and header[HEADER_VIEW] <= parent_view < view
+    require(view == header[HEADER_VIEW] or is_reproposal, code, "the certificate's view is wrong")
+
     mask = int.from_bytes(bitmap, "little")
-    demand(len(bitmap) == -(-size // 8) and mask >> size == 0, step, "signers who are no members")
-    signers = [member for place, member in enumerate(members) if mask >> place & 1]
-    demand(3 * len(signers) > 2 * size, step, "no quorum: not more than two thirds")
-    for chamber in (1, 2):
-        signed, seats = (sum(m[2] == chamber for m in group) for group in (signers, members))
-        demand(2 * signed >= seats, step, "no quorum: less than half of a chamber")
-    vote = struct.pack(">16s32sQQBQ32s", b"MBI-VOTE-v1", chain_id, epoch, view, 3, parent, block)
-    check_signatures(vote, [member[3] for member in signers], signatures, step)
+    bitmap_fits = len(bitmap) == ceil_div(len(validators), 8) and mask >> len(validators) == 0
+    require(bitmap_fits, code, "the signer bitmap does not match the validator set")
+    signers = [validator for index, validator in enumerate(validators) if (mask >> index) & 1]
+    has_supermajority = 3 * len(signers) > 2 * len(validators)
+    require(has_supermajority, code, "no quorum: more than two thirds of the validators must sign")
+    for chamber in CHAMBERS.values():
+        signed = sum(signer[VALIDATOR_CHAMBER] == chamber for signer in signers)
+        seats = sum(validator[VALIDATOR_CHAMBER] == chamber for validator in validators)
+        require(2 * signed >= seats, code, "no quorum: at least half of each chamber must sign")
+
+    vote = struct.pack(
+        ">16s32sQQBQ32s", b"MBI-VOTE-v1", chain_id, epoch, view, FINALIZE_VOTE, parent_view, digest
+    )
+    keys = [signer[VALIDATOR_CONSENSUS_KEY] for signer in signers]
+    verify_signatures(vote, keys, signatures, code)
     return digest
 
 
 def verify_set_changes(
-    parts: Iterator[Any], chain_id: bytes, members: Any, checkpoints: Any
+    parts: Iterator[Any], chain_id: bytes, validators: Any, checkpoints: Any
 ) -> Any:
-    """Go from the genesis through the set changes; return a final header, and who opened what."""
-    changes, members = next(parts), sorted(members, key=lambda member: member[3])
-    epoch, base, opened = 0, b"", []
+    """Follow the validator set changes from genesis to the certified header (rules LC1 to LC3).
+
+    Args:
+        parts: The output of :func:`decode_parts`, which is consumed up to the certificate.
+        chain_id: The trusted chain id.
+        validators: The trusted genesis validators, in any order.
+        checkpoints: Trusted hashes of the blocks that opened epochs, by epoch number.
+
+    Returns:
+        The certified header, and an ``EPOCH:HASH`` checkpoint for each epoch up to that header's.
+
+    Raises:
+        ProofRejected: A set change or the certificate is invalid, or contradicts a checkpoint.
+    """
+    change_count = next(parts)
+    validators = sorted(validators, key=lambda validator: validator[VALIDATOR_CONSENSUS_KEY])
+    epoch = 0
+    base_hash = b""  # hash of the block that opened the current epoch
+    verified_checkpoints = []
     while True:
-        change = next(parts) if epoch < changes else (next(parts), next(parts), None)
-        header, certificate, following = change
-        # LC1. The base of epoch 0 is the genesis block, which a quorum of the genesis names.
-        base = base or header[BASE]
-        place = [1, epoch, tagged_hash("MBI-VSET-v1", msgpack.packb(members)), base]
-        found = [header[0], header[EPOCH], header[SET_HASH], header[BASE]]
-        demand(found == place, "light_foreign_header", f"it does not belong to epoch {epoch}")
-        is_trusted = checkpoints.get(epoch, base) == base
-        demand(is_trusted, "light_checkpoint_mismatch", f"{base.hex()} opened epoch {epoch}")
-        opened.append(f"{epoch}:{base.hex()}")
-        base = verify_finalization(chain_id, header, certificate, members)
-        if following is None:
-            is_late = epoch >= max(checkpoints, default=0)
-            demand(is_late, "light_checkpoint_mismatch", f"it ends in epoch {epoch}, before it")
-            return header, opened
-        # LC3
-        demand(header[NEXT_SET] != bytes(32), "light_not_a_boundary", f"end of epoch {epoch}")
-        epoch, members = epoch + 1, following
-        is_next = header[NEXT_SET] == tagged_hash("MBI-VSET-v1", msgpack.packb(members))
-        demand(is_next, "light_wrong_members", f"of epoch {epoch}")
+        if epoch < change_count:
+            header, certificate, next_validators = next(parts)
+        else:
+            header = next(parts)
+            certificate = next(parts)
+            next_validators = None
+        if epoch == 0:
+            # The genesis block opens epoch 0. Its hash is taken from this header, which is safe
+            # because a quorum of the genesis validators must have signed the header.
+            base_hash = header[HEADER_PREVIOUS_BOUNDARY_HASH]
+
+        # LC1: the header belongs to the current epoch.
+        belongs_to_epoch = (
+            header[HEADER_VERSION] == SUPPORTED_HEADER_VERSION
+            and header[HEADER_EPOCH] == epoch
+            and header[HEADER_VALIDATOR_SET_HASH] == validator_set_hash(validators)
+            and header[HEADER_PREVIOUS_BOUNDARY_HASH] == base_hash
+        )
+        require(belongs_to_epoch, "light_foreign_header", f"the header is not from epoch {epoch}")
+        require(
+            checkpoints.get(epoch, base_hash) == base_hash,
+            "light_checkpoint_mismatch",
+            f"in this proof, block {base_hash.hex()} opens epoch {epoch}",
+        )
+        verified_checkpoints.append(f"{epoch}:{base_hash.hex()}")
+
+        # LC2: the header is final.
+        finalized_hash = verify_finalization(chain_id, header, certificate, validators)
+        if next_validators is None:
+            require(
+                epoch >= max(checkpoints, default=0),
+                "light_checkpoint_mismatch",
+                f"the proof ends in epoch {epoch}, before the latest checkpoint",
+            )
+            return header, verified_checkpoints
+
+        # LC3: the header ends the epoch and commits to the next validator set.
+        next_set_hash = header[HEADER_NEXT_VALIDATOR_SET_HASH]
+        require(
+            next_set_hash != ZERO_HASH,
+            "light_not_a_boundary",
+            f"the header does not end epoch {epoch}",
+        )
+        require(
+            next_set_hash == validator_set_hash(next_validators),
+            "light_wrong_members",
+            f"the validators listed for epoch {epoch + 1} do not match the header",
+        )
+        epoch += 1
+        validators = next_validators
+        base_hash = finalized_hash
 
 
-def verify_claim(chain_id: bytes, header: Any, claim: Any) -> tuple[dict[str, Any], bytes, bytes]:
-    """Return what is claimed, and the state and receipts roots to which it leads."""
-    step = "invalid_proof"
-    if claim[0] == 1:
-        _, wire, receipt, index, wire_path, receipt_path, state_root = claim
-        *body, signatures = msgpack.unpackb(wire)
-        message = struct.pack("16s32s", b"MBI-TX-v1", chain_id) + msgpack.packb(body)
-        check_signatures(message, body[6], b"".join(signatures), step)
-        identifier, count = sha256(message).digest(), header[TRANSACTION_COUNT]
-        root = merkle_root_from_path(
-            tagged_hash("MBI-WIRE-v1", wire), index, count, wire_path, step
-        )
-        demand(root == header[TRANSACTIONS_ROOT], step, "a transaction that is not in the block")
-        demand(receipt[0] == identifier, step, "a receipt of another transaction")
-        leaf = tagged_hash("MBI-RECEIPT-v1", msgpack.packb(receipt))
-        facts = {"id": identifier, "code": receipt[2], "index": index, "transaction": wire}
-        return (
-            facts | {"receipt": receipt},
-            state_root,
-            merkle_root_from_path(leaf, index, count, receipt_path, step),
-        )
-    tag, key, (found, following, value, index, count, path), state_root, receipts_root = claim
-    leaf = bytes([len(found)]) + found + bytes([len(following)]) + following + value
-    root = merkle_root_from_path(tagged_hash("MBI-STATE-v1", leaf), index, count, path, step)
-    demand((tag, root) == (2, state_root), step, "a leaf of another state")
-    is_absent = found < key and (key < following or not following)
-    demand(found == key != b"" or is_absent, step, "a leaf that says nothing about the key")
-    facts = {"key": key, "present": found == key, "value": value if found == key else None}
+def verify_claim(chain_id: bytes, header: Any, claim: Any) -> ClaimResult:
+    """Verify the Merkle paths of a transaction claim or a state claim (protocol section 10.3).
+
+    Args:
+        chain_id: The trusted chain id.
+        header: Header of the block that the claim is about.
+        claim: The decoded claim.
+
+    Returns:
+        The claimed facts, the state root and the receipts root. The facts are proven only after
+        the caller has verified the header and both roots against the certified history.
+
+    Raises:
+        ProofRejected: The claim is inconsistent.
+    """
+    if claim[0] == TRANSACTION_CLAIM_TAG:
+        return _verify_transaction_claim(chain_id, header, claim)
+    return _verify_state_claim(claim)
+
+
+def _verify_transaction_claim(chain_id: bytes, header: Any, claim: Any) -> ClaimResult:
+    code = "invalid_proof"
+    _, wire, receipt, index, transaction_path, receipt_path, state_root = claim
+    *body, signatures = msgpack.unpackb(wire)
+    message = struct.pack("16s32s", b"MBI-TX-v1", chain_id) + msgpack.packb(body)
+    verify_signatures(message, body[TRANSACTION_SIGNERS], b"".join(signatures), code)
+    transaction_id = sha256(message).digest()
+
+    count = header[HEADER_TRANSACTION_COUNT]
+    transaction_leaf = tagged_hash("MBI-WIRE-v1", wire)
+    root = merkle_root_from_path(transaction_leaf, index, count, transaction_path, code)
+    require(root == header[HEADER_TRANSACTIONS_ROOT], code, "the transaction is not in the block")
+
+    is_own_receipt = receipt[RECEIPT_TRANSACTION_ID] == transaction_id
+    require(is_own_receipt, code, "the receipt belongs to another transaction")
+    receipt_leaf = tagged_hash("MBI-RECEIPT-v1", msgpack.packb(receipt))
+    receipts_root = merkle_root_from_path(receipt_leaf, index, count, receipt_path, code)
+    facts = {
+        "id": transaction_id,
+        "code": receipt[RECEIPT_CODE],
+        "index": index,
+        "transaction": wire,
+        "receipt": receipt,
+    }
     return facts, state_root, receipts_root
 
 
-def parts_of(data: bytes) -> Iterator[Any]:
-    """Decode the number of set changes, each of them, and the other parts, one at a time."""
+def _verify_state_claim(claim: Any) -> ClaimResult:
+    code = "invalid_proof"
+    tag, key, state_proof, state_root, receipts_root = claim
+    require(tag == STATE_CLAIM_TAG, code, "unknown kind of claim")
+    leaf_key, next_key, value, index, count, path = state_proof
+    leaf = bytes([len(leaf_key)]) + leaf_key + bytes([len(next_key)]) + next_key + value
+    root = merkle_root_from_path(tagged_hash("MBI-STATE-v1", leaf), index, count, path, code)
+    require(root == state_root, code, "the leaf is not in the claimed state")
+
+    # Each leaf names the next larger key (empty for the last leaf), so it also proves that no key
+    # exists between the two. The leaf with the empty key is a sentinel, not a record.
+    is_present = key == leaf_key and key != b""
+    is_absent = leaf_key < key and (key < next_key or not next_key)
+    require(is_present or is_absent, code, "the leaf proves neither presence nor absence")
+    facts = {"key": key, "present": is_present, "value": value if is_present else None}
+    return facts, state_root, receipts_root
+
+
+def decode_parts(data: bytes) -> Iterator[Any]:
+    """Yield the number of set changes, each set change, and then the remaining parts of a file.
+
+    The parts are decoded one at a time to limit the memory that a hostile file can use.
+    """
+    code = "light_damaged_proof"
     reader = msgpack.Unpacker(max_buffer_size=len(data))
     reader.feed(data)
-    changes = reader.read_array_header()
-    yield changes
-    for _ in range(changes + 5):
+    change_count = reader.read_array_header()
+    yield change_count
+    for _ in range(change_count + PARTS_AFTER_CHANGES):
         start = reader.tell()
         reader.skip()
         part = data[start : reader.tell()]
-        demand(len(part) <= PART_BYTES_MAX, "light_damaged_proof", f"a part of {len(part)} bytes")
+        require(len(part) <= PART_BYTES_MAX, code, f"a part of {len(part)} bytes is too large")
         yield msgpack.unpackb(part)
-    demand(reader.tell() == len(data), "light_damaged_proof", "it is longer than a proof")
+    require(reader.tell() == len(data), code, "unexpected data after the claim")
 
 
-def check_proof(data: bytes, chain_id: bytes, members: Any, checkpoints: Any) -> Any:
-    """Return what a file proves to whoever trusts the hash and the validators of a genesis."""
-    is_whole = data[-34:] == b"\xc4\x20" + tagged_hash("MBI-PROOF-v1", data[:-34])
-    demand(is_whole, "light_damaged_proof", "it has changed since it was made")
-    is_ours = data[:36] == b"\x99\x01\xc4\x20" + chain_id
-    demand(is_ours, "light_damaged_proof", f"expected a proof for network {chain_id.hex()}")
+def check_proof(data: bytes, chain_id: bytes, validators: Any, checkpoints: Any) -> Any:
+    """Verify a proof file (protocol section 10.4).
+
+    Args:
+        data: Content of the proof file.
+        chain_id: The trusted chain id.
+        validators: The trusted genesis validators, each a list of name, organisation, chamber
+            number, consensus key and node key.
+        checkpoints: Trusted hashes of the blocks that opened epochs, by epoch number.
+
+    Returns:
+        A dictionary of the proven facts. It always has ``height``, ``time_ms``,
+        ``certified_by_height``, ``set_changes`` and ``checkpoints``. A transaction proof adds
+        ``id``, ``code``, ``index``, ``transaction`` and ``receipt``. A state proof adds ``key``,
+        ``present`` and ``value``.
+
+    Raises:
+        ProofRejected: The file is damaged or the proof is invalid.
+    """
+    code = "light_damaged_proof"
+    trailer_bytes = len(DIGEST_PREFIX) + HASH_BYTES
+    content = data[:-trailer_bytes]
+    is_intact = data[-trailer_bytes:] == DIGEST_PREFIX + tagged_hash("MBI-PROOF-v1", content)
+    require(is_intact, code, "the file's checksum is wrong")
+    body_start = len(FILE_PREFIX) + HASH_BYTES
+    is_for_chain = data[:body_start] == FILE_PREFIX + chain_id
+    require(is_for_chain, code, f"expected a proof for network {chain_id.hex()}")
     try:
-        parts = parts_of(data[36:-34])
-        certified, opened = verify_set_changes(parts, chain_id, members, checkpoints)
-        path, header, claim = parts
-        facts, *roots = verify_claim(chain_id, header, claim)
-        block = tagged_hash("MBI-HEAD-v1", chain_id, msgpack.packb(header))
-        leaf, step = tagged_hash("MBI-HIST-v1", block, *roots), "light_not_executed"
-        root = merkle_root_from_path(
-            leaf, header[HEIGHT], certified[EXECUTED] + 1, path, step
-        )  # LC4
-    except MALFORMED as error:
-        raise ProofRejected(f"light_damaged_proof: no proof file: {error}") from error
-    demand(root == certified[HISTORY_ROOT], step, "the certified history has another result")
-    place = {"height": header[HEIGHT], "time_ms": header[TIME]}
-    place |= {"certified_by_height": certified[HEIGHT], "set_changes": len(opened) - 1}
-    return place | {"checkpoints": opened} | facts
+        parts = decode_parts(content[body_start:])
+        certified_header, verified_checkpoints = verify_set_changes(
+            parts, chain_id, validators, checkpoints
+        )
+        history_path, header, claim = parts
+        facts, state_root, receipts_root = verify_claim(chain_id, header, claim)
+        # LC4: the certified header commits to the execution result of the claim's block.
+        history_root = merkle_root_from_path(
+            leaf=tagged_hash(
+                "MBI-HIST-v1", block_hash(chain_id, header), state_root, receipts_root
+            ),
+            index=header[HEADER_HEIGHT],
+            count=certified_header[HEADER_EXECUTED_HEIGHT] + 1,
+            path=history_path,
+            code="light_not_executed",
+        )
+    except MALFORMED_INPUT as error:
+        raise ProofRejected(f"{code}: the file is malformed: {error}") from error
+    require(
+        history_root == certified_header[HEADER_HISTORY_ROOT],
+        "light_not_executed",
+        "the certified history has a different result for this block",
+    )
+    return {
+        "height": header[HEADER_HEIGHT],
+        "time_ms": header[HEADER_TIME_MS],
+        "certified_by_height": certified_header[HEADER_HEIGHT],
+        "set_changes": len(verified_checkpoints) - 1,
+        "checkpoints": verified_checkpoints,
+        **facts,
+    }
 
 
-def main(file: str, genesis: str, chain_id: str, *checkpoints: str) -> None:
-    """Check the file that the command line names."""
-    members = [
-        [item["name"], item["organisation"], {"government": 1, "commercial": 2}[item["chamber"]]]
-        + [bytes.fromhex(item[name]) for name in ("consensus_key", "node_key")]
-        for item in json.loads(Path(genesis).read_text())["validators"]
+def main(proof_file: str, genesis_file: str, chain_id: str, *checkpoints: str) -> None:
+    """Verify a proof file and print the proven facts as JSON.
+
+    Args:
+        proof_file: Path of the proof file.
+        genesis_file: Path of the trusted genesis file.
+        chain_id: The trusted chain id, in hex.
+        *checkpoints: Trusted checkpoints, each as ``EPOCH:HASH``.
+    """
+    validators = [
+        [
+            validator["name"],
+            validator["organisation"],
+            CHAMBERS[validator["chamber"]],
+            bytes.fromhex(validator["consensus_key"]),
+            bytes.fromhex(validator["node_key"]),
+        ]
+        for validator in json.loads(Path(genesis_file).read_text())["validators"]
     ]
-    trusted = {int(text[:-65]): bytes.fromhex(text[-64:]) for text in checkpoints}
-    facts = check_proof(Path(file).read_bytes(), bytes.fromhex(chain_id), members, trusted)
+    trusted_hashes = {}
+    for checkpoint in checkpoints:
+        epoch, _, hash_hex = checkpoint.partition(":")
+        trusted_hashes[int(epoch)] = bytes.fromhex(hash_hex)
+    data = Path(proof_file).read_bytes()
+    facts = check_proof(data, bytes.fromhex(chain_id), validators, trusted_hashes)
     print(json.dumps(facts, default=bytes.hex, indent=1))
 
 
@@ -204,5 +462,5 @@ if __name__ == "__main__":
         sys.exit(__doc__)
     try:
         main(*sys.argv[1:])
-    except (OSError, ProofRejected, *MALFORMED) as error:
+    except (OSError, ProofRejected, *MALFORMED_INPUT) as error:
         sys.exit(f"not proven: {error}")

@@ -1,10 +1,15 @@
-"""Networks on this machine: ``mbi localnet`` keeps one running, ``mbi dev`` throws it away."""
+"""Commands that run a network on this machine.
+
+``mbi localnet`` manages a persistent network whose nodes run in the background. ``mbi dev`` runs a
+temporary network in the foreground and deletes it on exit.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import functools
 import json
+import os
 import shlex
 import shutil
 import signal
@@ -18,8 +23,9 @@ from typing import Any, Final, Literal
 import click
 
 from ledger.values import units_text
-from mbi.cli.base import PATH, MbiCommand, MbiGroup, Output, Session
-from mbi.errors import OperationFailed, UsageError, command
+from mbi.cli.base import PATH, MbiCommand, MbiGroup, Session
+from mbi.cli.output import Output
+from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.localnet import processes
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network
 from mbi.localnet.genesis import DEV_ASSET_DECIMALS
@@ -29,64 +35,73 @@ from mbi.localnet.network import (
     LocalNetwork,
     NodeEntry,
     chamber_size_advice,
+    chamber_sizes,
+    describe_quorum,
     load_network,
     plan_nodes,
-    quorum_text,
     require_free_ports,
 )
 from node.keyfiles import replace_private_file
 
 DIRECTORY_DEFAULT: Final = Path("localnet")
-WATCH_S: Final = 1.0
-"""Between two pictures: faster ones cannot be read."""
-FOLLOW_S: Final = 0.2
-"""Between two looks at a log file that grows, or at children that may end."""
-LOG_LINES: Final = 50
-COLUMNS: Final = ("name", "role", "chamber", "state", "height", "pid", "http")
+REFRESH_INTERVAL_S: Final = 1.0
+"""Interval at which ``status --watch`` redraws its table."""
+POLL_INTERVAL_S: Final = 0.2
+"""Interval at which a followed log file and the node processes of ``mbi dev`` are checked."""
+LOG_LINES_DEFAULT: Final = 50
+STATUS_COLUMNS: Final = ("name", "role", "chamber", "state", "height", "pid", "http")
 
 NETWORK_OPTIONS: Final = (
-    click.Option(["--validators"], default=4, help="Nodes that vote."),
-    click.Option(["--observers"], default=1, help="Nodes that only follow."),
-    click.Option(["--port"], default=PORT_DEFAULT, help="First port; ten per node."),
-    click.Option(["--seed"], help="Any text: the same text gives the same keys and chain id."),
+    click.Option(["--validators"], default=4, help="Number of validators."),
+    click.Option(
+        ["--observers"], default=1, help="Number of nodes that follow the chain without voting."
+    ),
+    click.Option(
+        ["--port"], default=PORT_DEFAULT, help="First port. Each node is assigned the next ten."
+    ),
+    click.Option(
+        ["--seed"],
+        help="Derive all keys from this text, so that keys and chain id are reproducible.",
+    ),
 )
-"""Of both commands that make a network."""
+"""Options shared by ``mbi localnet init`` and ``mbi dev``."""
 
-Decorated = Callable[..., Any]
-
-
-def network_argument(function: Decorated) -> Decorated:
-    """Add ``[DIR]`` and the equal option ``--dir``; the command gets the network."""
-    return click.argument("directory", type=PATH, required=False)(network_option(function))
+CommandFunction = Callable[..., Any]
 
 
-def node_argument(function: Decorated) -> Decorated:
-    """Add ``NODE`` and ``--dir``; the command gets the name and the network."""
-    return click.argument("name", metavar="NODE")(network_option(function))
+def _network_argument(function: CommandFunction) -> CommandFunction:
+    """Add the optional argument ``DIRECTORY`` as an alternative to ``--dir``."""
+    return click.argument("directory", type=PATH, required=False)(_network_option(function))
 
 
-def network_option(function: Decorated) -> Decorated:
-    """Add ``--dir``; the command gets the network, which is the nearest if none is named."""
+def _node_argument(function: CommandFunction) -> CommandFunction:
+    """Add the argument ``NODE``, passed to the command as ``name``, and the option ``--dir``."""
+    return click.argument("name", metavar="NODE")(_network_option(function))
+
+
+def _network_option(function: CommandFunction) -> CommandFunction:
+    """Add the option ``--dir``, and pass the loaded network to the command as ``network``."""
 
     @functools.wraps(function)
     def with_network(
-        *words: Any, directory_flag: Path | None, directory: Path | None = None, **named: Any
+        *args: Any, directory_option: Path | None, directory: Path | None = None, **kwargs: Any
     ) -> Any:
-        near = Path() if Path(NETWORK_FILE).exists() else DIRECTORY_DEFAULT
-        network = load_network(directory or directory_flag or near)
-        return function(*words, network=network, **named)
+        default_directory = Path() if Path(NETWORK_FILE).exists() else DIRECTORY_DEFAULT
+        network = load_network(directory or directory_option or default_directory)
+        return function(*args, network=network, **kwargs)
 
     return click.option(
         "--dir",
-        "directory_flag",
+        "directory_option",
         type=PATH,
-        help="Directory of the network (default: this one if it holds one, otherwise ./localnet).",
+        help="Directory of the network.  "
+        "[default: the current directory if it contains a network, otherwise ./localnet]",
     )(with_network)
 
 
 @click.group(cls=MbiGroup)
 def localnet() -> None:
-    r"""Make and run a network of nodes on this machine, in the background.
+    r"""Create and run a local network in the background.
 
     \b
     Example:
@@ -95,19 +110,25 @@ def localnet() -> None:
       mbi localnet node stop gov-2 --dir demo
       mbi localnet stop demo
 
-    Validators alternate between the government and the commercial chamber. A block needs more than
-    two thirds of all validators and at least half of each chamber. An odd number in each chamber is
-    recommended for production: then not even a whole chamber that lies can cause a fork.
+    The validators are split evenly between two chambers, government and commercial. Finalizing a
+    block takes the votes of more than two thirds of all validators and of at least half of each
+    chamber. In production, give each chamber an odd number of validators, so that even a fully
+    malicious chamber cannot fork the chain.
     """
 
 
 @localnet.command(params=[*NETWORK_OPTIONS])
 @click.argument("directory", type=PATH, default=DIRECTORY_DEFAULT)
-@click.option("--government", type=int, help="How many of them are government (default: half).")
+@click.option(
+    "--government",
+    type=int,
+    help="Number of validators in the government chamber.  [default: half, rounded up]",
+)
 @click.option(
     "--containers",
     is_flag=True,
-    help="Each node has a machine of its own under its name; a network that is there is kept.",
+    help="Configure each node for its own container, with the node's name as host name. "
+    "A matching network that already exists in DIRECTORY is kept.",
 )
 def init(
     session: Session,
@@ -119,62 +140,66 @@ def init(
     seed: str | None,
     containers: bool,
 ) -> None:
-    r"""Write keys, genesis, certificates and homes of a new network into DIRECTORY.
+    r"""Create a network in DIRECTORY.
+
+    This writes the genesis file, and the keys, certificates, configuration and database of each
+    node. It does not start the nodes.
 
     \b
-    Example:
+    Examples:
       mbi localnet init demo --validators 7 --observers 2
       mbi localnet init /network --containers
     """
     if containers and port != PORT_DEFAULT:
-        raise UsageError(f"--port has no use with --containers: every node has {PORT_DEFAULT}")
+        raise UsageError(
+            f"--port cannot be combined with --containers, where every node uses {PORT_DEFAULT}"
+        )
     nodes = plan_nodes(validators, observers, port, government, in_containers=containers)
-    make = keep_or_build_network if containers else build_network
-    with session.output.busy("making keys, genesis and databases"):
-        network = make(directory, nodes, seed)
+    build = keep_or_build_network if containers else build_network
+    with session.output.busy("creating keys, genesis and databases"):
+        network = build(directory, nodes, seed)
     session.output.document(network.to_json({}))
-    session.output.text(f"network {network.chain_id[:16]} with {len(nodes)} nodes: {directory}")
+    session.output.text(f"network {network.chain_id[:16]} with {len(nodes)} nodes in {directory}")
     if not containers:
-        session.output.note(f"start it with: {command('localnet', 'start', directory)}")
-    size = [node.chamber for node in nodes].count
-    if hint := chamber_size_advice(size("government"), size("commercial")):
-        session.output.note(hint)
+        session.output.note(f"start it with: {command_line('localnet', 'start', directory)}")
+    if advice := chamber_size_advice(*chamber_sizes(nodes)):
+        session.output.note(advice)
 
 
 @localnet.command()
-@network_argument
+@_network_argument
 def start(session: Session, network: LocalNetwork) -> None:
-    """Start every node that is not running, and wait until all are ready."""
-    _start([node for node in network.nodes if not processes.process_of(node)])
+    """Start all nodes and wait until they are ready."""
+    _start_nodes([node for node in network.nodes if not processes.process_of(node)])
     _wait_ready(session, network.nodes)
-    _show(session, network)
+    _print_status(session, network)
 
 
 @localnet.command()
-@network_argument
+@_network_argument
 def stop(session: Session, network: LocalNetwork) -> None:
-    """Stop every node."""
+    """Stop all nodes."""
     running = [node.name for node in network.nodes if processes.process_of(node)]
-    killed = _stop(session, network.nodes)
-    session.output.answer({"stopped": running, "killed": killed}, f"stopped {len(running)} nodes")
+    killed = _stop_nodes(session, network.nodes)
+    session.output.result({"stopped": running, "killed": killed}, f"stopped {len(running)} nodes")
 
 
 @localnet.command()
-@network_argument
-@click.option("--watch", is_flag=True, help="Show it again every second until Ctrl-C.")
+@_network_argument
+@click.option("--watch", is_flag=True, help="Refresh every second until Ctrl-C.")
 def status(session: Session, network: LocalNetwork, watch: bool) -> None:
-    """Show every node: state, process and height."""
+    """Show the state and block height of each node."""
     while watch:
         click.clear()
-        _show(session, network, session.output.stream_item)
-        time.sleep(WATCH_S)
-    _show(session, network)
+        _print_status(session, network, is_stream=True)
+        time.sleep(REFRESH_INTERVAL_S)
+    _print_status(session, network)
 
 
 @localnet.command()
-@node_argument
-@click.option("-f", "--follow", is_flag=True, help="Go on until Ctrl-C.")
-@click.option("--lines", default=LOG_LINES, help="How many of the last lines.")
+@_node_argument
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
+@click.option("--lines", default=LOG_LINES_DEFAULT, help="Number of recent lines to print.")
 def logs(session: Session, name: str, network: LocalNetwork, follow: bool, lines: int) -> None:
     r"""Print the log of a node.
 
@@ -188,145 +213,167 @@ def logs(session: Session, name: str, network: LocalNetwork, follow: bool, lines
     if not follow:
         return
     with path.open("rb") as file:
-        file.seek(0, 2)
+        file.seek(0, os.SEEK_END)
         while True:
-            if block := file.read():
-                click.echo(block.decode(errors="replace"), nl=False)
+            if chunk := file.read():
+                click.echo(chunk.decode(errors="replace"), nl=False)
             else:
-                time.sleep(FOLLOW_S)
+                time.sleep(POLL_INTERVAL_S)
 
 
 @localnet.command()
-@network_argument
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@_network_argument
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
-    """Stop the network and delete its chain; genesis, keys and ports stay."""
+    """Stop the network and delete its blocks.
+
+    The genesis file, keys and configuration are kept.
+    """
     if not yes and not session.output.is_json:
-        click.confirm(f"Delete the chain of {network.directory}?", abort=True, err=True)
-    _stop(session, network.nodes)
-    with session.output.busy("making databases"):
+        click.confirm(f"Delete all blocks of {network.directory}?", abort=True, err=True)
+    _stop_nodes(session, network.nodes)
+    with session.output.busy("creating empty databases"):
         reset_network(network)
-    session.output.answer(
-        {"reset": str(network.directory)}, f"{network.directory} is back at its genesis"
-    )
+    message = f"reset {network.directory} to its genesis state"
+    session.output.result({"reset": str(network.directory)}, message)
 
 
 @localnet.group("node")
-def one_node() -> None:
-    """Stop, kill, pause or start one node, to see what the others do; add one."""
+def node_group() -> None:
+    """Add, start, stop, pause or kill a single node."""
 
 
-@one_node.command("stop")
-@node_argument
+@node_group.command("stop")
+@_node_argument
 def node_stop(session: Session, name: str, network: LocalNetwork) -> None:
-    """Stop one node."""
-    _halt(session, network.node(name), "stopped")
+    """Stop a node gracefully (SIGTERM)."""
+    _halt_node(session, network.node(name), "stopped")
 
 
-@one_node.command("kill")
-@node_argument
+@node_group.command("kill")
+@_node_argument
 def node_kill(session: Session, name: str, network: LocalNetwork) -> None:
-    """Kill one node without warning (SIGKILL)."""
-    _halt(session, network.node(name), "killed")
+    """Kill a node to simulate a crash (SIGKILL)."""
+    _halt_node(session, network.node(name), "killed")
 
 
-@one_node.command("pause")
-@node_argument
+@node_group.command("pause")
+@_node_argument
 def node_pause(session: Session, name: str, network: LocalNetwork) -> None:
-    """Freeze one node (SIGSTOP); `node start` lets it go on."""
-    _halt(session, network.node(name), "paused")
+    """Pause a node (SIGSTOP).
+
+    Resume it with `mbi localnet node start`.
+    """
+    _halt_node(session, network.node(name), "paused")
 
 
-def _halt(session: Session, node: NodeEntry, state: Literal["stopped", "killed", "paused"]) -> None:
-    name, process = node.name, processes.process_of(node)
+def _halt_node(
+    session: Session, node: NodeEntry, new_state: Literal["stopped", "killed", "paused"]
+) -> None:
+    process = processes.process_of(node)
     if process is None:
-        raise OperationFailed(f"node {name} is {processes.state_of(node)}, not running")
-    if state == "killed":
-        processes.send_signal(node, signal.SIGKILL)
-    if state == "paused":
+        raise OperationFailed(f"node {node.name} is not running ({processes.state_of(node)})")
+    if new_state == "paused":
         processes.send_signal(node, signal.SIGSTOP)
     else:
-        _stop(session, [node])
-    facts = {"name": name, "state": state, "pid": process.pid}
-    session.output.answer(facts, f"node {name} {state}")
+        if new_state == "killed":
+            processes.send_signal(node, signal.SIGKILL)
+        # For a killed node, this only waits for the process to exit and removes its pid file.
+        _stop_nodes(session, [node])
+    document = {"name": node.name, "state": new_state, "pid": process.pid}
+    session.output.result(document, f"node {node.name} {new_state}")
 
 
-@one_node.command("start")
-@node_argument
-@click.option("--no-wait", is_flag=True, help="Do not wait until it is ready.")
+@node_group.command("start")
+@_node_argument
+@click.option("--no-wait", is_flag=True, help="Do not wait until the node is ready.")
 def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool) -> None:
-    """Start one node, or let a paused one go on, and wait until it is ready."""
+    """Start or resume a node and wait until it is ready."""
     node = network.node(name)
-    process, state = processes.process_of(node), processes.state_of(node)
-    if state == "running":
-        raise OperationFailed(f"node {name} runs already")
+    process = processes.process_of(node)
+    if processes.state_of(node) == "running":
+        raise OperationFailed(f"node {name} is already running")
     if process:
         process.resume()
     else:
-        _start([node])
+        _start_nodes([node])
     if not no_wait:
         _wait_ready(session, [node])
-    session.output.answer(processes.report_all([node])[0], f"node {name} started")
+    session.output.result(processes.node_status(node), f"node {name} started")
 
 
-@one_node.command("add")
-@node_argument
+@node_group.command("add")
+@_node_argument
 def node_add(session: Session, name: str, network: LocalNetwork) -> None:
-    r"""Add a node with keys of its own, and start it; for development only.
+    r"""Create a node with new keys and start it.
 
-    It observes until the validators let it join (mbi network). In production an
-    organisation makes its own keys: docs/operating.md.
+    The node is an observer until the validators add it to the validator set with `mbi network`.
+    This command is for development only. In production, each organisation creates its own keys;
+    see docs/operating.md.
 
     \b
     Example:
       mbi localnet node add com-3 --dir demo
     """
-    with session.output.busy("making keys and a database"):
+    with session.output.busy("creating keys and database"):
         network, node = add_node(network, name)
-    _start([node])
+    _start_nodes([node])
     _wait_ready(session, [node])
-    session.output.answer(processes.report_all([node])[0], f"node {name} observes: {node.http}")
-    join = command("network", "propose", "change.json", "--join", node.home)
-    session.output.note(f"to make it a validator, propose it: {join}")
+    message = f"node {name} is running as an observer at {node.http}"
+    session.output.result(processes.node_status(node), message)
+    propose = command_line("network", "propose", "change.json", "--join", node.home)
+    session.output.note(f"to propose it as a validator, run: {propose} --organisation ID")
 
 
-def _start(nodes: Sequence[NodeEntry]) -> None:
+def _start_nodes(nodes: Sequence[NodeEntry]) -> None:
     require_free_ports(nodes)
     for node in nodes:
         processes.start_node(node)
 
 
 def _wait_ready(session: Session, nodes: Sequence[NodeEntry]) -> None:
-    with session.output.busy("waiting until all is ready"):
-        processes.wait_ready(nodes, session.wait_s(processes.READY_TIMEOUT_S))
+    with session.output.busy("waiting until the nodes are ready"):
+        processes.wait_ready(nodes, session.wait_timeout_s(processes.READY_TIMEOUT_S))
 
 
-def _stop(session: Session, nodes: Sequence[NodeEntry]) -> list[str]:
-    """Stop nodes; return the names of those that had to be killed."""
-    if killed := processes.stop_nodes(nodes):
-        session.output.warn(f"did not stop in time and were killed: {', '.join(killed)}")
+def _stop_nodes(session: Session, nodes: Sequence[NodeEntry]) -> list[str]:
+    """Stop the nodes, and return the names of those that had to be killed."""
+    killed = processes.stop_nodes(nodes)
+    if killed:
+        session.output.warn(f"killed nodes that did not stop in time: {', '.join(killed)}")
     return killed
 
 
-def _show(
-    session: Session, network: LocalNetwork, tell: Callable[[Any], None] | None = None
-) -> None:
-    reports = processes.report_all(network.nodes)
-    directory = str(network.directory)
-    document = {"chain_id": network.chain_id, "directory": directory, "nodes": reports}
-    (tell or session.output.document)(document)
-    session.output.table(COLUMNS, ([report[column] for column in COLUMNS] for report in reports))
-    for report in reports:
-        if report.get("detail"):
-            session.output.note(f"{report['name']}: {report['detail']}")
+def _print_status(session: Session, network: LocalNetwork, *, is_stream: bool = False) -> None:
+    output = session.output
+    statuses = processes.node_statuses(network.nodes)
+    document = {
+        "chain_id": network.chain_id,
+        "directory": str(network.directory),
+        "nodes": statuses,
+    }
+    if is_stream:
+        output.stream_item(document)
+    else:
+        output.document(document)
+    output.table(STATUS_COLUMNS, ([node[name] for name in STATUS_COLUMNS] for node in statuses))
+    for node in statuses:
+        if node.get("detail"):
+            output.note(f"{node['name']}: {node['detail']}")
 
 
-# --- A network that lives as long as the command --------------------------------------------------
+# --- mbi dev --------------------------------------------------------------------------------------
 
 
 @click.command(cls=MbiCommand, params=[*NETWORK_OPTIONS])
-@click.option("--keep", type=PATH, metavar="DIR", help="Make it in DIR and keep it.")
-@click.option("--ready-file", type=PATH, help="Write the JSON of --json here when ready.")
+@click.option(
+    "--keep", type=PATH, metavar="DIR", help="Create the network in DIR and keep it on exit."
+)
+@click.option(
+    "--ready-file",
+    type=PATH,
+    help="When the network is ready, write its description as JSON to this file.",
+)
 def dev(
     session: Session,
     validators: int,
@@ -336,10 +383,10 @@ def dev(
     keep: Path | None,
     ready_file: Path | None,
 ) -> None:
-    r"""Run a local network until Ctrl-C; its data is deleted at the end.
+    r"""Run a temporary local network until Ctrl-C.
 
-    Validators alternate between the government and the commercial chamber. Everything listens on
-    127.0.0.1 only.
+    The network starts with funded test accounts, and its data is deleted on exit unless you use
+    --keep. All nodes listen on 127.0.0.1 only.
 
     \b
     Examples:
@@ -349,62 +396,67 @@ def dev(
     """
     nodes = plan_nodes(validators, observers, port)
     require_free_ports(nodes)
-    _end_by_signal()
-    output, directory = session.output, keep or Path(tempfile.mkdtemp(prefix="mbi-dev-"))
+    _install_shutdown_handlers()
+    output = session.output
+    directory = keep or Path(tempfile.mkdtemp(prefix="mbi-dev-"))
     try:
-        with output.busy("making keys, genesis and databases"):
+        with output.busy("creating keys, genesis and databases"):
             network = build_network(directory, nodes, seed)
-        limit_s = session.wait_s(processes.READY_TIMEOUT_S)
-        with processes.running(network.nodes, limit_s, output.note) as children:
+        timeout_s = session.wait_timeout_s(processes.READY_TIMEOUT_S)
+        with processes.run_nodes(network.nodes, timeout_s, output.note) as children:
             document = network.to_json({name: child.pid for name, child in children.items()})
             if ready_file is not None:
                 replace_private_file(ready_file, (json.dumps(document, indent=2) + "\n").encode())
             with contextlib.suppress(KeyboardInterrupt):
                 output.document(document)
-                _banner(output, network)
-                _report_deaths(output, network, children)
+                _print_banner(output, network)
+                _report_exits_forever(output, network, children)
     finally:
         if keep is None:
             shutil.rmtree(directory, ignore_errors=True)
         if ready_file is not None:
             ready_file.unlink(missing_ok=True)
     if keep is not None:
-        output.note(f"kept in {keep}; run it again with: {command('localnet', 'start', keep)}")
+        restart = command_line("localnet", "start", keep)
+        output.note(f"the network is kept in {keep}; restart it with: {restart}")
 
 
-def _end_by_signal() -> None:
-    """Let the first signal interrupt us; whoever is impatient does not interrupt the stopping."""
-    numbers = [signal.SIGINT, signal.SIGTERM]
+def _install_shutdown_handlers() -> None:
+    """Raise ``KeyboardInterrupt`` on the first termination signal, and ignore later ones.
+
+    A second Ctrl-C would otherwise interrupt the cleanup and leave files behind.
+    """
+    signals = [signal.SIGINT, signal.SIGTERM]
+    # Under nohup, SIGHUP is already ignored and must stay ignored.
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
-        # Under nohup the end of the terminal is to be ignored, and stays so.
-        numbers.append(signal.SIGHUP)
+        signals.append(signal.SIGHUP)
 
     def interrupt(_number: int, _frame: object) -> None:
-        for number in numbers:
+        for number in signals:
             signal.signal(number, signal.SIG_IGN)
         raise KeyboardInterrupt
 
-    for number in numbers:
+    for number in signals:
         signal.signal(number, interrupt)
 
 
-def _report_deaths(
+def _report_exits_forever(
     output: Output, network: LocalNetwork, children: dict[str, subprocess.Popen[bytes]]
 ) -> None:
-    """Tell about nodes that end, until we are interrupted; the others go on."""
+    """Print a warning whenever a node process exits. The remaining nodes keep running."""
     while True:
-        for name in [name for name, child in children.items() if child.poll() is not None]:
+        exited = [name for name, child in children.items() if child.poll() is not None]
+        for name in exited:
             code = children.pop(name).returncode
-            how = f"exit code {code}" if code >= 0 else f"signal {signal.Signals(-code).name}"
-            output.warn(processes.describe_with_log(network.node(name), f"ended with {how}"))
-            again = command("localnet", "node", "start", name, "--dir", network.directory)
-            output.note(f"start it again: {again}")
-        time.sleep(FOLLOW_S)
+            cause = f"code {code}" if code >= 0 else f"signal {signal.Signals(-code).name}"
+            output.warn(processes.describe_with_log(network.node(name), f"exited with {cause}"))
+            restart = command_line("localnet", "node", "start", name, "--dir", network.directory)
+            output.note(f"restart it with: {restart}")
+        time.sleep(POLL_INTERVAL_S)
 
 
-def _banner(output: Output, network: LocalNetwork) -> None:
-    size = [node.chamber for node in network.nodes].count
-    quorum = quorum_text(size("government"), size("commercial"))
+def _print_banner(output: Output, network: LocalNetwork) -> None:
+    quorum = describe_quorum(*chamber_sizes(network.nodes))
     output.text("MBI development network is ready", "bold green")
     output.fields({"chain id": network.chain_id, "quorum": quorum, "data": network.directory})
     output.text("")
@@ -413,18 +465,19 @@ def _banner(output: Output, network: LocalNetwork) -> None:
         ((node.name, node.role, node.chamber, node.http) for node in network.nodes),
     )
     output.text("")
-    output.text("Accounts for trying out; show a key with: mbi keys export NAME --reveal", "bold")
+    output.text("Test accounts (print a private key with: mbi keys export NAME --reveal)", "bold")
     for account in network.accounts:
         balance = units_text(int(account.balance), DEV_ASSET_DECIMALS)
         output.text(f"  {account.name:9}{account.address}  {balance} {account.asset}")
-    first, second = network.accounts[0], network.accounts[1]
+
+    payer, payee = network.accounts[:2]
+    key_directory = shlex.quote(str(network.accounts_directory))
+    payment = f"--from {payer.name} --to {payee.name} --asset {payer.asset} --amount 100 --wait"
     output.text("")
-    output.text("Try in another terminal:", "bold")
-    keys = shlex.quote(str(network.accounts_directory))
-    output.text(f"  export MBI_KEYS={keys} MBI_NODE={network.nodes[0].http}")
-    send = ("tx", "send", "--from", first.name, "--to", second.name, "--asset", first.asset)
-    output.text(f"  {command(*send, '--amount', 100, '--wait')}")
-    output.text(f"  {command('account', 'new', 'mary')}")
+    output.text("Try this in another terminal:", "bold")
+    output.text(f"  export MBI_KEYS={key_directory} MBI_NODE={network.nodes[0].http}")
+    output.text(f"  {command_line('tx', 'send')} {payment}")
+    output.text(f"  {command_line('account', 'new', 'mary')}")
     output.text("")
-    output.text("Ctrl-C stops everything.")
+    output.text("Press Ctrl-C to stop the network. To see it in the block explorer:")
     output.text(f"Open {network.nodes[0].http}", "bold green")

@@ -1,4 +1,7 @@
-"""Commands about one node: ``mbi node``."""
+"""``mbi node``: run and inspect a single node.
+
+A node's *home* is the directory that holds its configuration, genesis file, keys and database.
+"""
 
 from __future__ import annotations
 
@@ -12,45 +15,52 @@ import click
 from mbi.cli.base import EXISTING_DIRECTORY, MbiGroup, Session
 from mbi.errors import UsageError
 
-_home = click.option(
-    "--home", type=EXISTING_DIRECTORY, required=True, help="Directory of the node."
+_home_option = click.option(
+    "--home",
+    type=EXISTING_DIRECTORY,
+    required=True,
+    help="The node's home directory, with its configuration, keys and database.",
 )
 
 
 @click.group(cls=MbiGroup)
 def node() -> None:
-    """Run and inspect one node."""
+    """Run and inspect a single node."""
 
 
 @node.command()
-@_home
+@_home_option
 def start(_: Session, home: Path) -> None:
-    r"""Run a node in the foreground; Ctrl-C or SIGTERM stops it within five seconds.
+    r"""Run a node in the foreground.
 
-    Settings are in HOME/config.toml; variables such as MBI_HTTP__PORT override them.
+    Ctrl-C or SIGTERM stops the node within five seconds. Settings are read from config.toml in the
+    home directory. Environment variables such as MBI_HTTP__PORT override them.
 
     \b
     Example:
       mbi node start --home localnet/nodes/gov-1
     """
-    # The node takes our place, so signals and the exit code are its own.
+    # Replace this process, so that signals reach the node and the shell sees its exit code.
     os.execv(sys.executable, [sys.executable, "-m", "node", "--home", str(home)])
 
 
 @node.command()
-@_home
+@_home_option
 def init(session: Session, home: Path) -> None:
-    """Create the database of a node. Needed once; an existing one is never replaced."""
+    """Create the database of a new node.
+
+    Run this once before the first start. An existing database is never replaced.
+    """
     _create_database(session, home, rejoin=False)
 
 
 @node.command()
-@_home
+@_home_option
 def rejoin(session: Session, home: Path) -> None:
-    """Create a new database for a validator that lost its own.
+    """Create a new database for a validator that lost its data.
 
-    It waits until it cannot contradict its earlier votes. One validator at a time; the next when
-    this one is ready.
+    After it starts, the validator does not vote until it can no longer contradict its earlier
+    votes. Rejoin only one validator at a time, and wait until it is ready before the next.
     """
     _create_database(session, home, rejoin=True)
 
@@ -58,36 +68,40 @@ def rejoin(session: Session, home: Path) -> None:
 def _create_database(session: Session, home: Path, *, rejoin: bool) -> None:
     from node.home import init_home
 
-    session.output.answer({"home": str(home), "created": True}, init_home(home, rejoin=rejoin))
+    message = init_home(home, rejoin=rejoin)
+    session.output.result({"home": str(home), "created": True}, message)
 
 
 @node.command()
 def status(session: Session) -> None:
-    r"""Show where a node stands.
+    r"""Show the height, role and readiness of a running node.
 
     \b
     Example:
       mbi node status --node http://127.0.0.1:26111
     """
     client = session.client()
-    session.output.answer(client.status(), title=f"Node {client.url}")
+    session.output.result(client.status(), title=f"Node {client.url}")
 
 
 @node.command("id")
-@_home
+@_home_option
 def node_id(session: Session, home: Path) -> None:
-    r"""Print a node's id: the public key of its channel, as other nodes list it.
+    r"""Print a node's id.
+
+    The id is the public key that the node uses for peer-to-peer connections. Other nodes need it
+    for their list of peers.
 
     \b
     Example:
       mbi node id --home localnet/nodes/gov-1
     """
-    value = node_key(home).hex()
-    session.output.answer({"node_id": value}, value)
+    id_hex = node_key(home).hex()
+    session.output.result({"node_id": id_hex}, id_hex)
 
 
 def node_key(home: Path) -> bytes:
-    """Return the public key of a node's channel, 32 bytes, from its certificate."""
+    """Return a node's 32-byte peer-to-peer public key, read from its TLS certificate."""
     from node.home import NODE_CERTIFICATE
     from p2p.identity import node_id_of
 
@@ -95,4 +109,4 @@ def node_key(home: Path) -> bytes:
     try:
         return node_id_of(ssl.PEM_cert_to_DER_cert(certificate.read_text("ascii")))
     except ValueError as error:
-        raise UsageError(f"{certificate} is not a certificate in PEM form") from error
+        raise UsageError(f"{certificate} is not a certificate in PEM format") from error

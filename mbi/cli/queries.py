@@ -1,38 +1,52 @@
-"""Commands that ask a node: blocks, validators, and every kind of record of the state.
+"""Read-only commands that show blocks, validators and ledger records.
 
-The fields shown follow from the record; a new kind needs one line in ``mbi.cli.catalog``.
+The ``list`` and ``show`` commands for records are generic: they print the fields that the HTTP API
+returns. To add them for a new kind of record, add an entry to ``mbi.cli.catalog.RECORD_COMMANDS``.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import click
 
 from ledger.values import time_text, units_text
-from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, asset_id
+from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, require_asset_id
 from mbi.cli.catalog import RECORD_COMMANDS
 from mbi.cli.keys import new_account
 from mbi.client import Json
 
-HASH_LENGTH: Final = 64
-SHOWN_LENGTH: Final = 16
-"""Hex digits of a hash in a table: enough to tell hashes apart. Addresses are never cut."""
+HASH_DIGITS: Final = 64
+SHORT_HASH_DIGITS: Final = 16
+"""Number of hex digits that a table shows of a hash. Addresses are never shortened."""
+ELLIPSIS: Final = "…"
 
 BLOCK_COLUMNS: Final = ("height", "time_ms", "proposer", "transaction_count", "body_bytes", "hash")
 TRANSACTION_COLUMNS: Final = ("id", "height", "index", "status", "code", "sender", "memo")
+VALIDATOR_COLUMNS: Final = ("name", "chamber", "organisation", "connected")
 
-PARTS: Final[dict[str, tuple[str, Callable[[Json], bool]]]] = {
-    "asset": ("assets", lambda item: ":" not in item["id"]),
-    "title": ("assets", lambda item: ":" in item["id"]),
-    "settlement": ("settlements", lambda item: not item["is_order"]),
-    "order": ("settlements", lambda item: item["is_order"]),
+
+class ApiCollection(NamedTuple):
+    """The API route ``/v1/NAME`` that lists one kind of record."""
+
+    name: str
+    includes: Callable[[Json], bool] | None = None
+    """Filter that selects this kind of record, if the route also lists another kind."""
+
+
+SHARED_COLLECTIONS: Final = {
+    "asset": ApiCollection("assets", lambda item: ":" not in item["id"]),
+    "title": ApiCollection("assets", lambda item: ":" in item["id"]),
+    "settlement": ApiCollection("settlements", lambda item: not item["is_order"]),
+    "order": ApiCollection("settlements", lambda item: item["is_order"]),
 }
-"""Kinds that share a collection, and how to tell them apart."""
+"""Kinds of record that share a route. Every other kind has a route named after its plural."""
 
-_limit = click.option("--limit", type=click.IntRange(min=1), default=20, help="How many to show.")
+_limit_option = click.option(
+    "--limit", type=click.IntRange(min=1), default=20, help="Maximum number of items to show."
+)
 
 
 @click.group(cls=MbiGroup)
@@ -41,10 +55,10 @@ def block() -> None:
 
 
 @block.command("show")
-@click.argument("reference", default="latest")
-@click.option("--transactions", is_flag=True, help="List its transactions.")
+@click.argument("reference", default="latest", metavar="[HEIGHT|HASH]")
+@click.option("--transactions", is_flag=True, help="List the block's transactions instead.")
 def block_show(session: Session, reference: str, transactions: bool) -> None:
-    r"""Show one block by height, hash or "latest".
+    r"""Show a block by height or hash, or the latest block.
 
     \b
     Examples:
@@ -53,114 +67,146 @@ def block_show(session: Session, reference: str, transactions: bool) -> None:
     """
     client = session.client()
     if transactions:
-        _list(session, client.items(f"/v1/blocks/{reference}/transactions"), TRANSACTION_COLUMNS)
+        items = client.items(f"/v1/blocks/{reference}/transactions")
+        _print_list(session, items, TRANSACTION_COLUMNS)
     else:
-        found = client.get(f"/v1/blocks/{reference}")
-        session.output.document(found)
-        shown = {name: _shown(name, found) for name in (*BLOCK_COLUMNS, "signers", "state_root")}
-        session.output.fields(shown, "Block")
+        response = client.get(f"/v1/blocks/{reference}")
+        session.output.document(response)
+        names = (*BLOCK_COLUMNS, "signers", "state_root")
+        session.output.fields({name: _display_value(response, name) for name in names}, "Block")
 
 
 @block.command("list")
-@_limit
+@_limit_option
 def block_list(session: Session, limit: int) -> None:
     """List the latest blocks, newest first."""
-    _list(session, session.client().items("/v1/blocks", limit=limit, order="desc"), BLOCK_COLUMNS)
+    blocks = session.client().items("/v1/blocks", limit=limit, order="desc")
+    _print_list(session, blocks, BLOCK_COLUMNS)
 
 
 @click.command(cls=MbiCommand)
 def validators(session: Session) -> None:
-    """List the validators of this epoch, and whether they can be reached."""
+    """List the current validators, and whether the node is connected to each."""
     consensus = session.client().consensus()
-    session.output.answer(consensus, f"epoch {consensus['epoch']}")
-    _table(session, consensus["validators"], ("name", "chamber", "organisation", "connected"))
-
-
-def records(name: str) -> click.Group:
-    """Return ``mbi NAME list`` and ``mbi NAME show``.
-
-    The node gives single records by their id only; by another field ``show`` searches the list.
-    """
-    purpose, searched, example = RECORD_COMMANDS[name]
-    collection, belongs = PARTS.get(name, (f"{name}s", None))
-    further = [new_account, account_history] if name == "account" else []
-    group, path = MbiGroup(name, help=purpose, commands=further), f"/v1/{collection}"
-
-    @group.command("list", help="List the first of them.")
-    @_limit
-    def _(session: Session, limit: int) -> None:
-        _list(session, islice(filter(belongs, session.client().items(path)), limit))
-
-    @group.command(
-        "show",
-        params=[*KEY_OPTIONS] if name == "account" else [],
-        help=f"Show one by its {searched}.\n\n\b\nExample:\n  mbi {name} show {example}",
-    )
-    @click.argument("identifier", metavar=searched.upper())
-    def _(session: Session, identifier: str) -> None:
-        if searched != "id":
-            items = session.client().items(path)
-            _list(session, (item for item in items if item[searched] == identifier))
-            return
-        found = session.client().get(f"{path}/{_meant(session, path, identifier)}")
-        record = found.get(collection.removesuffix("s"), found)
-        session.output.document(found)
-        session.output.fields({key: _shown(key, record) for key in record}, name.capitalize())
-        if "balances" in found:
-            _table(session, found["balances"], ("asset", "amount"))
-
-    return group
-
-
-def _meant(session: Session, path: str, text: str) -> str:
-    """Return the id that people mean: a list shortens hashes, and accounts have names of keys."""
-    if path == "/v1/accounts":
-        return session.address(text)
-    if path == "/v1/assets":
-        return asset_id(text)
-    if text.endswith("…"):
-        ids = (str(item["id"]) for item in session.client().items(path))
-        return next((id for id in ids if id.startswith(text[:-1])), text)
-    return text
-
-
-def _list(session: Session, items: Iterable[Json], columns: Sequence[str] = ()) -> None:
-    """Show these columns, or whatever is one value in every record."""
-    found = list(items)
-    session.output.document({"items": found})
-    whole = [
-        name for item in found for name, value in item.items() if isinstance(value, dict | list)
-    ]
-    _table(session, found, columns or [name for name in (found or [{}])[0] if name not in whole])
-
-
-def _table(session: Session, items: list[Json], columns: Sequence[str]) -> None:
-    """Show some columns, hashes shortened; everything is in ``--json``."""
-    if not items:
-        session.output.note("none")
-        return
-    shown = [name for name in columns if any(item.get(name) is not None for item in items)]
-    rows = ([_short(_shown(name, item)) for name in shown] for item in items)
-    session.output.table([name.removesuffix("_ms") for name in shown], rows)
-
-
-def _shown(name: str, item: Json) -> Any:
-    """Return a value as people read it: amounts in units of the asset, moments as UTC."""
-    value = item.get(name)
-    if value is not None and name in ("amount", "supply") and "decimals" in item:
-        return units_text(int(value), item["decimals"])
-    return time_text(int(value)) if value is not None and name.endswith("_ms") else value
-
-
-def _short(value: Any) -> Any:
-    is_hash = isinstance(value, str) and len(value) == HASH_LENGTH
-    return f"{value[:SHOWN_LENGTH]}…" if is_hash else value
+    session.output.result(consensus, f"epoch {consensus['epoch']}")
+    _print_table(session, consensus["validators"], VALIDATOR_COLUMNS)
 
 
 @click.command("history", cls=MbiCommand, params=[*KEY_OPTIONS])
 @click.argument("address")
-@_limit
+@_limit_option
 def account_history(session: Session, address: str, limit: int) -> None:
-    """List the latest transactions that touched an account."""
-    path = f"/v1/accounts/{session.address(address)}/transactions"
-    _list(session, session.client().items(path, limit=limit), TRANSACTION_COLUMNS)
+    """List the latest transactions that involve an account.
+
+    ADDRESS is an account address or the name of one of your keys.
+    """
+    path = f"/v1/accounts/{session.resolve_address(address)}/transactions"
+    _print_list(session, session.client().items(path, limit=limit), TRANSACTION_COLUMNS)
+
+
+def make_record_group(kind: str) -> click.Group:
+    """Build the group with the commands ``mbi KIND list`` and ``mbi KIND show``."""
+    entry = RECORD_COMMANDS[kind]
+    collection = SHARED_COLLECTIONS.get(kind, ApiCollection(f"{kind}s"))
+    path = f"/v1/{collection.name}"
+    is_account = kind == "account"
+    extra_commands = [new_account, account_history] if is_account else []
+    group = MbiGroup(kind, help=entry.summary, commands=extra_commands)
+
+    @group.command("list", help=f"List {kind}s.")
+    @_limit_option
+    def list_records(session: Session, limit: int) -> None:
+        records = filter(collection.includes, session.client().items(path))
+        _print_list(session, islice(records, limit))
+
+    if is_account:
+        show_summary = "Show an account by address or key name."
+    elif entry.lookup_field == "id":
+        show_summary = f"Show the {kind} with the given id."
+    else:
+        show_summary = f"Show the {kind}s with the given {entry.lookup_field}."
+
+    @group.command(
+        "show",
+        params=[*KEY_OPTIONS] if is_account else [],
+        help=f"{show_summary}\n\n\b\nExample:\n  mbi {kind} show {entry.example}",
+    )
+    @click.argument("identifier", metavar=entry.lookup_field.upper())
+    def show_record(session: Session, identifier: str) -> None:
+        if entry.lookup_field != "id":
+            # The API looks up records only by id, so search the whole list.
+            items = session.client().items(path)
+            _print_list(session, (item for item in items if item[entry.lookup_field] == identifier))
+            return
+        response = session.client().get(f"{path}/{_resolve_id(session, path, identifier)}")
+        # Some routes wrap the record, as in {"account": {...}, "balances": [...]}.
+        record = response.get(collection.name.removesuffix("s"), response)
+        session.output.document(response)
+        fields = {name: _display_value(record, name) for name in record}
+        session.output.fields(fields, kind.capitalize())
+        if "balances" in response:
+            _print_table(session, response["balances"], ("asset", "amount"))
+
+    return group
+
+
+def _resolve_id(session: Session, path: str, text: str) -> str:
+    """Return the full id for user input, which may be a key name or a hash copied from a table."""
+    if path == "/v1/accounts":
+        return session.resolve_address(text)
+    if path == "/v1/assets":
+        return require_asset_id(text)
+    if text.endswith(ELLIPSIS):
+        prefix = text.removesuffix(ELLIPSIS)
+        for item in session.client().items(path):
+            if item["id"].startswith(prefix):
+                return str(item["id"])
+    return text
+
+
+def _print_list(session: Session, items: Iterable[Json], columns: Sequence[str] = ()) -> None:
+    """Print items as JSON or as a table. By default every scalar field becomes a column."""
+    item_list = list(items)
+    session.output.document({"items": item_list})
+    _print_table(session, item_list, columns or _scalar_fields(item_list))
+
+
+def _scalar_fields(items: list[Json]) -> list[str]:
+    """Return the names of the fields that are not a list or an object in any item."""
+    if not items:
+        return []
+    return [
+        name
+        for name in items[0]
+        if not any(isinstance(item.get(name), dict | list) for item in items)
+    ]
+
+
+def _print_table(session: Session, items: list[Json], columns: Sequence[str]) -> None:
+    """Print a table with shortened hashes and without empty columns."""
+    if not items:
+        session.output.note("no results")
+        return
+    shown = [name for name in columns if any(item.get(name) is not None for item in items)]
+    rows = ([_shorten_hash(_display_value(item, name)) for name in shown] for item in items)
+    session.output.table([name.removesuffix("_ms") for name in shown], rows)
+
+
+def _display_value(item: Json, name: str) -> Any:
+    """Return a field for display, with amounts as decimals and timestamps as UTC times.
+
+    The JSON has no type information, so this relies on the API's naming of amounts and timestamps.
+    """
+    value = item.get(name)
+    if value is None:
+        return None
+    if name in ("amount", "supply") and "decimals" in item:
+        return units_text(int(value), item["decimals"])
+    if name.endswith("_ms"):
+        return time_text(int(value))
+    return value
+
+
+def _shorten_hash(value: Any) -> Any:
+    is_hash = isinstance(value, str) and len(value) == HASH_DIGITS
+    return value[:SHORT_HASH_DIGITS] + ELLIPSIS if is_hash else value

@@ -1,33 +1,37 @@
-"""Commands for scripts and first aid: wait, doctor, version, completions."""
+"""Utility commands: ``mbi wait``, ``mbi doctor``, ``mbi version`` and ``mbi completions``."""
 
 from __future__ import annotations
 
 import platform
 import shutil
 import time
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import click
 from click.shell_completion import get_completion_class
 
-from mbi.cli.base import MbiCommand, Session, print_line
-from mbi.errors import ExitCode, OutcomeUnknown, Unreachable, UsageError
+from mbi.cli.base import MbiCommand, Session
+from mbi.cli.output import print_line
+from mbi.errors import ExitCode, MbiError, OutcomeUnknown, Unreachable, UsageError
 from mbi.versions import dependency_versions, installed_version
 
-WAIT_S: Final = 60.0
-POLL_S: Final = 0.2
-"""Between two attempts to reach a node that is still starting, so that nothing can be waited on."""
+WAIT_TIMEOUT_S: Final = 60.0
+POLL_INTERVAL_S: Final = 0.2
+"""Interval at which ``mbi wait`` polls the node, which may not be listening yet."""
 DISK_FREE_BYTES_MIN: Final = 1024**3
-"""A local network under load writes some 100 MB an hour; below 1 GB one should know."""
+"""Free disk space that ``mbi doctor`` expects. A busy local network writes about 100 MB an hour."""
 
 
 @click.command(cls=MbiCommand)
 @click.option("--ready", is_flag=True, help="Wait until the node is ready (the default).")
-@click.option("--height", type=click.IntRange(min=0), help="Wait until this height is executed.")
+@click.option(
+    "--height", type=click.IntRange(min=0), help="Wait until the node has executed this block."
+)
 def wait(session: Session, ready: bool, height: int | None) -> None:
-    r"""Wait until a node is ready, or has reached a height.
+    r"""Wait until a node is ready or reaches a block height.
+
+    The command gives up after 60 seconds, or after --timeout.
 
     \b
     Examples:
@@ -35,108 +39,156 @@ def wait(session: Session, ready: bool, height: int | None) -> None:
       mbi wait --height 100 --node http://127.0.0.1:26111
     """
     if ready and height is not None:
-        raise UsageError("give either --ready or --height")
-    limit_s, client = session.wait_s(WAIT_S), session.client()
-    deadline = time.monotonic() + limit_s
+        raise UsageError("specify either --ready or --height, not both")
+    timeout_s = session.wait_timeout_s(WAIT_TIMEOUT_S)
+    client = session.client()
+    deadline = time.monotonic() + timeout_s
+    last_error: MbiError
     while True:
         try:
             if height is None:
                 client.get("/readyz")
-                session.output.answer({"ready": True}, f"node {client.url} is ready")
+                session.output.result({"ready": True}, f"node {client.url} is ready")
                 return
-            reached = int(client.status()["height"])
-            where = f"node {client.url} is at height {reached}"
-            if reached >= height:
-                session.output.answer({"height": reached}, where)
+            current_height = int(client.status()["height"])
+            progress = f"node {client.url} is at height {current_height}"
+            if current_height >= height:
+                session.output.result({"height": current_height}, progress)
                 return
-            last: Exception = OutcomeUnknown(f"{where}, not {height}, after {limit_s:g} s")
+            last_error = OutcomeUnknown(f"{progress}, not {height}, after {timeout_s:g} s")
         except Unreachable as error:
-            last = error
+            last_error = error
         if time.monotonic() > deadline:
-            raise last
-        time.sleep(POLL_S)
+            raise last_error
+        time.sleep(POLL_INTERVAL_S)
 
 
-class Finding(NamedTuple):
-    """One thing that ``mbi doctor`` looked at."""
+class CheckResult(NamedTuple):
+    """The result of one check of ``mbi doctor``."""
 
     name: str
     value: str
+    """Description of the finding, with advice if there is a problem."""
     ok: bool = True
 
 
 @click.command(cls=MbiCommand)
 def doctor(session: Session) -> None:
-    """Look for what could stop a node or this command from working, and say what to do."""
-    findings = list(_findings(session))
-    session.output.document({"checks": [finding._asdict() for finding in findings]})
-    for finding in findings:
-        sign, style = ("ok  ", "") if finding.ok else ("FAIL", "red")
-        session.output.text(f"{sign}  {finding.name}: {finding.value}", style)
-    if failed := [finding.name for finding in findings if not finding.ok]:
-        session.output.error(f"{len(failed)} of {len(findings)} checks failed: {', '.join(failed)}")
-        raise click.exceptions.Exit(ExitCode.FAILED)  # an error would print a second document
+    """Check this machine for common problems.
+
+    Checks the installed packages, signature verification, disk space, ports, the selected node and
+    your key files. Exits with code 1 if a check fails.
+    """
+    results = [
+        _check_packages(),
+        _check_signature_verification(),
+        _check_disk_space(),
+        _check_ports(),
+        _check_node(session),
+        *(_check_key_file(path) for path in session.keys.paths()),
+    ]
+    session.output.document({"checks": [result._asdict() for result in results]})
+    for result in results:
+        if result.ok:
+            session.output.text(f"ok    {result.name}: {result.value}")
+        else:
+            session.output.text(f"FAIL  {result.name}: {result.value}", "red")
+    failed = [result.name for result in results if not result.ok]
+    if failed:
+        session.output.error(f"{len(failed)} of {len(results)} checks failed: {', '.join(failed)}")
+        # Raising an MbiError here would print a second JSON document.
+        raise click.exceptions.Exit(ExitCode.FAILED)
 
 
-def _findings(session: Session) -> Iterator[Finding]:
+# The checks import their dependencies locally, so that `mbi wait` and `mbi version` start quickly.
+
+
+def _check_packages() -> CheckResult:
+    missing = [name for name, version in dependency_versions().items() if version is None]
+    if missing:
+        return CheckResult("packages", f"{', '.join(missing)} missing; run: make setup", ok=False)
+    return CheckResult("packages", "all installed")
+
+
+def _check_signature_verification() -> CheckResult:
     from ledger.crypto import IS_NATIVE
-    from mbi.localnet.network import PORT_DEFAULT, plan_nodes, taken_ports
-    from node.keyfiles import KeyFileError, is_encrypted
 
-    missing = ", ".join(name for name, version in dependency_versions().items() if version is None)
-    found = f"{missing} missing; run: make setup" if missing else "all there"
-    yield Finding("packages", found, not missing)
-    slow = (
-        "checked one by one, which takes twice as long; with Rust (https://rustup.rs) run: "
-        "rm -f .venv/.native-done; make setup"
+    if IS_NATIVE:
+        return CheckResult("signatures", "verified in batches by the native extension")
+    return CheckResult(
+        "signatures",
+        "verified one at a time, which takes twice as long; to build the native extension, "
+        "install Rust (https://rustup.rs) and run: rm -f .venv/.native-done; make setup",
     )
-    yield Finding("signatures", "checked in groups, in native code" if IS_NATIVE else slow)
-    free = shutil.disk_usage(Path.cwd()).free
-    value = f"{free >> 20} MiB free in {Path.cwd()}; a node wants {DISK_FREE_BYTES_MIN >> 20}"
-    yield Finding("disk", value, free >= DISK_FREE_BYTES_MIN)
-    taken = ", ".join(map(str, taken_ports(plan_nodes(4, 1))))
-    used = f"{taken} in use: a network runs already, or use --port with mbi dev"
-    yield Finding("ports", used if taken else f"{PORT_DEFAULT} and up are free")
-    yield _node(session)
-    for path in session.keys.paths():
-        try:
-            value = "encrypted" if is_encrypted(path) else "not encrypted: for development only"
-            yield Finding(f"key {path.stem}", value)
-        except KeyFileError as error:
-            yield Finding(f"key {path.stem}", str(error), ok=False)
 
 
-def _node(session: Session) -> Finding:
+def _check_disk_space() -> CheckResult:
+    free_bytes = shutil.disk_usage(Path.cwd()).free
+    return CheckResult(
+        "disk",
+        f"{free_bytes >> 20} MiB free in {Path.cwd()} (minimum: {DISK_FREE_BYTES_MIN >> 20} MiB)",
+        ok=free_bytes >= DISK_FREE_BYTES_MIN,
+    )
+
+
+def _check_ports() -> CheckResult:
+    from mbi.localnet.network import PORT_DEFAULT, plan_nodes, taken_ports
+
+    taken = ", ".join(map(str, taken_ports(plan_nodes(validators=4, observers=1))))
+    if taken:
+        return CheckResult(
+            "ports", f"{taken} in use, probably by a running network; `mbi dev --port` uses others"
+        )
+    return CheckResult("ports", f"the default ports from {PORT_DEFAULT} are free")
+
+
+def _check_node(session: Session) -> CheckResult:
     client = session.client()
     try:
         status = client.status()
     except Unreachable as error:
-        # Only a node that was asked for has to be there.
-        return Finding("node", str(error), "node" not in session.flags)
-    value = f"{client.url}: height {status['height']}, {status['reason'] or 'ready'}"
-    return Finding("node", value, not status["reason"])
+        # An unreachable node is a failure only if the user named it with --node.
+        return CheckResult("node", str(error), ok="node" not in session.flags)
+    not_ready_reason = status["reason"]
+    summary = f"{client.url}: height {status['height']}, {not_ready_reason or 'ready'}"
+    return CheckResult("node", summary, ok=not not_ready_reason)
+
+
+def _check_key_file(path: Path) -> CheckResult:
+    from node.keyfiles import KeyFileError, is_encrypted
+
+    name = f"key {path.stem}"
+    try:
+        encrypted = is_encrypted(path)
+    except KeyFileError as error:
+        return CheckResult(name, str(error), ok=False)
+    return CheckResult(name, "encrypted" if encrypted else "not encrypted (for development only)")
 
 
 @click.command(cls=MbiCommand)
 def version(session: Session) -> None:
-    """Print the version of this software and of what it runs on."""
-    machine = {"python": platform.python_version(), "platform": platform.platform()}
-    session.output.answer(
-        {"mbi": installed_version("mbi-node"), **machine, **dependency_versions()}
+    """Print the versions of mbi and its dependencies."""
+    session.output.result(
+        {
+            "mbi": installed_version("mbi-node"),
+            "python": platform.python_version(),
+            "platform": platform.platform(),
+            **dependency_versions(),
+        }
     )
 
 
 @click.command(cls=MbiCommand)
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completions(_: Session, shell: str) -> None:
-    r"""Print a completion script for your shell.
+    r"""Print a shell completion script.
 
     \b
     Examples:
       mbi completions bash > ~/.local/share/bash-completion/completions/mbi
       mbi completions zsh > ~/.zfunc/_mbi
     """
-    cli = click.get_current_context().find_root().command
-    kind = get_completion_class(shell)
-    assert kind is not None
-    print_line(kind(cli, {}, "mbi", "_MBI_COMPLETE").source())
+    root_command = click.get_current_context().find_root().command
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None
+    print_line(completion_class(root_command, {}, "mbi", "_MBI_COMPLETE").source())

@@ -1,6 +1,10 @@
-"""Local networks: nodes as processes on loopback, made for trying out, testing and measuring.
+"""Local networks for development, tests and benchmarks.
 
-``network`` says who takes part, ``genesis`` what they begin with, ``builder`` writes it to disk,
-and ``processes`` runs the nodes. Nothing here is meant for production keys: they lie unencrypted in
-the directory, which only its owner may read.
+* :mod:`~mbi.localnet.network` assigns the names, chambers and ports of the nodes.
+* :mod:`~mbi.localnet.genesis` defines the initial organisations, accounts and assets.
+* :mod:`~mbi.localnet.builder` writes the network's directory.
+* :mod:`~mbi.localnet.processes` starts, stops and queries the node processes.
+
+Do not use a local network in production. Its private keys are stored unencrypted and are protected
+only by file permissions.
 """

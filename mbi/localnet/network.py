@@ -1,17 +1,16 @@
-"""Who takes part in a local network, and the ``network.json`` that describes it on disk.
+"""The layout of a local network: its nodes, their ports, and the ``network.json`` file.
 
-Validators alternate between the government and the commercial chamber, so each number of validators
-gives the most even split, unless it is stated how many are government. On one machine node i
-listens on ``port + 10 i`` for other nodes and one above for HTTP. In containers each node has a
-machine of its own, reached under the node's name.
+By default the validators are split evenly between the government and commercial chambers. On a
+single machine, node ``i`` listens on ``port + 10 * i`` for peers and on the next port for HTTP. In
+containers, every node uses the default ports and has its own name as its host name.
 
-::
+A network's directory contains::
 
-    DIR/network.json          nodes and funded accounts (mode 0600: it holds their private keys)
-    DIR/genesis.json          the same file that every node has
-    DIR/ca/ca.crt, ca.pem     certificate and key of the network's authority
-    DIR/accounts/NAME.pem     key files of the funded accounts and of the organisations' admins
-    DIR/nodes/NAME/           home of a node; node.log and node.pid while it runs
+    network.json          the nodes and funded accounts (mode 0600, as it contains private keys)
+    genesis.json          the genesis file, of which every node has a copy
+    ca/ca.crt, ca.pem     certificate and key of the network's certificate authority
+    accounts/NAME.pem     key files of the funded accounts and of the organisations' admins
+    nodes/NAME/           each node's home directory, including node.log and node.pid
 """
 
 from __future__ import annotations
@@ -26,86 +25,90 @@ import msgspec
 from msgspec import Struct
 
 from ledger.validators import chamber_quorum_size, quorum_size
-from mbi.errors import UsageError, command
+from mbi.errors import UsageError, command_line
 
 ChamberName = Literal["government", "commercial"]
 
 LOOPBACK: Final = "127.0.0.1"
-"""Networks on one machine listen here only."""
 PORT_DEFAULT: Final = 26100
 PORT_MIN: Final = 1024
-"""Below it only the superuser may listen."""
+"""Lowest port that does not require root privileges."""
 PORT_MAX: Final = 65535
 PORT_STEP: Final = 10
+"""Distance between the first ports of consecutive nodes."""
 NODES_PER_GROUP_MAX: Final = 50
-"""Nodes of one kind: the image has a place for the home of each of them."""
-OTHER_PORTS_OFFSET: Final = 2000
-"""How far away the suggested ports are: beyond the largest network."""
+"""Maximum number of government validators, of commercial validators, and of observers.
+
+The Docker image creates a home directory for each of these nodes in advance.
+"""
+SUGGESTED_PORT_OFFSET: Final = 2000
+"""Distance from a taken port to the suggested alternative. It exceeds the largest network."""
 NETWORK_FILE: Final = "network.json"
 
 
 class NodeEntry(Struct, frozen=True):
-    """One node of a network."""
+    """One node of a local network."""
 
     name: str
     role: Literal["validator", "observer"]
     chamber: ChamberName | None
-    """None for an observer."""
+    """The validator's chamber, or None for an observer."""
     http: str
     """Base URL of the HTTP API."""
     p2p: str
-    """host:port of the channel between nodes."""
+    """Peer-to-peer address, as ``host:port``."""
     home: str = ""
-    """Absolute path; empty until the network is on disk."""
+    """Absolute path of the home directory. It is empty until the network has been built."""
 
     @property
     def ports(self) -> tuple[int, int]:
-        """Ports of the two listeners."""
+        """The peer-to-peer port and the HTTP port."""
         return int(self.p2p.rpartition(":")[2]), int(self.http.rpartition(":")[2])
 
     @property
     def host(self) -> str:
-        """Where others reach it."""
+        """The host name or IP address at which other nodes reach this node."""
         return self.p2p.rpartition(":")[0]
 
     @property
     def in_container(self) -> bool:
-        """Whether the node has a machine of its own."""
+        """Whether the node runs in its own container."""
         return self.host != LOOPBACK
 
     @property
     def home_path(self) -> Path:
-        """Home as a path."""
+        """The home directory as a ``Path``."""
         return Path(self.home)
 
     @property
     def log_path(self) -> Path:
-        """File that collects what the process prints."""
+        """The file that receives the node's stdout and stderr."""
         return self.home_path / "node.log"
 
     @property
     def pid_path(self) -> Path:
-        """File that names the process, until it is stopped on purpose."""
+        """The pid file. It is removed when the node is stopped, but not when the node crashes."""
         return self.home_path / "node.pid"
 
 
 class FundedAccount(Struct, frozen=True):
-    """A development account with its key; never on a production network."""
+    """A test account of a development network, including its private key."""
 
     name: str
     address: str
     private_key: str
-    """Seed in hex. Development only; this is the one place where a key is shown unasked."""
+    """The Ed25519 seed in hex. It is included in ``network.json`` and ``mbi dev --json``."""
     asset: str
     balance: str
-    """Minor units, decimal."""
+    """Initial balance in minor units, as a decimal string."""
 
     def __repr__(self) -> str:
+        # Omit the private key, so that it cannot appear in logs or tracebacks.
         return f"FundedAccount({self.name}, {self.address}, {self.asset} {self.balance})"
 
 
 class LocalNetwork(Struct, frozen=True):
-    """A local network as it lies on disk."""
+    """A local network that has been built: the content of ``network.json``."""
 
     chain_id: str
     genesis_hash: str
@@ -114,24 +117,24 @@ class LocalNetwork(Struct, frozen=True):
 
     @property
     def directory(self) -> Path:
-        """Where everything lies."""
+        """The network's root directory."""
         return self.nodes[0].home_path.parent.parent
 
     @property
     def accounts_directory(self) -> Path:
-        """Where the key files of the funded accounts lie."""
+        """The directory with the key files of the funded accounts and the admins."""
         return self.directory / "accounts"
 
     def node(self, name: str) -> NodeEntry:
-        """Return a node by name; raises :class:`UsageError` listing the names there are."""
+        """Return the node with this name, or raise :class:`UsageError`."""
         for node in self.nodes:
             if node.name == name:
                 return node
         names = ", ".join(node.name for node in self.nodes)
-        raise UsageError(f"no node named {name!r} in {self.directory}; there are: {names}")
+        raise UsageError(f"no node named {name!r} in {self.directory}; the nodes are: {names}")
 
     def to_json(self, pids: Mapping[str, int]) -> dict[str, Any]:
-        """Return the document of ``mbi dev --json`` and ``--ready-file``."""
+        """Return the document for ``mbi dev --json``, given the process ids by node name."""
         document: dict[str, Any] = msgspec.to_builtins(self)
         for node in document["nodes"]:
             node["pid"] = pids.get(node["name"])
@@ -146,84 +149,118 @@ def plan_nodes(
     *,
     in_containers: bool = False,
 ) -> tuple[NodeEntry, ...]:
-    """Lay out a network, validators first; in containers all nodes are on the default ports.
+    """Assign names, chambers and addresses to the nodes of a new network.
 
-    Raises :class:`UsageError` naming the number that is out of range.
+    Args:
+        validators: Total number of validators.
+        observers: Number of nodes that do not vote.
+        port: Peer-to-peer port of the first node. It is not used in containers.
+        government: Number of government validators. The default is half, rounded up.
+        in_containers: Whether each node runs in its own container.
+
+    Returns:
+        The nodes, without home directories: gov-1, com-1, gov-2 and so on, then the observers.
+
+    Raises:
+        UsageError: A number is out of range.
     """
     if government is None:
         government = (validators + 1) // 2
-    _demand("--validators", validators, 1, 2 * NODES_PER_GROUP_MAX)
-    _demand("--observers", observers, 0, NODES_PER_GROUP_MAX)
-    least, most = max(0, validators - NODES_PER_GROUP_MAX), min(validators, NODES_PER_GROUP_MAX)
-    _demand("--government", government, least, most)
-    # There is room for further nodes.
-    _demand(
-        "--port",
-        port,
-        PORT_MIN,
-        PORT_MAX - PORT_STEP * (validators + observers + NODES_PER_GROUP_MAX),
-    )
-    seats: list[tuple[str, ChamberName | None]] = []
+    _require_range("--validators", validators, 1, 2 * NODES_PER_GROUP_MAX)
+    _require_range("--observers", observers, 0, NODES_PER_GROUP_MAX)
+    government_min = max(0, validators - NODES_PER_GROUP_MAX)
+    government_max = min(validators, NODES_PER_GROUP_MAX)
+    _require_range("--government", government, government_min, government_max)
+    # Reserve ports for nodes that are added later.
+    ports_needed = PORT_STEP * (validators + observers + NODES_PER_GROUP_MAX)
+    _require_range("--port", port, PORT_MIN, PORT_MAX - ports_needed)
+
+    chambers: dict[str, ChamberName | None] = {}
     for number in range(1, NODES_PER_GROUP_MAX + 1):
         if number <= government:
-            seats.append((f"gov-{number}", "government"))
+            chambers[f"gov-{number}"] = "government"
         if number <= validators - government:
-            seats.append((f"com-{number}", "commercial"))
-    seats += [(f"obs-{number}", None) for number in range(1, observers + 1)]
-    return tuple(
-        make_node_entry(name, chamber, name, PORT_DEFAULT)
-        if in_containers
-        else make_node_entry(name, chamber, LOOPBACK, port + PORT_STEP * index)
-        for index, (name, chamber) in enumerate(seats)
-    )
+            chambers[f"com-{number}"] = "commercial"
+    for number in range(1, observers + 1):
+        chambers[f"obs-{number}"] = None
+
+    nodes = []
+    for index, (name, chamber) in enumerate(chambers.items()):
+        if in_containers:
+            nodes.append(make_node_entry(name, chamber, name, PORT_DEFAULT))
+        else:
+            nodes.append(make_node_entry(name, chamber, LOOPBACK, port + PORT_STEP * index))
+    return tuple(nodes)
 
 
 def make_node_entry(name: str, chamber: ChamberName | None, host: str, port: int) -> NodeEntry:
-    """Return a node that listens on a port for other nodes, and on the next for HTTP."""
-    role: Literal["validator", "observer"] = "validator" if chamber else "observer"
-    return NodeEntry(name, role, chamber, f"http://{host}:{port + 1}", f"{host}:{port}")
+    """Describe a node that has no home directory yet.
+
+    Args:
+        name: Name of the node.
+        chamber: The validator's chamber, or None for an observer.
+        host: Host name or IP address.
+        port: Peer-to-peer port. The HTTP API uses the next port.
+
+    Returns:
+        The entry of the node.
+    """
+    return NodeEntry(
+        name=name,
+        role="validator" if chamber else "observer",
+        chamber=chamber,
+        http=f"http://{host}:{port + 1}",
+        p2p=f"{host}:{port}",
+    )
 
 
-def _demand(option: str, value: int, low: int, high: int) -> None:
+def _require_range(option: str, value: int, low: int, high: int) -> None:
     if not low <= value <= high:
         raise UsageError(f"{option} must be from {low} to {high}, got {value}")
 
 
-def quorum_text(governments: int, commercials: int) -> str:
-    """Say in one line what a certificate needs, for banners and help."""
-    total = governments + commercials
-    chambers = [
+def chamber_sizes(nodes: Iterable[NodeEntry]) -> tuple[int, int]:
+    """Return the numbers of government and commercial validators."""
+    chambers = [node.chamber for node in nodes]
+    return chambers.count("government"), chambers.count("commercial")
+
+
+def describe_quorum(government: int, commercial: int) -> str:
+    """Describe in one line how many votes finalize a block, given the sizes of the chambers."""
+    total = government + commercial
+    per_chamber = [
         f"{chamber_quorum_size(size)} of {size} {name}"
-        for name, size in (("government", governments), ("commercial", commercials))
+        for name, size in (("government", government), ("commercial", commercial))
         if size
     ]
-    return f"{quorum_size(total)} of {total} validators, at least {' and '.join(chambers)}"
+    return f"{quorum_size(total)} of {total} validators, at least {' and '.join(per_chamber)}"
 
 
-def chamber_size_advice(governments: int, commercials: int) -> str | None:
-    """Return a hint for production if a chamber has an even size, otherwise None.
+def chamber_size_advice(government: int, commercial: int) -> str | None:
+    """Return advice for production use if a chamber has an even size, or None otherwise.
 
-    With an odd number in each chamber, half of a chamber (rounded up) is a majority of it, so even
-    a chamber that lies as a whole cannot make two conflicting blocks final.
+    A quorum includes at least half of each chamber. If a chamber's size is odd, that is a strict
+    majority, so any two quorums share one of its members. While that chamber is honest, the other
+    chamber cannot finalize two conflicting blocks, even if all of its validators are malicious.
     """
-    sizes = {"government": governments, "commercial": commercials}
+    sizes = {"government": government, "commercial": commercial}
     even = [f"{name} has {size}" for name, size in sizes.items() if size and size % 2 == 0]
     if not even:
         return None
     return (
-        f"for production give each chamber an odd number of validators ({', '.join(even)}): "
-        "then no chamber, even lying as a whole, can finalise two conflicting blocks"
+        f"in production, give each chamber an odd number of validators ({', '.join(even)}), "
+        "so that even a fully malicious chamber cannot fork the chain"
     )
 
 
 def taken_ports(nodes: Iterable[NodeEntry]) -> list[int]:
-    """Return the ports of these nodes on which a server could not listen now."""
-    return [port for node in nodes for port in node.ports if not _is_free(port)]
+    """Return the nodes' ports that are currently unavailable."""
+    return [port for node in nodes for port in node.ports if not _is_port_free(port)]
 
 
-def _is_free(port: int) -> bool:
+def _is_port_free(port: int) -> bool:
     with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
-        # As servers do: lingering connections of a stopped server do not count as taken.
+        # Nodes set this option too, so connections in TIME_WAIT do not block the port.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((LOOPBACK, port))
@@ -235,27 +272,27 @@ def _is_free(port: int) -> bool:
 
 
 def require_free_ports(nodes: Iterable[NodeEntry]) -> None:
-    """Raise :class:`UsageError` naming the taken ports and what to do about it."""
-    if taken := taken_ports(nodes):
+    """Raise :class:`UsageError` if any of the nodes' ports is unavailable."""
+    taken = taken_ports(nodes)
+    if taken:
         raise UsageError(
-            f"port {', '.join(map(str, taken))} on {LOOPBACK} is in use by another program (a "
-            "network that still runs?); stop it, or choose other ports: "
-            f"--port {taken[0] + OTHER_PORTS_OFFSET}"
+            f"port {', '.join(map(str, taken))} on {LOOPBACK} is already in use, perhaps by "
+            "another local network; stop that program, or choose other ports with "
+            f"--port {taken[0] + SUGGESTED_PORT_OFFSET}"
         )
 
 
 def load_network(directory: Path) -> LocalNetwork:
-    """Read ``network.json``; raises :class:`UsageError` saying how to make one."""
+    """Load ``network.json``, or raise :class:`UsageError` if it is missing or invalid."""
     path = directory / NETWORK_FILE
     try:
         return msgspec.json.decode(path.read_bytes(), type=LocalNetwork)
     except FileNotFoundError as error:
         raise UsageError(
-            f"{directory} holds no local network; make one with: "
-            + command("localnet", "init", directory)
+            f"there is no local network in {directory}; create one with: "
+            + command_line("localnet", "init", directory)
         ) from error
     except msgspec.DecodeError as error:
         raise UsageError(
-            f"{path} is damaged ({error}); make the network again: "
-            "mbi localnet init in a new directory"
+            f"{path} is invalid ({error}); create a new network with: mbi localnet init NEW_DIR"
         ) from error

@@ -1,8 +1,12 @@
-"""Runs nodes, as children or in the background, and asks them how they are.
+"""Starts, stops and queries the node processes of a local network.
 
-Each node has its own session, so Ctrl-C reaches only the command that started it, which then stops
-its children; and each child ends by itself when its parent is gone, so a killed command leaves no
-orphans. A node is *crashed* when its pid file is left but its process is gone.
+A node runs either as a child of the current command or in the background. In both cases it is
+found again through the pid file in its home directory, and it counts as *crashed* if that file
+exists but the process does not.
+
+Each node runs in its own process session. Ctrl-C therefore reaches only the command, which then
+stops its children in an orderly way. A child also exits when its parent dies, so a killed command
+leaves no orphans.
 """
 
 from __future__ import annotations
@@ -27,41 +31,54 @@ from mbi.errors import MbiError, ProcessFailed, Unreachable
 from mbi.localnet.network import NodeEntry
 
 STOP_GRACE_S: Final = 8.0
-"""A node promises to stop within 5 s; after this it is killed, and that is reported."""
-POLL_S: Final = 0.05
-"""Between two looks at what tells nobody: processes that are no children, nodes that start."""
+"""Time between SIGTERM and SIGKILL. A healthy node stops within 5 s."""
+POLL_INTERVAL_S: Final = 0.05
+"""Interval for checking whether a node has become ready or has exited."""
 QUERY_TIMEOUT_S: Final = 2.0
 READY_TIMEOUT_S: Final = 30.0
 LOG_TAIL_LINES: Final = 8
 
-PROGRAM: Final = (sys.executable, "-m", "node")
+NODE_COMMAND: Final = (sys.executable, "-m", "node")
 EXIT_WITH_PARENT: Final = "MBI_EXIT_WITH_PARENT"
-"""Set to 1, a node ends when the process that started it is gone: no orphans."""
+"""Environment variable that, if set to 1, makes a node exit when its parent process dies."""
 
 ProcessState = Literal["running", "paused", "crashed", "stopped"]
 
 
 def child_environment(*, exit_with_parent: bool) -> dict[str, str]:
-    """Return our environment without settings of single nodes.
+    """Return the environment for a node process, without overrides of the node's configuration.
 
-    ``MBI_HTTP__PORT`` in the user's shell is meant for one node; here it would give all nodes one
-    port.
+    A variable such as ``MBI_HTTP__PORT`` in the user's shell is meant for a single node. Passing it
+    on would give every node of the network the same port.
     """
-    kept = {
-        key: value
-        for key, value in os.environ.items()
-        if not (key.startswith("MBI_") and "__" in key)
+    environment = {
+        name: value for name, value in os.environ.items() if not _is_config_override(name)
     }
-    return kept | {EXIT_WITH_PARENT: str(int(exit_with_parent))}
+    environment[EXIT_WITH_PARENT] = "1" if exit_with_parent else "0"
+    return environment
+
+
+def _is_config_override(variable: str) -> bool:
+    return variable.startswith("MBI_") and "__" in variable
 
 
 def start_node(
     node: NodeEntry, *, exit_with_parent: bool = False, **environment: str
 ) -> subprocess.Popen[bytes]:
-    """Start a node; its output goes to its log."""
+    """Start a node process without waiting for it to become ready.
+
+    Args:
+        node: The node to start. Its output is appended to its log file.
+        exit_with_parent: Whether the node exits when this process dies. If False, the node runs
+            in the background and the returned object must not be waited for.
+        **environment: Additional environment variables.
+
+    Returns:
+        The new process.
+    """
     with node.log_path.open("ab") as log:
         process = subprocess.Popen(
-            [*PROGRAM, "--home", node.home],
+            [*NODE_COMMAND, "--home", node.home],
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=subprocess.STDOUT,
@@ -69,22 +86,32 @@ def start_node(
             env=child_environment(exit_with_parent=exit_with_parent) | environment,
         )
     node.pid_path.write_text(str(process.pid), encoding="ascii")
-    # The system shows its command line, by which it is found, a moment after it has begun.
+    # `process_of` identifies a node by its command line, which becomes visible only after a moment.
     while process.poll() is None and process_of(node) is None:
         time.sleep(0.001)
     if not exit_with_parent:
-        # It outlives this command on purpose, so nobody will wait for it.
+        # The node is meant to outlive this command. This stops Popen from warning about that.
         process.returncode = 0
     return process
 
 
 @contextmanager
-def running(
-    nodes: Sequence[NodeEntry], timeout_s: float, tell: Callable[[str], None]
+def run_nodes(
+    nodes: Sequence[NodeEntry], timeout_s: float, on_progress: Callable[[str], None]
 ) -> Iterator[dict[str, subprocess.Popen[bytes]]]:
-    """Run nodes as children, which are ready when the body begins and stopped when it ends.
+    """Run nodes as child processes for the duration of a ``with`` block.
 
-    Raises what :func:`wait_ready` does.
+    Args:
+        nodes: The nodes to start.
+        timeout_s: How long to wait for all nodes to become ready.
+        on_progress: Called with progress messages during shutdown.
+
+    Yields:
+        The processes by node name, once all nodes are ready.
+
+    Raises:
+        ProcessFailed: A node exited during start-up.
+        Unreachable: A node did not become ready in time.
     """
     children = {}
     try:
@@ -93,27 +120,32 @@ def running(
         wait_ready(nodes, timeout_s)
         yield children
     finally:
-        tell("stopping the nodes")
-        if killed := stop_nodes(nodes):
-            tell(f"did not stop in time and were killed: {', '.join(killed)}")
+        on_progress("stopping the nodes")
+        killed = stop_nodes(nodes)
+        if killed:
+            on_progress(f"killed nodes that did not stop in time: {', '.join(killed)}")
         for child in children.values():
-            # One that is still there has lost its pid file.
+            # `stop_nodes` misses a child whose pid file was deleted.
             child.terminate()
             child.wait()
-        tell("all nodes stopped")
+        on_progress("all nodes stopped")
 
 
 def process_of(node: NodeEntry) -> psutil.Process | None:
-    """Return the process that runs a node; a number that another program got since is none."""
+    """Return the node's process, or None if it is not running.
+
+    The command line is checked too, because the pid may have been reused by another program.
+    """
     try:
         process = psutil.Process(int(node.pid_path.read_text(encoding="ascii")))
-        return process if process.cmdline()[-1:] == [node.home] else None
+        is_this_node = process.cmdline()[-1:] == [node.home]
     except (FileNotFoundError, ValueError, psutil.NoSuchProcess):
         return None
+    return process if is_this_node else None
 
 
 def state_of(node: NodeEntry) -> ProcessState:
-    """Look at the pid file and the process."""
+    """Return the state of the node's process."""
     process = process_of(node)
     if process is None:
         return "crashed" if node.pid_path.exists() else "stopped"
@@ -121,33 +153,42 @@ def state_of(node: NodeEntry) -> ProcessState:
 
 
 def send_signal(node: NodeEntry, number: signal.Signals) -> None:
-    """Signal the node's process, if there is one."""
+    """Send a signal to the node's process. Does nothing if the node is not running."""
     with suppress(psutil.NoSuchProcess):
         if process := process_of(node):
             process.send_signal(number)
 
 
 def stop_nodes(nodes: Sequence[NodeEntry], grace_s: float = STOP_GRACE_S) -> list[str]:
-    """Stop nodes together; return the names of those that had to be killed."""
-    asked = [node for node in nodes if process_of(node)]
-    for node in asked:
+    """Stop the nodes in parallel and wait until they have exited.
+
+    Returns:
+        The names of the nodes that were killed because they did not stop within ``grace_s``.
+    """
+    remaining = _running_nodes(nodes)
+    for node in remaining:
         send_signal(node, signal.SIGTERM)
-        send_signal(node, signal.SIGCONT)
+        send_signal(node, signal.SIGCONT)  # a paused node cannot handle SIGTERM
     deadline = time.monotonic() + grace_s
-    while (late := [node for node in asked if process_of(node)]) and time.monotonic() < deadline:
-        time.sleep(POLL_S)
-    for node in late:
+    while remaining and time.monotonic() < deadline:
+        time.sleep(POLL_INTERVAL_S)
+        remaining = _running_nodes(remaining)
+    for node in remaining:
         send_signal(node, signal.SIGKILL)
-    # Until a process is gone, it holds its ports and the lock of its home.
-    while any(map(process_of, late)):
-        time.sleep(POLL_S)
+    # A killed process holds its ports and its database lock until it has actually exited.
+    while _running_nodes(remaining):
+        time.sleep(POLL_INTERVAL_S)
     for node in nodes:
         node.pid_path.unlink(missing_ok=True)
-    return [node.name for node in late]
+    return [node.name for node in remaining]
+
+
+def _running_nodes(nodes: Iterable[NodeEntry]) -> list[NodeEntry]:
+    return [node for node in nodes if process_of(node)]
 
 
 def log_tail(path: Path, lines: int = LOG_TAIL_LINES) -> list[str]:
-    """Return the last lines of a log, for a report; empty if there is none."""
+    """Return the last lines of a log file, or an empty list if the file does not exist."""
     try:
         with path.open(encoding="utf-8", errors="replace") as file:
             return [line.rstrip("\n") for line in deque(file, max(0, lines))]
@@ -155,62 +196,64 @@ def log_tail(path: Path, lines: int = LOG_TAIL_LINES) -> list[str]:
         return []
 
 
-def describe_with_log(node: NodeEntry, how: str = "has ended") -> str:
-    """Say that a node ended, with the end of its log."""
+def describe_with_log(node: NodeEntry, event: str = "has exited") -> str:
+    """Return the message "node NAME EVENT", followed by the last lines of the node's log."""
     lines = "".join(f"\n    {line}" for line in log_tail(node.log_path))
-    return f"node {node.name} {how}; last lines of {node.log_path}:{lines or ' none'}"
+    return f"node {node.name} {event}; last lines of {node.log_path}:{lines or ' none'}"
 
 
-# --- Questions over HTTP --------------------------------------------------------------------------
+# --- Status over HTTP -----------------------------------------------------------------------------
 
 
 def wait_ready(nodes: Iterable[NodeEntry], timeout_s: float) -> None:
-    """Wait until every node's ``/readyz`` agrees.
+    """Wait until ``/readyz`` succeeds on every node.
 
     Raises:
-        ProcessFailed: at once, if a node's process has ended; with the end of its log.
-        Unreachable: the time is over; names the nodes that are not ready, and why.
+        ProcessFailed: A node's process has exited. The message includes the end of its log.
+        Unreachable: The timeout expired. The message gives the reason for each unready node.
     """
     deadline = time.monotonic() + timeout_s
-    late = {node: f"no answer from {node.http}" for node in nodes}
-    while late:
+    not_ready = {node: f"no response from {node.http}" for node in nodes}
+    while not_ready:
         if time.monotonic() >= deadline:
-            reasons = "; ".join(f"{node.name}: {reason}" for node, reason in late.items())
-            raise Unreachable(f"not ready after {timeout_s:g} s: {reasons}")
-        for node in list(late):
+            reasons = "; ".join(f"{node.name}: {reason}" for node, reason in not_ready.items())
+            raise Unreachable(f"nodes not ready after {timeout_s:g} s: {reasons}")
+        for node in list(not_ready):
             if process_of(node) is None:
                 raise ProcessFailed(describe_with_log(node))
             try:
                 Client(node.http, QUERY_TIMEOUT_S).get("/readyz")
-                del late[node]
+                del not_ready[node]
             except NotReady as error:
-                late[node] = str(error)
+                not_ready[node] = str(error)
             except MbiError:
                 continue
-        if late:
-            time.sleep(POLL_S)
+        if not_ready:
+            time.sleep(POLL_INTERVAL_S)
 
 
-def report_all(nodes: Sequence[NodeEntry]) -> list[dict[str, Any]]:
-    """Return what ``mbi localnet status --json`` says of each node, asking all of them at once."""
-    with ThreadPoolExecutor() as threads:
-        return list(threads.map(_report, nodes))
+def node_statuses(nodes: Sequence[NodeEntry]) -> list[dict[str, Any]]:
+    """Return the :func:`node_status` of each node. The nodes are queried in parallel."""
+    with ThreadPoolExecutor() as pool:
+        return list(pool.map(node_status, nodes))
 
 
-def _report(node: NodeEntry) -> dict[str, Any]:
+def node_status(node: NodeEntry) -> dict[str, Any]:
+    """Return the node's entry in the output of ``mbi localnet status --json``."""
     process = process_of(node)
-    report: dict[str, Any] = msgspec.to_builtins(node)
-    report |= {"pid": process and process.pid, "state": state_of(node), "height": None}
-    if report["state"] != "running":
-        return report
+    entry: dict[str, Any] = msgspec.to_builtins(node)
+    entry |= {"pid": process.pid if process else None, "state": state_of(node), "height": None}
+    if entry["state"] != "running":
+        return entry
     client = Client(node.http, QUERY_TIMEOUT_S)
     try:
-        status, consensus = client.status(), client.consensus()
+        status = client.status()
+        consensus = client.consensus()
     except MbiError as error:
-        return report | {"state": "starting", "detail": str(error)}
-    # Of the present epoch: the genesis may know the node as something else.
+        return entry | {"state": "starting", "detail": str(error)}
+    # Use the current role and chamber. The validator set may have changed since genesis.
     chambers = {member["name"]: member["chamber"] for member in consensus["validators"]}
-    return report | {
+    return entry | {
         "role": status["role"],
         "chamber": chambers.get(consensus["validator"]),
         "state": "ready" if status["ready"] else "not ready",

@@ -58,7 +58,7 @@ def test_closed_loop_outlives_a_killed_validator(tmp_path: Path) -> None:
     """The others go on, and the one that comes back has the same ledger."""
     options = ("--closed", "200", "--batch", "20", "--duration", "9", "--kill-at", "2")
     result = bench(tmp_path, 4, *options)
-    assert [event["event"] for event in result["events"]] == ["com-2 killed", "com-2 is back"]
+    assert [event["event"] for event in result["events"]] == ["com-2 killed", "com-2 recovered"]
     assert result["transactions"]["finalized"] > 0
 
 

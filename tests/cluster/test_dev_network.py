@@ -107,7 +107,7 @@ def test_killed_node_is_reported_and_the_others_go_on(dev: Dev) -> None:
     """A dead node is named with its last words, and can be started again by hand."""
     victim = dev.document["nodes"][1]
     os.kill(victim["pid"], signal.SIGKILL)
-    words = "node com-1 ended with signal SIGKILL"
+    words = "node com-1 exited with signal SIGKILL"
     wait_until("the death is reported", lambda: words in ERRORS.read_text())
     mbi(f"{PAY} bob")
     restarted = mbi_json(f"localnet node start com-1 --dir {dev.directory}")

@@ -1,4 +1,4 @@
-"""Runs the command in the test's own process."""
+"""Helpers that run the ``mbi`` command inside the test process."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mbi import cli
 
 
 class Outcome(NamedTuple):
-    """What one run of the command gave."""
+    """The exit code, stdout and stderr of one command."""
 
     code: int
     out: str
@@ -20,20 +20,21 @@ class Outcome(NamedTuple):
 
 
 def mbi(line: str, code: int | None = 0) -> Outcome:
-    """Run ``mbi`` with words as a shell splits them; demand this exit code, unless it is None."""
+    """Run ``mbi`` with a shell-style command line. Assert the exit code unless it is None."""
     with redirect_stdout(io.StringIO()) as out, redirect_stderr(io.StringIO()) as err:
-        ended = cli.run(shlex.split(line, comments=True))
-    assert code in (None, ended), f"mbi {line}: exit code {ended}\n{out.getvalue()}{err.getvalue()}"
-    return Outcome(ended, out.getvalue(), err.getvalue())
+        exit_code = cli.run(shlex.split(line, comments=True))
+    printed = out.getvalue() + err.getvalue()
+    assert code in (None, exit_code), f"mbi {line}: exit code {exit_code}\n{printed}"
+    return Outcome(exit_code, out.getvalue(), err.getvalue())
 
 
 def mbi_json(line: str, code: int = 0) -> Any:
-    """Return the one document that the command prints for programs."""
+    """Run a command with ``--json`` and return the parsed output."""
     return json.loads(mbi(f"{line} --json", code).out)
 
 
 def mbi_error(line: str, code: int = 2) -> str:
-    """Return the one line in which the command says why it fails; it prints nothing else."""
+    """Assert that a command fails and prints only a one-line error, and return that line."""
     _, out, err = mbi(line, code)
     assert (out, err.startswith("error: "), err.count("\n")) == ("", True, 1), out + err
     return err

@@ -1,4 +1,4 @@
-"""Fixtures of tests that run commands: a node to talk to, and a key."""
+"""Fixtures for command tests: a fake node and a key directory."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.waiting import DEADLINE_S
 
 @pytest.fixture
 def node(user: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeNode]:
-    """A running fake node, which commands talk to."""
+    """A running fake node that commands connect to by default."""
     # A short --timeout must end a command's wait for an outcome, but not a request to this node.
     monkeypatch.setattr(Session, "client", lambda self: Client(self.settings.node, DEADLINE_S))
     with serving(FakeNode()) as fake:

@@ -1,4 +1,4 @@
-"""A small HTTP server in the shape of a node's API, for tests of clients and commands."""
+"""A small HTTP server that imitates a node's API, for testing the client and the commands."""
 
 from __future__ import annotations
 
@@ -13,28 +13,30 @@ from urllib.parse import parse_qsl
 
 CHAIN_ID = "11" * 32
 ID = "ab" * 32
-SUBMIT, SIMULATE = "/v1/transactions", "/v1/transactions/simulate"
+SUBMIT = "/v1/transactions"
+SIMULATE = "/v1/transactions/simulate"
 
 
-def raw(status: int, kind: str, body: bytes) -> bytes:
-    """Return an answer as it travels."""
-    head = f"HTTP/1.1 {status} X\r\nContent-Type: {kind}\r\nContent-Length: {len(body)}\r\n\r\n"
-    return head.encode() + body
+def http_response(status: int, content_type: str, body: bytes) -> bytes:
+    """Return the bytes of an HTTP response."""
+    headers = f"Content-Type: {content_type}\r\nContent-Length: {len(body)}\r\n"
+    return f"HTTP/1.1 {status} X\r\n{headers}\r\n".encode() + body
 
 
-def problem(status: int, code: str, detail: str = "refused by the test") -> bytes:
-    """Return the answer with a problem document."""
+def problem(status: int, code: str, detail: str = "rejected by the test") -> bytes:
+    """Return an HTTP response that contains a problem document."""
     body = {"status": status, "code": code, "detail": detail, "request_id": "r-1"}
-    return raw(status, "application/problem+json", json.dumps(body).encode())
+    return http_response(status, "application/problem+json", json.dumps(body).encode())
 
 
-NOTHING, HALF = b"", raw(200, "application/json", b'{"id": "ab"}')[:-5]
-"""Answers after which the connection breaks."""
+# The server closes the connection after sending either of these two.
+NO_RESPONSE = b""
+TRUNCATED_RESPONSE = http_response(200, "application/json", b'{"id": "ab"}')[:-5]
 NOT_READY = problem(503, "not_ready", "peers: 1")
 
 
 class FakeNode:
-    """What the fake answers, which tests change while it runs, and what it has heard."""
+    """The fake node's responses, which tests can change, and the requests that it received."""
 
     def __init__(self, height: int = 7) -> None:
         self.url = self.last_query = ""
@@ -48,35 +50,35 @@ class FakeNode:
             f"{SUBMIT}/{ID}": {"id": ID, "status": "pending"},
             SIMULATE: {"would_succeed": True, "code": "ok", "detail": None},
         }
-        """By path. A list is given in pages, and bytes are the whole answer."""
+        """Responses by path. A list is paginated, and bytes are sent as the raw HTTP response."""
 
-    def answer(self, target: str, body: bytes) -> bytes:
+    def respond(self, target: str, body: bytes) -> bytes:
         path, _, query = target.partition("?")
         if body:
             self.posted[path].append(body)
             self.last_query = query
-        found = self.documents.get(path, problem(404, "not_found"))
-        if isinstance(found, bytes):
-            return found
-        if isinstance(found, list):
-            asked = dict(parse_qsl(query))
-            start = int(asked.get("cursor", 0))
-            end = start + int(asked["limit"])
-            cursor = str(end) if end < len(found) else None
-            found = {"items": found[start:end], "next_cursor": cursor}
-        return raw(200, "application/json", json.dumps(found).encode())
+        document = self.documents.get(path, problem(404, "not_found"))
+        if isinstance(document, bytes):
+            return document
+        if isinstance(document, list):
+            parameters = dict(parse_qsl(query))
+            start = int(parameters.get("cursor", 0))
+            end = start + int(parameters["limit"])
+            cursor = str(end) if end < len(document) else None
+            document = {"items": document[start:end], "next_cursor": cursor}
+        return http_response(200, "application/json", json.dumps(document).encode())
 
 
 @contextmanager
 def serving(node: FakeNode) -> Iterator[FakeNode]:
-    """Serve on a free loopback port, from another thread."""
+    """Serve the fake node on a free loopback port in a background thread."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            answer = node.answer(self.path, body)
-            self.wfile.write(answer)
-            self.close_connection = answer in (NOTHING, HALF)
+            response = node.respond(self.path, body)
+            self.wfile.write(response)
+            self.close_connection = response in (NO_RESPONSE, TRUNCATED_RESPONSE)
 
         def do_POST(self) -> None:
             self.do_GET()

@@ -1,7 +1,7 @@
-"""The proof checker: it accepts what was proved once for ever, and nothing that says otherwise.
+"""The standalone proof checker accepts the stored proofs and rejects damaged or forged ones.
 
-All files are made from the stored ones (``tests/vectors/proofs.json``), which lead through three
-changes of the validator set; what a traitor could sign is signed with the keys of the members.
+All test files are derived from ``tests/vectors/proofs.json``, whose proofs span three validator set
+changes. Forgeries that malicious validators could produce are signed with the validators' keys.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ KEYS: Final = {
     key.public_key: key for name in names(9, 9) for n in (0, 1) for key in [consensus_key(name, n)]
 }
 CHANGES, CERTIFIED, CERTIFICATE, HISTORY_PATH, HEADER, CLAIM = 2, 3, 4, 5, 6, 7
-"""Places of the fields in a file."""
+"""Indexes of the fields of a proof file."""
 
 Edit = Callable[[list[Any]], object]
 
@@ -54,14 +54,14 @@ def check(data: bytes, checkpoints: dict[int, bytes] = CHECKPOINTS) -> dict[str,
 
 
 def edited(edit: Edit, data: bytes = TRANSACTION) -> bytes:
-    """Return a file with something changed, and a closing digest that fits."""
+    """Return a modified proof file with a valid checksum."""
     file = msgpack.unpackb(data)
     edit(file)
     return sealed(msgpack.packb(file))
 
 
-def step_of(data: bytes, checkpoints: dict[int, bytes] = CHECKPOINTS) -> str:
-    """Return the name of the step at which a file is refused."""
+def failure_code(data: bytes, checkpoints: dict[int, bytes] = CHECKPOINTS) -> str:
+    """Return the failure code with which the file is rejected."""
     with pytest.raises(ProofRejected) as caught:
         check(data, checkpoints)
     return str(caught.value).partition(":")[0]
@@ -75,24 +75,27 @@ def finalization(
     kind: int = 3,
     view: int | None = None,
 ) -> list[Any]:
-    """Return a certificate over a header that members sign, by default all of them."""
+    """Return a certificate for the header, signed by the given members (default: all)."""
     chosen = set(range(len(members))) if signers is None else signers
-    epoch, at = header[1], header[3] if view is None else view
+    epoch = header[1]
+    vote_view = header[3] if view is None else view
     block = tagged_hash("MBI-HEAD-v1", CHAIN_ID, msgpack.packb(header))
-    vote = pack(">16s32sQQBQ32s", b"MBI-VOTE-v1", CHAIN_ID, epoch, at, kind, at - 1, block)
+    vote = pack(
+        ">16s32sQQBQ32s", b"MBI-VOTE-v1", CHAIN_ID, epoch, vote_view, kind, vote_view - 1, block
+    )
     bitmap = sum(1 << i for i in chosen).to_bytes(-(-len(members) // 8), "little")
     signatures = b"".join(KEYS[members[i][3]].sign(vote) for i in sorted(chosen))
-    return [2, kind, epoch, at, [at - 1, block], bitmap, signatures]
+    return [2, kind, epoch, vote_view, [vote_view - 1, block], bitmap, signatures]
 
 
-class TestWhatIsProved:
-    def test_a_transaction_with_its_outcome(self) -> None:
+class TestValidProofs:
+    def test_transaction_proof_gives_the_outcome(self) -> None:
         facts = check(TRANSACTION)
         assert (facts["id"].hex(), facts["code"]) == (STORED["transaction_id"], "ok")
         assert facts["height"] < facts["certified_by_height"]
         assert (facts["set_changes"], facts["checkpoints"]) == (3, STORED["checkpoints"])
 
-    def test_what_a_key_held_and_that_another_held_nothing(self) -> None:
+    def test_state_proofs_show_presence_and_absence(self) -> None:
         present, absent = check(PRESENT), check(ABSENT)
         assert (present["key"].hex(), present["present"]) == (STORED["present_key"], True)
         assert msgpack.unpackb(present["value"])[0] == 4096
@@ -100,17 +103,17 @@ class TestWhatIsProved:
         assert absent["value"] is None
 
 
-class TestDamage:
+class TestDamagedFiles:
     @pytest.mark.parametrize("data", [TRANSACTION, PRESENT, ABSENT])
-    def test_every_flipped_byte_is_noticed(self, data: bytes) -> None:
+    def test_every_flipped_byte_is_detected(self, data: bytes) -> None:
         for position in range(len(data)):
             flipped = bytearray(data)
             flipped[position] ^= 1
-            assert step_of(bytes(flipped)) == "light_damaged_proof"
+            assert failure_code(bytes(flipped)) == "light_damaged_proof"
 
-    def test_a_digest_put_right_does_not_help(self) -> None:
-        """A leaf proves all keys up to the next one absent: such a change is true, and says so."""
-        for data, said in ((TRANSACTION, "id"), (PRESENT, "value"), (ABSENT, "")):
+    def test_recomputing_the_checksum_does_not_hide_a_change(self) -> None:
+        """A change can pass only by turning into a true proof that another key is absent."""
+        for data, proven_field in ((TRANSACTION, "id"), (PRESENT, "value"), (ABSENT, "")):
             facts = check(data)
             for position in range(0, len(data) - 34, 23):
                 flipped = bytearray(data)
@@ -119,22 +122,22 @@ class TestDamage:
                     other = check(sealed(bytes(flipped)))
                 except ProofRejected:
                     continue
-                assert said != "id"
+                assert proven_field != "id"
                 assert not other["present"]
                 assert other["key"] != facts["key"]
 
     @pytest.mark.parametrize("cut", [0, 1, 33, 100, -1])
-    def test_a_cut_file_is_refused(self, cut: int) -> None:
-        assert step_of(TRANSACTION[:cut]) == "light_damaged_proof"
-        assert step_of(sealed(TRANSACTION[:cut])) == "light_damaged_proof"
+    def test_truncated_file_is_rejected(self, cut: int) -> None:
+        assert failure_code(TRANSACTION[:cut]) == "light_damaged_proof"
+        assert failure_code(sealed(TRANSACTION[:cut])) == "light_damaged_proof"
 
-    def test_a_longer_file_is_refused(self) -> None:
+    def test_file_with_extra_data_is_rejected(self) -> None:
         longer = TRANSACTION[:-34] + b"\xc0" + TRANSACTION[-34:]
-        assert step_of(sealed(longer)) == "light_damaged_proof"
+        assert failure_code(sealed(longer)) == "light_damaged_proof"
 
 
-def next_set(file: list[Any], epoch: int) -> list[Any]:
-    """Return the members that vote in an epoch."""
+def validators_of(file: list[Any], epoch: int) -> list[Any]:
+    """Return the validators of an epoch."""
     members: list[Any] = file[CHANGES][epoch - 1][2]
     return members
 
@@ -142,28 +145,28 @@ def next_set(file: list[Any], epoch: int) -> list[Any]:
 def end_without_a_next_set(file: list[Any]) -> None:
     change = file[CHANGES][1]
     change[0][15] = bytes(32)
-    change[1] = finalization(change[0], next_set(file, 1))
+    change[1] = finalization(change[0], validators_of(file, 1))
 
 
 def certify(**options: Any) -> Edit:
     def edit(file: list[Any]) -> None:
-        file[CERTIFICATE] = finalization(file[CERTIFIED], next_set(file, 3), **options)
+        file[CERTIFICATE] = finalization(file[CERTIFIED], validators_of(file, 3), **options)
 
     return edit
 
 
-def put(value: Any, *places: int) -> Edit:
+def set_field(value: Any, *indexes: int) -> Edit:
     def edit(file: list[Any]) -> None:
-        *way, last = places
-        for place in way:
-            file = file[place]
+        *path, last = indexes
+        for index in path:
+            file = file[index]
         file[last] = value
 
     return edit
 
 
-def lengthen(part: list[Any], place: int, size: int) -> None:
-    part[place] += bytes(size)
+def lengthen(part: list[Any], index: int, size: int) -> None:
+    part[index] += bytes(size)
 
 
 def forge_a_signature(file: list[Any]) -> None:
@@ -172,9 +175,9 @@ def forge_a_signature(file: list[Any]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("edit", "step"),
+    ("edit", "code"),
     [
-        (put(2, 0), "light_damaged_proof"),
+        (set_field(2, 0), "light_damaged_proof"),
         (lambda file: file[CHANGES].clear(), "light_foreign_header"),
         (lambda file: file[CHANGES].pop(0), "light_foreign_header"),
         (lambda file: file[CHANGES].pop(1), "light_foreign_header"),
@@ -183,42 +186,42 @@ def forge_a_signature(file: list[Any]) -> None:
         (end_without_a_next_set, "light_not_a_boundary"),
         (lambda file: file[CHANGES][1][2].pop(), "light_wrong_members"),
         (lambda file: file[CHANGES][1][2].reverse(), "light_wrong_members"),
-        (put(bytes(32), CERTIFIED, 14), "light_not_finalized"),
-        (lambda file: put(file[CHANGES][2][1], CERTIFICATE)(file), "light_not_finalized"),
+        (set_field(bytes(32), CERTIFIED, 14), "light_not_finalized"),
+        (lambda file: set_field(file[CHANGES][2][1], CERTIFICATE)(file), "light_not_finalized"),
         (certify(kind=1), "light_not_finalized"),
         (certify(view=99), "light_not_finalized"),
         (lambda file: lengthen(file[CERTIFICATE], 5, 1), "light_not_finalized"),
         (lambda file: lengthen(file[CERTIFICATE], 6, 64), "light_not_finalized"),
-        (put([], HISTORY_PATH), "light_not_executed"),
-        (put(99, HEADER, 2), "light_not_executed"),
-        (put(99, HEADER, 3), "light_not_executed"),
-        (put(bytes(32), CLAIM, 6), "light_not_executed"),
-        (put(bytes(32), HEADER, 7), "invalid_proof"),
-        (put(bytes(32), CLAIM, 2, 0), "invalid_proof"),
-        (put(1, CLAIM, 3), "invalid_proof"),
+        (set_field([], HISTORY_PATH), "light_not_executed"),
+        (set_field(99, HEADER, 2), "light_not_executed"),
+        (set_field(99, HEADER, 3), "light_not_executed"),
+        (set_field(bytes(32), CLAIM, 6), "light_not_executed"),
+        (set_field(bytes(32), HEADER, 7), "invalid_proof"),
+        (set_field(bytes(32), CLAIM, 2, 0), "invalid_proof"),
+        (set_field(1, CLAIM, 3), "invalid_proof"),
         (forge_a_signature, "invalid_proof"),
     ],
 )
-def test_the_step_that_fails_is_named(edit: Edit, step: str) -> None:
-    assert step_of(edited(edit)) == step
+def test_forged_proof_is_rejected_with_the_code_of_the_failing_step(edit: Edit, code: str) -> None:
+    assert failure_code(edited(edit)) == code
 
 
-def test_the_empty_key_is_no_key_of_the_state() -> None:
-    """Its leaf exists, so that what is absent below the smallest key can be proved."""
-    assert step_of(edited(put(b"", CLAIM, 1), ABSENT)) == "invalid_proof"
+def test_empty_key_cannot_be_proven() -> None:
+    """The empty key's leaf is a sentinel, used to prove absence below the smallest key."""
+    assert failure_code(edited(set_field(b"", CLAIM, 1), ABSENT)) == "invalid_proof"
 
 
 @pytest.mark.parametrize(("government", "commercial"), [(2, 2), (1, 4), (6, 2), (0, 3)])
-def test_exactly_a_quorum_finalises(government: int, commercial: int) -> None:
-    """Every set of signers, under the rule written once more: two thirds, half of each chamber."""
+def test_finalization_requires_a_quorum(government: int, commercial: int) -> None:
+    """Compare every subset of signers with an independent statement of the quorum rule."""
     members = [
         [name, name, 1 if name.startswith("gov") else 2, consensus_key(name).public_key, b""]
         for name in names(government, commercial)
     ]
     header = msgpack.unpackb(TRANSACTION)[CERTIFIED]
     for mask in range(1 << len(members)):
-        signers = {place for place in range(len(members)) if mask >> place & 1}
-        of_government = len([place for place in signers if place < government])
+        signers = {index for index in range(len(members)) if mask >> index & 1}
+        of_government = len([index for index in signers if index < government])
         certificate = finalization(header, members, signers)
         if (
             3 * len(signers) > 2 * len(members)
@@ -232,32 +235,32 @@ def test_exactly_a_quorum_finalises(government: int, commercial: int) -> None:
 
 
 class TestCheckpoints:
-    def test_a_chain_that_opened_an_epoch_otherwise_is_refused(self) -> None:
+    def test_different_checkpoint_hash_is_rejected(self) -> None:
         for epoch in range(4):
             wrong = CHECKPOINTS | {epoch: bytes(32)}
-            assert step_of(TRANSACTION, wrong) == "light_checkpoint_mismatch"
+            assert failure_code(TRANSACTION, wrong) == "light_checkpoint_mismatch"
 
-    def test_a_chain_that_ends_before_a_checkpoint_is_refused(self) -> None:
-        assert step_of(TRANSACTION, {4: bytes(32)}) == "light_checkpoint_mismatch"
+    def test_proof_that_ends_before_a_checkpoint_is_rejected(self) -> None:
+        assert failure_code(TRANSACTION, {4: bytes(32)}) == "light_checkpoint_mismatch"
 
 
 class TestHostileFiles:
     def file(self, middle: bytes) -> bytes:
-        """Return a file that is right at both ends."""
+        """Wrap the bytes in a valid prefix and checksum."""
         return sealed(b"\x99\x01\xc4\x20" + CHAIN_ID + middle + b"\xc4\x20" + bytes(32))
 
     @given(st.binary(max_size=200))
-    def test_bytes(self, middle: bytes) -> None:
-        assert step_of(self.file(middle)) == "light_damaged_proof"
+    def test_random_bytes_are_rejected(self, middle: bytes) -> None:
+        assert failure_code(self.file(middle)) == "light_damaged_proof"
 
     @settings(max_examples=20, deadline=None)
     @given(st.recursive(st.none() | st.integers(-(2**63), 2**64 - 1) | st.binary(), st.lists))
-    def test_values_in_the_place_of_any_other(self, value: Any) -> None:
+    def test_arbitrary_value_in_any_field_is_rejected(self, value: Any) -> None:
         """A replaced value is rejected unless it is another encoding of the same value."""
-        places = [(place,) for place in range(2, 8)]
-        for way in (*places, *((place, inner) for place in (4, 7) for inner in range(7))):
+        indexes = [(index,) for index in range(2, 8)]
+        for path in (*indexes, *((index, inner) for index in (4, 7) for inner in range(7))):
             with contextlib.suppress(ProofRejected):
-                assert check(edited(put(value, *way))) == check(TRANSACTION)
+                assert check(edited(set_field(value, *path))) == check(TRANSACTION)
 
     @pytest.mark.parametrize(
         "middle",
@@ -269,18 +272,18 @@ class TestHostileFiles:
         ],
         ids=["many changes", "many maps", "deep", "long"],
     )
-    def test_memory_is_bounded(self, middle: bytes) -> None:
+    def test_memory_use_is_bounded(self, middle: bytes) -> None:
         file = self.file(middle)
         tracemalloc.start()
         try:
-            assert step_of(file) in ("light_damaged_proof", "light_foreign_header")
+            assert failure_code(file) in ("light_damaged_proof", "light_foreign_header")
             assert tracemalloc.get_traced_memory()[1] < 4 * len(file) + 2**20
         finally:
             tracemalloc.stop()
 
 
-class TestAlone:
-    """An auditor reads this one file, copies it and runs it without the project."""
+class TestStandaloneUse:
+    """An auditor must be able to copy the checker and run it without the project."""
 
     SOURCE = Path(checker.__file__)
 
@@ -290,12 +293,12 @@ class TestAlone:
         known = {*sys.stdlib_module_names, "msgpack", "ed25519_zebra"}
         assert {name.partition(".")[0] for _, name in found} <= known
 
-    def run(self, folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
+    def run(self, folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
         script = shutil.copy(self.SOURCE, folder)
-        command = [sys.executable, "-I", script, *words]
+        command = [sys.executable, "-I", script, *arguments]
         return subprocess.run(command, capture_output=True, text=True, cwd=folder, check=False)
 
-    def test_it_runs_from_any_folder(self, tmp_path: Path) -> None:
+    def test_runs_as_a_script_outside_the_project(self, tmp_path: Path) -> None:
         chambers = ("", "government", "commercial")
         validators = [
             {
@@ -309,10 +312,15 @@ class TestAlone:
         ]
         (tmp_path / "genesis.json").write_text(json.dumps({"validators": validators}))
         (tmp_path / "a.proof").write_bytes(TRANSACTION)
-        words = ("a.proof", "genesis.json", STORED["chain_id"])
-        done = self.run(tmp_path, *words, *STORED["checkpoints"])
+        arguments = ("a.proof", "genesis.json", STORED["chain_id"])
+        done = self.run(tmp_path, *arguments, *STORED["checkpoints"])
         assert json.loads(done.stdout)["id"] == STORED["transaction_id"]
-        for wrong in (words[:2], (*words, "5:" + "0" * 64), ("nofile", *words[1:]), (*words, "x")):
+        for wrong in (
+            arguments[:2],
+            (*arguments, "5:" + "0" * 64),
+            ("nofile", *arguments[1:]),
+            (*arguments, "x"),
+        ):
             done = self.run(tmp_path, *wrong)
             assert (done.returncode, done.stdout) == (1, "")
             assert "Traceback" not in done.stderr

@@ -1,4 +1,4 @@
-"""Node processes: started, watched and stopped; with small programs in the place of nodes."""
+"""Starting, monitoring and stopping node processes. Small scripts stand in for the nodes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from mbi.localnet.network import NodeEntry, require_free_ports
 from mbi.localnet.processes import (
     child_environment,
     log_tail,
-    running,
+    run_nodes,
     send_signal,
     start_node,
     state_of,
@@ -31,27 +31,27 @@ from mbi.localnet.processes import (
 from tests.unit.mbi.fake_node import NOT_READY, FakeNode
 from tests.unit.waiting import DEADLINE_S, wait_until
 
-PATIENT = "import time; print('up', flush=True); time.sleep(600)"
-STUBBORN = f"import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); {PATIENT}"
-DYING = "import sys; print('disk full'); sys.exit(3)"
+SLEEPS = "import time; print('up', flush=True); time.sleep(600)"
+IGNORES_SIGTERM = f"import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); {SLEEPS}"
+EXITS_AT_ONCE = "import sys; print('disk full'); sys.exit(3)"
 
 
 @pytest.fixture
 def entry(tmp_path: Path, node: FakeNode) -> NodeEntry:
-    """A node that was added as an observer, whose answers are those of a fake."""
+    """An observer whose HTTP API is served by the fake node."""
     return NodeEntry("com-3", "observer", None, node.url, "127.0.0.1:1", str(tmp_path))
 
 
-Begin = Callable[[str], subprocess.Popen[bytes]]
+StartScript = Callable[[str], subprocess.Popen[bytes]]
 
 
 @pytest.fixture
-def begin(entry: NodeEntry, monkeypatch: pytest.MonkeyPatch) -> Iterator[Begin]:
-    """Starts a small program in the place of the node."""
+def start_script(entry: NodeEntry, monkeypatch: pytest.MonkeyPatch) -> Iterator[StartScript]:
+    """A function that starts a script as the node."""
     children = []
 
-    def run(text: str) -> subprocess.Popen[bytes]:
-        become(monkeypatch, text)
+    def run(script: str) -> subprocess.Popen[bytes]:
+        use_script_as_node(monkeypatch, script)
         children.append(start_node(entry, exit_with_parent=True))
         return children[-1]
 
@@ -61,66 +61,66 @@ def begin(entry: NodeEntry, monkeypatch: pytest.MonkeyPatch) -> Iterator[Begin]:
         child.wait(DEADLINE_S)
 
 
-def become(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
-    """Let every node be this program."""
-    monkeypatch.setattr(processes, "PROGRAM", (sys.executable, "-c", text))
+def use_script_as_node(monkeypatch: pytest.MonkeyPatch, script: str) -> None:
+    """Make every node process run this Python source."""
+    monkeypatch.setattr(processes, "NODE_COMMAND", (sys.executable, "-c", script))
 
 
 @pytest.mark.parametrize(
-    ("text", "paused", "ended_by"),
-    [(PATIENT, False, "SIGTERM"), (PATIENT, True, "SIGTERM"), (STUBBORN, False, "SIGKILL")],
+    ("script", "paused", "ended_by"),
+    [(SLEEPS, False, "SIGTERM"), (SLEEPS, True, "SIGTERM"), (IGNORES_SIGTERM, False, "SIGKILL")],
 )
-def test_a_child_is_stopped_and_forgotten(
-    entry: NodeEntry, begin: Begin, text: str, paused: bool, ended_by: str
+def test_stop_terminates_a_running_paused_or_unresponsive_node(
+    entry: NodeEntry, start_script: StartScript, script: str, paused: bool, ended_by: str
 ) -> None:
-    """Also a paused one; whoever does not stop is killed and named."""
-    child = begin(text)
+    """A node that ignores SIGTERM is killed, and its name is returned."""
+    child = start_script(script)
     wait_until(lambda: log_tail(entry.log_path) == ["up"])
     assert state_of(entry) == "running"
-    # A session of its own: the terminal's signal goes to the command only.
+    # The child has its own session, so Ctrl-C reaches only the command.
     assert os.getsid(child.pid) == child.pid != os.getsid(0)
     if paused:
         send_signal(entry, signal.SIGSTOP)
         wait_until(lambda: state_of(entry) == "paused")
-    killed = stop_nodes([entry], grace_s=0.2 if text == STUBBORN else DEADLINE_S)
-    assert killed == (["com-3"] if text == STUBBORN else [])
+    killed = stop_nodes([entry], grace_s=0.2 if script == IGNORES_SIGTERM else DEADLINE_S)
+    assert killed == (["com-3"] if script == IGNORES_SIGTERM else [])
     assert child.wait(DEADLINE_S) == -signal.Signals[ended_by]
     assert state_of(entry) == "stopped"
 
 
-def test_a_node_that_ends_at_once_is_an_error_with_its_last_words(
+def test_node_that_exits_during_startup_is_reported_with_its_log(
     entry: NodeEntry, node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nobody waits for a node that cannot become ready."""
-    become(monkeypatch, DYING)
+    """The error is raised at once instead of after the readiness timeout."""
+    use_script_as_node(monkeypatch, EXITS_AT_ONCE)
     node.documents["/readyz"] = NOT_READY
-    said: list[str] = []
+    messages: list[str] = []
     with (
-        pytest.raises(ProcessFailed, match=r"(?s)node com-3 has ended.*disk full"),
-        running([entry], DEADLINE_S, said.append),
+        pytest.raises(ProcessFailed, match=r"(?s)node com-3 has exited.*disk full"),
+        run_nodes([entry], DEADLINE_S, messages.append),
     ):
-        pytest.fail("it is not ready")
-    assert said[-1] == "all nodes stopped"
+        pytest.fail("the node must not count as ready")
+    assert messages[-1] == "all nodes stopped"
 
 
-def test_a_child_whose_home_was_deleted_is_stopped_too(
+def test_child_without_a_pid_file_is_still_stopped(
     entry: NodeEntry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    become(monkeypatch, PATIENT)
-    with running([entry], DEADLINE_S, print) as children:
+    use_script_as_node(monkeypatch, SLEEPS)
+    with run_nodes([entry], DEADLINE_S, print) as children:
         entry.pid_path.unlink()
     assert children["com-3"].returncode == -signal.SIGTERM
 
 
-def test_a_killed_node_has_crashed_before_anybody_collects_it(
-    entry: NodeEntry, begin: Begin
+def test_killed_node_counts_as_crashed_before_it_is_reaped(
+    entry: NodeEntry, start_script: StartScript
 ) -> None:
-    begin(PATIENT).send_signal(signal.SIGKILL)
+    start_script(SLEEPS).send_signal(signal.SIGKILL)
     wait_until(lambda: state_of(entry) == "crashed")
 
 
 @pytest.mark.parametrize("content", ["", "abc", "1 2", "{own}"])
-def test_a_number_that_is_not_the_nodes_is_never_signalled(entry: NodeEntry, content: str) -> None:
+def test_foreign_or_invalid_pid_is_never_signaled(entry: NodeEntry, content: str) -> None:
     """A pid file left from before a reboot may name another program."""
     entry.pid_path.write_text(content.format(own=os.getpid()))
     assert state_of(entry) == "crashed"
@@ -129,7 +129,7 @@ def test_a_number_that_is_not_the_nodes_is_never_signalled(entry: NodeEntry, con
     assert state_of(entry) == "stopped"
 
 
-def test_settings_of_one_node_do_not_reach_a_network(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_config_overrides_are_not_passed_to_the_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     """MBI_HTTP__PORT in the shell would give every node the same port."""
     monkeypatch.setenv("MBI_HTTP__PORT", "1")
     monkeypatch.setenv("MBI_NODE", "http://x")
@@ -147,7 +147,7 @@ def test_log_tail_returns_the_last_lines(tmp_path: Path) -> None:
     assert log_tail(tmp_path / "none") == log_tail(path, 0) == []
 
 
-def test_taken_port_is_named_with_a_way_out() -> None:
+def test_taken_port_is_reported_with_an_alternative() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         taken = NodeEntry("a", "observer", None, "http://h:1025", f"h:{port}")
@@ -156,11 +156,11 @@ def test_taken_port_is_named_with_a_way_out() -> None:
     require_free_ports([taken])
 
 
-def test_who_is_not_ready_in_time_is_named_with_the_reason(
-    entry: NodeEntry, node: FakeNode, begin: Begin, monkeypatch: pytest.MonkeyPatch
+def test_unready_node_is_reported_with_the_reason(
+    entry: NodeEntry, node: FakeNode, start_script: StartScript, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(processes, "QUERY_TIMEOUT_S", DEADLINE_S)
-    begin(PATIENT)
+    start_script(SLEEPS)
     wait_ready([entry], DEADLINE_S)
     node.documents["/readyz"] = NOT_READY
     # Each reading advances this clock by a second, so the node is queried before the deadline.

@@ -1,0 +1,155 @@
+"""Command output, as text for people or as JSON for programs.
+
+Results go to stdout. Progress, warnings and errors go to stderr. With ``--json``, stdout carries
+exactly one JSON document (or one per line for a stream) and nothing else. Colors are used only on
+a terminal, and only if ``NO_COLOR`` is not set.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any, Final
+
+import click
+
+_CONTROL_CHARACTERS: Final = re.compile(
+    r"\x1b(?!\[[0-9;]*m)|[\x00-\x08\x0b-\x1a\x1c-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]"
+)
+"""Terminal control characters and bidirectional overrides, except for color sequences.
+
+They are replaced before printing, because an untrusted node could use them to falsify the display.
+"""
+_ERASE_LINE: Final = "\r\x1b[K"
+
+
+class Output:
+    """Prints the output of one command.
+
+    A command calls both the text methods and the JSON methods. Only those that match the selected
+    mode write to stdout.
+    """
+
+    def __init__(self, is_json: bool) -> None:
+        self.is_json = is_json
+
+    def result(self, document: Mapping[str, Any], text: str = "", title: str = "") -> None:
+        """Print the result of a command in the selected mode.
+
+        Args:
+            document: The result, printed as it is in JSON mode.
+            text: The line to print in text mode. If empty, the document's fields are listed.
+            title: Heading above the list of fields.
+        """
+        self.document(document)
+        if text:
+            self.text(text)
+        else:
+            self.fields(document, title)
+
+    def document(self, value: Any) -> None:
+        """Print the command's JSON document. Does nothing in text mode."""
+        if self.is_json:
+            print_line(json.dumps(value, indent=2, ensure_ascii=False))
+
+    def stream_item(self, value: Any) -> None:
+        """Print one line of a JSON stream. Does nothing in text mode."""
+        if self.is_json:
+            print_line(json.dumps(value, ensure_ascii=False))
+
+    def text(self, line: str, style: str = "") -> None:
+        """Print one line of the result. Does nothing in JSON mode."""
+        if not self.is_json:
+            print_line(_sanitize(_styled(line, style)))
+
+    def fields(self, values: Mapping[str, Any], title: str = "") -> None:
+        """Print one name and value per line, omitting empty values. Does nothing in JSON mode."""
+        if title:
+            self.text(title, "bold")
+        shown = {name: value for name, value in values.items() if value not in (None, "", [], {})}
+        width = max(map(len, shown), default=0)
+        for name, value in shown.items():
+            self.text(_styled(f"  {name.ljust(width)}  ", "dim") + _format_value(value))
+
+    def table(self, columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
+        """Print a table with aligned columns. Does nothing in JSON mode."""
+        cells = [[_format_value(value) for value in row] for row in rows]
+        widths = [max(map(len, column)) for column in zip(columns, *cells, strict=True)]
+        self.text(_align(columns, widths), "bold")
+        for row in cells:
+            self.text(_align(row, widths))
+
+    def note(self, line: str, style: str = "dim") -> None:
+        """Print a progress message or a hint to stderr."""
+        print_line(_sanitize(_styled(line, style)), err=True)
+
+    def warn(self, line: str) -> None:
+        """Print a warning to stderr."""
+        self.note(f"warning: {line}", "yellow")
+
+    def error(self, line: str) -> None:
+        """Print an error message to stderr."""
+        self.note(_styled("error: ", "bold red") + line, "")
+
+    def progress(self, label: str, length: int) -> AbstractContextManager[Any]:
+        """Return a progress bar on stderr, which is hidden unless stderr is a terminal."""
+        is_hidden = not sys.stderr.isatty()
+        return click.progressbar(length=length, label=label, file=sys.stderr, hidden=is_hidden)
+
+    @contextmanager
+    def busy(self, message: str) -> Iterator[None]:
+        """Show a status message while the ``with`` block runs, if stderr is a terminal."""
+        is_terminal = sys.stderr.isatty()
+        if is_terminal:
+            click.echo(f"{message} ...", err=True, nl=False)
+        try:
+            yield
+        finally:
+            if is_terminal:
+                click.echo(_ERASE_LINE, err=True, nl=False)
+
+
+def print_line(text: str, *, err: bool = False) -> None:
+    """Print a line to stdout, or to stderr if ``err`` is set, regardless of the output mode.
+
+    If the reader has closed the pipe, as in ``mbi ... | head``, the command exits with code 0.
+    """
+    try:
+        click.echo(text, err=err, color=False if "NO_COLOR" in os.environ else None)
+    except BrokenPipeError:
+        # Python flushes the stream again at exit. Redirect it, or that flush would fail too.
+        stream = sys.stderr if err else sys.stdout
+        os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
+        raise click.exceptions.Exit(0) from None
+
+
+def _sanitize(text: str) -> str:
+    return _CONTROL_CHARACTERS.sub("?", text)
+
+
+def _align(cells: Sequence[str], widths: Sequence[int]) -> str:
+    padded = (cell.ljust(width) for cell, width in zip(cells, widths, strict=True))
+    return "  ".join(padded).rstrip()
+
+
+def _styled(text: str, style: str) -> str:
+    """Apply a style such as ``bold green`` to the text."""
+    words = style.split()
+    if not words:
+        return text
+    color = next((word for word in words if word not in ("bold", "dim")), None)
+    return click.style(text, color, bold="bold" in words, dim="dim" in words)
+
+
+def _format_value(value: Any) -> str:
+    if value is None:
+        return "-"
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    if isinstance(value, dict | list):
+        return json.dumps(value, ensure_ascii=False)
+    return str(value)
