@@ -1,5 +1,13 @@
-"""One running node: ledger, consensus, storage and network joined into a process with an API.
+"""A running node: the ledger, consensus, storage and networking joined in one process with an API.
 
-This is the thin shell around the pure packages. It owns every task, queue, clock and configuration
-value, and it is the only package that may import all others.
+The ``ledger`` and ``consensus`` packages do no I/O. This package supplies their clocks, tasks,
+threads and configuration. A transaction passes through these subpackages in order:
+
+1. ``node.http`` receives it from a client.
+2. ``node.admission`` validates it and adds it to the mempool in ``node.core``.
+3. ``node.gossip`` sends it to the other nodes.
+4. ``node.blocks`` puts it into a block, runs consensus on the block, and executes the block.
+
+``node.sync`` fetches the blocks and transactions that a node has missed. Start reading at
+``node.node``, which builds all the components and connects them.
 """

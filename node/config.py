@@ -142,7 +142,7 @@ def load_config(home: Path, environment: Mapping[str, str]) -> NodeConfig:
             table = document.setdefault(section, {})
             if isinstance(table, dict):
                 table[key] = text
-    return checked(document, NodeConfig, source)
+    return parse_settings(document, NodeConfig, source)
 
 
 def read_toml(path: Path) -> dict[str, Any]:
@@ -155,7 +155,7 @@ def read_toml(path: Path) -> dict[str, Any]:
         raise ConfigError(f"{path}: not valid TOML: {error}") from error
 
 
-def checked(document: dict[str, Any], kind: type[T], source: str) -> T:
+def parse_settings(document: dict[str, Any], kind: type[T], source: str) -> T:
     """Return settings with the types of their class; raises ConfigError, naming the source."""
     try:
         # Not strict: a number in the environment is a text.

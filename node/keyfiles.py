@@ -88,7 +88,7 @@ def replace_private_file(path: Path, content: bytes) -> None:
     fresh.replace(path)
 
 
-def read_key(path: Path, passphrase: bytes | None, *, demand_encryption: bool = False) -> bytes:
+def read_key(path: Path, passphrase: bytes | None, *, require_encryption: bool = False) -> bytes:
     """Return the 32-byte seed of an Ed25519 key file.
 
     ``passphrase`` is ignored for a file that is not encrypted. Raises a
@@ -98,7 +98,7 @@ def read_key(path: Path, passphrase: bytes | None, *, demand_encryption: bool = 
     needs_passphrase = _needs_passphrase(path, content)
     if needs_passphrase and passphrase is None:
         raise KeyFileError("passphrase_required", path, "is encrypted and no passphrase was given")
-    if demand_encryption and not needs_passphrase:
+    if require_encryption and not needs_passphrase:
         cure = f"encrypt it with: mbi keys import NAME --file {shlex.quote(str(path))}"
         raise KeyFileError("key_file_unencrypted", path, f"is not encrypted; {cure}")
     try:

@@ -34,7 +34,7 @@ CERTIFIED_HEADERS_MAX: Final = 256
 """Certified headers looked at; the first or second one nearly always covers the block."""
 
 
-def sealed(data: bytes) -> bytes:
+def with_checksum(data: bytes) -> bytes:
     """Return a proof file with its last field put right: a digest of all that is before it."""
     before = data[: -len(encode(ZERO_DIGEST))]
     return data[:-DIGEST_BYTES] + sha256(PROOF_TAG + before).digest()
@@ -57,7 +57,7 @@ class Prover:
         self._changes: list[msgspec.Raw] = []
         """Encoded set changes by epoch; all of them together fit into one file's limit."""
 
-    def transaction(self, transaction_id: Digest, *, newest: bool = False) -> bytes | None:
+    def transaction_proof(self, transaction_id: Digest, *, newest: bool = False) -> bytes | None:
         """Return the proof of a final transaction and its outcome.
 
         The first certified header that covers its block makes the smallest file; ``newest`` takes
@@ -83,7 +83,7 @@ class Prover:
         ]
         return self._file(executed, covering, claim)
 
-    def key(self, key: bytes) -> KeyProof:
+    def snapshot_key(self, key: bytes) -> KeyProof:
         """Return what the state holds under a key now, for ``key_file``.
 
         As of the last height that a header certifies, if nothing has changed since: an idle network
@@ -96,7 +96,7 @@ class Prover:
                 height = certified
         return KeyProof(key, height, self._state.prove(key))
 
-    def key_file(self, found: KeyProof) -> bytes | None:
+    def key_proof(self, found: KeyProof) -> bytes | None:
         """Return the proof file of what the state held under a key."""
         executed = self._chain.executed(found.height)
         covering = self._covering(found.height, newest=True)
@@ -124,7 +124,7 @@ class Prover:
                 ZERO_DIGEST,
             ]
         )
-        return sealed(data)
+        return with_checksum(data)
 
     def _covering(self, height: Height, *, newest: bool) -> tuple[Header, Certificate] | None:
         """Return a certified header whose ``history_root`` covers a height."""

@@ -29,9 +29,10 @@ from consensus.rounds import Tally
 from ledger.block import Block, Header, block_hash
 from ledger.validators import ValidatorSet, Value, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, StrictDecoder, View
-from node import blocks, fetching
-from node.blocks import Blocks, is_payload_of
-from node.fetching import BadAnswer, Want, WholeBlock
+from node.blocks import validation
+from node.blocks.validation import BlockValidator, payload_matches_header
+from node.sync import fetches
+from node.sync.fetches import BadResponse, Fetch, FetchedBlock
 from p2p.messages import BLOCK_WIRE_BYTES_MAX, Response
 from storage.chain import ChainStore
 from tests.simulation import process
@@ -156,7 +157,7 @@ def schedules_with_base(self: ChainStore, above: int) -> Any:
 
 def is_whole(proposal: Proposal) -> bool:
     """A boundary block that is proposed again is refused for its empty payload."""
-    return is_payload_of(proposal.payload, proposal.header)
+    return payload_matches_header(proposal.payload, proposal.header)
 
 
 # --- fetching -------------------------------------------------------------------------------------
@@ -164,19 +165,19 @@ def is_whole(proposal: Proposal) -> bool:
 decode_block = StrictDecoder(Block, BLOCK_WIRE_BYTES_MAX).decode
 
 
-def believe_body(chain_id: Digest, data: bytes) -> WholeBlock:
+def believe_body(chain_id: Digest, data: bytes) -> FetchedBlock:
     """A block is known by its header, whatever comes with it."""
     block = decode_block(data)
-    return WholeBlock(block_hash(chain_id, block.header), block)
+    return FetchedBlock(block_hash(chain_id, block.header), block)
 
 
-take_answer = Want.answered
+take_answer = Fetch.on_response
 
 
-def blame_silence(self: Want, peer: PeerId, answer: Response | None, now_ms: int) -> Any:
+def blame_silence(self: Fetch, peer: PeerId, answer: Response | None, now_ms: int) -> Any:
     """Who does not have a block, or whose answer was lost, is penalised."""
-    if answer is None and not self.is_over:
-        self.refuse(peer, BadAnswer("none"), now_ms)
+    if answer is None and not self.is_done:
+        self.reject(peer, BadResponse("none"), now_ms)
         return None
     return take_answer(self, peer, answer, now_ms)
 
@@ -299,27 +300,27 @@ MUTANTS: Final = (
     ),
     Mutant(
         "used nonces unchecked",
-        (blocks, "AncestorNonces", lambda *_: frozenset()),
+        (validation, "AncestorNonces", lambda *_: frozenset()),
         story=forged("V6 transaction of an ancestor"),
     ),
     Mutant(
         "roots unchecked",
-        (Blocks, "_judge_claims", lambda *_: Verdict.VALID),
+        (BlockValidator, "_validate_execution_results", lambda *_: Verdict.VALID),
         story=forged("V3 state root"),
     ),
-    Mutant("clock unchecked", (blocks, "TIME_AHEAD_MS_MAX", 2**62), "V", 200, has_forger),
+    Mutant("clock unchecked", (validation, "TIME_AHEAD_MS_MAX", 2**62), "V", 200, has_forger),
     Mutant(
         "bodies unchecked",
-        (blocks, "validate_body", nothing),
+        (validation, "validate_body", nothing),
         story=forged("V6 transaction twice"),
     ),
     Mutant(
         "fetched bodies believed",
-        (fetching, "_recompute", believe_body),
+        (fetches, "_decode_and_match", believe_body),
         "CRASH",
         fits=lambda options: has("false server", options) and is_cheap(options),
     ),
-    Mutant("silence blamed", (Want, "answered", blame_silence), "I9"),
+    Mutant("silence blamed", (Fetch, "on_response", blame_silence), "I9"),
     Mutant("nothing repeated", (Engine, "retry", nothing), "LIVE"),
     Mutant(
         "no relay",
@@ -355,7 +356,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "repeated boundary block not taken",
-        (process, "carries_its_payload", is_whole),
+        (process, "has_valid_payload", is_whole),
         story=stories.test_boundary_block_that_misses_its_view_is_proposed_again,
     ),
     Mutant(

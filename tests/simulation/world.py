@@ -97,8 +97,8 @@ class World:
     def find_block(self, digest: Digest) -> Block | None:
         """Return a whole block that some honest node has."""
         for process in self.running().values():
-            pooled = process.ledger.blocks.get(digest)
-            found = process.ledger.chain.block(digest) if pooled is None else pooled.whole
+            pooled = process.ledger.pool.get(digest)
+            found = process.ledger.chain.block(digest) if pooled is None else pooled.wire_block
             if found is not None:
                 return found
         return None

@@ -306,11 +306,11 @@ async def transaction_proof(
     if node.chain.locate_transaction(id) is None:
         raise NotFound("this transaction is not final, so there is nothing to prove")
     newest = until == "latest"
-    return await _covered(node, lambda: node.prover.transaction(id, newest=newest))
+    return await _covered(node, lambda: node.prover.transaction_proof(id, newest=newest))
 
 
 @get("/v1/state/{key}/proof", media_type=MSGPACK_TYPE)
 async def state_proof(node: Node, key: StateKey) -> web.Response:
     """Return the file that proves what the state holds under a key, or that it holds nothing."""
-    found = node.prover.key(key)
-    return await _covered(node, lambda: node.prover.key_file(found))
+    found = node.prover.snapshot_key(key)
+    return await _covered(node, lambda: node.prover.key_proof(found))

@@ -10,13 +10,15 @@ from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from ledger.records import Parameters
 from ledger.validators import Chamber, Validator, ValidatorSet, Vote
 from ledger.values import Digest, Height, PublicKey, TimeMs
-from node import mempool as limits
-from node.clock import now_ms
+from node.core import mempool as limits
+from node.core.clock import now_ms
+from node.core.progress import SAMPLE_INTERVAL_MS
+from node.http.collector import render_metrics
 from node.http.problems import DATA_HEADERS, NotFound, NotReady
 from node.http.routes.transactions import name_of_organisation
 from node.http.routing import VERSION, ResponseModel, get
 from node.node import Node
-from node.progress import STEP_MS, Check, reason_of
+from node.readiness import Check, failure_summary
 
 # --- This node ------------------------------------------------------------------------------------
 
@@ -52,7 +54,7 @@ class Status(ResponseModel):
 @get("/v1/status")
 async def status(node: Node) -> Status:
     """Say who this node is and where it stands."""
-    head, reason = node.chain.head(), reason_of(node.readiness.checks())
+    head, reason = node.chain.head(), failure_summary(node.readiness.checks())
     return Status.of(
         node.home.config,
         head,
@@ -93,7 +95,7 @@ async def health(node: Node) -> dict[str, str]:
 async def readiness(node: Node) -> Ready:
     """Answer 200 if a transaction sent now becomes final, otherwise 503 with what is the matter."""
     checks = tuple(node.readiness.checks())
-    reason = reason_of(checks)
+    reason = failure_summary(checks)
     if reason is not None:
         raise NotReady(reason, retry_after_s=1, ready=False, checks=checks)
     return Ready(ready=True, checks=checks)
@@ -103,7 +105,7 @@ async def readiness(node: Node) -> Ready:
 async def metrics(node: Node) -> web.Response:
     """Expose the metrics in the Prometheus text format."""
     headers = {**DATA_HEADERS, "Content-Type": CONTENT_TYPE_PLAIN_0_0_4}
-    return web.Response(body=node.metrics.exposition(), headers=headers)
+    return web.Response(body=render_metrics(node), headers=headers)
 
 
 class Mempool(ResponseModel):
@@ -132,7 +134,7 @@ async def mempool(node: Node) -> Mempool:
         bytes_max=limits.BYTES_MAX,
         oldest_age_ms=now_ms() - oldest[0].received_ms if oldest else None,
         by_organisation=dict(sorted(pool.by_organisation().items())),
-        refused=dict(sorted(node.intake.refused.items())),
+        refused=dict(sorted(node.admission.rejected.items())),
     )
 
 
@@ -367,14 +369,16 @@ class Statistics(ResponseModel):
 async def statistics(node: Node) -> Statistics:
     """Return rates and latencies of the last five minutes."""
     points = []
-    for step in node.progress.steps(now_ms()):
-        seconds = min(STEP_MS, max(1000, now_ms() - step.time_ms)) / 1000
+    for step in node.progress.samples(now_ms()):
+        seconds = min(SAMPLE_INTERVAL_MS, max(1000, now_ms() - step.time_ms)) / 1000
         points.append(
             Point(
                 time_ms=step.time_ms,
                 transactions_per_second=round(step.transactions / seconds, 1),
                 block_interval_ms=round(1000 * seconds / step.blocks) if step.blocks else None,
-                finality_ms=round(1000 * step.waits_s / step.waited) if step.waited else None,
+                finality_ms=round(1000 * step.latency_sum_s / step.latency_count)
+                if step.latency_count
+                else None,
             )
         )
     return Statistics(pending=len(node.mempool), points=tuple(points))

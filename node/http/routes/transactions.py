@@ -45,7 +45,9 @@ from ledger.values import (
     encode,
     format_address,
 )
-from node.clock import now_ms
+from node.admission.queue import SubmitResult
+from node.core.clock import now_ms
+from node.core.mempool import Entry
 from node.http.problems import (
     BodyTimeout,
     BodyTooLarge,
@@ -71,8 +73,6 @@ from node.http.routing import (
     read_position,
     writer_of,
 )
-from node.intake import SubmitResult
-from node.mempool import Entry
 from node.node import Node
 from storage.schema import Location
 
@@ -277,7 +277,7 @@ def outcome_of(node: Node, id: Digest) -> Outcome:
         return Outcome(**_final(receipt, location))
     if node.mempool.get_by_id(id) is not None:
         return Outcome(id=id, status="pending", detail=node.readiness.reason)
-    if (dropped := node.mempool.outcome(id)) is not None:
+    if (dropped := node.mempool.drop_reason(id)) is not None:
         return Outcome(id=id, status=dropped.stage, code=dropped.code, detail=dropped.detail)
     return Outcome(id=id, status="unknown")
 
@@ -365,11 +365,11 @@ async def submit_transaction(
 
     Answers 202 at once, or 200 when it is final, if that is waited for and happens in time.
     """
-    (result,) = await node.intake.submit([body])
+    (result,) = await node.admission.submit([body])
     outcome = _outcome(node, result)
     if result.id is None or outcome.status == "rejected":
         raise refusal(outcome)
-    if wait and outcome.status == "pending" and node.progress.waiters < WAITERS_MAX:
+    if wait and outcome.status == "pending" and node.progress.awaited_transactions < WAITERS_MAX:
         await node.progress.wait_transaction(result.id, min(timeout, WAIT_S_MAX))
         outcome = outcome_of(node, result.id)
     status = 202 if outcome.status == "pending" else 200
@@ -399,7 +399,7 @@ def refusal(outcome: Outcome | SubmitResult) -> Problem:
 @post("/v1/transactions/batch", Body(_read_many, list[bytes], ["9801c414..."], takes_bytes=True))
 async def submit_batch(node: Node, body: list[bytes]) -> Reply[dict[str, list[Outcome]]]:
     """Hand in up to 1,000 signed transactions; an outcome for each, in order."""
-    results, write = await node.intake.submit(body), writer_of(Outcome)
+    results, write = await node.admission.submit(body), writer_of(Outcome)
     pending = write(Outcome(id=None, status="pending"))  # nearly all are this, but for their id
     other = cache(lambda result: write(_outcome(node, result)))  # or one refusal, at overload
     items = [
@@ -430,7 +430,7 @@ async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     """Try a signed transaction on the present state; changes nothing."""
     transaction, time_ms = decode_transaction(node.chain_id, body, validate_keys=False), now_ms()
     AdmissionRules(node.state, time_ms, node.chain.head().header.time_ms).validate(transaction)
-    if not all(await node.verifier.in_thread(transaction.signature_items())):
+    if not all(await node.verifier.verify_in_thread(transaction.signature_items())):
         raise InvalidSignature(f"transaction {transaction.id.hex()}: a signature is not valid")
     receipt, detail = simulate(node.state, decode_transaction(node.chain_id, body), time_ms)
     height, is_ok = node.progress.height, receipt.code == OK_CODE
@@ -541,7 +541,7 @@ async def faucet(node: Node, body: GiftRequest) -> Gift:
     operations.append(Transfer(source=None, to=address, asset=asset, amount=body.amount))
     until_ms, nonce = now_ms() + GIFT_VALID_MS, secrets.randbits(64)
     wire = sign_transaction(node.chain_id, giver, nonce, until_ms, operations, "faucet", (key,))
-    (result,) = await node.intake.submit([wire])
+    (result,) = await node.admission.submit([wire])
     if result.id is None or result.status == "rejected":
         raise refusal(result)
     await node.progress.wait_transaction(result.id, GIVEN_S)

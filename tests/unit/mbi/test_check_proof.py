@@ -24,7 +24,7 @@ from hypothesis import strategies as st
 
 from mbi.cli import check_proof as checker
 from mbi.cli.check_proof import ProofRejected, check_proof, tagged_hash, verify_finalization
-from node.proofs import sealed
+from node.proofs import with_checksum
 from tests.source_rules import Source
 from tests.vectors.build_proofs import FILE
 from tests.world.genesis import consensus_key, names
@@ -57,7 +57,7 @@ def edited(edit: Edit, data: bytes = TRANSACTION) -> bytes:
     """Return a modified proof file with a valid checksum."""
     file = msgpack.unpackb(data)
     edit(file)
-    return sealed(msgpack.packb(file))
+    return with_checksum(msgpack.packb(file))
 
 
 def failure_code(data: bytes, checkpoints: dict[int, bytes] = CHECKPOINTS) -> str:
@@ -119,7 +119,7 @@ class TestDamagedFiles:
                 flipped = bytearray(data)
                 flipped[position] ^= 4
                 try:
-                    other = check(sealed(bytes(flipped)))
+                    other = check(with_checksum(bytes(flipped)))
                 except ProofRejected:
                     continue
                 assert proven_field != "id"
@@ -129,11 +129,11 @@ class TestDamagedFiles:
     @pytest.mark.parametrize("cut", [0, 1, 33, 100, -1])
     def test_truncated_file_is_rejected(self, cut: int) -> None:
         assert failure_code(TRANSACTION[:cut]) == "light_damaged_proof"
-        assert failure_code(sealed(TRANSACTION[:cut])) == "light_damaged_proof"
+        assert failure_code(with_checksum(TRANSACTION[:cut])) == "light_damaged_proof"
 
     def test_file_with_extra_data_is_rejected(self) -> None:
         longer = TRANSACTION[:-34] + b"\xc0" + TRANSACTION[-34:]
-        assert failure_code(sealed(longer)) == "light_damaged_proof"
+        assert failure_code(with_checksum(longer)) == "light_damaged_proof"
 
 
 def validators_of(file: list[Any], epoch: int) -> list[Any]:
@@ -247,7 +247,7 @@ class TestCheckpoints:
 class TestHostileFiles:
     def file(self, middle: bytes) -> bytes:
         """Wrap the bytes in a valid prefix and checksum."""
-        return sealed(b"\x99\x01\xc4\x20" + CHAIN_ID + middle + b"\xc4\x20" + bytes(32))
+        return with_checksum(b"\x99\x01\xc4\x20" + CHAIN_ID + middle + b"\xc4\x20" + bytes(32))
 
     @given(st.binary(max_size=200))
     def test_random_bytes_are_rejected(self, middle: bytes) -> None:

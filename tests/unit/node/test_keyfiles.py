@@ -142,7 +142,7 @@ def test_unencrypted_key_is_refused_where_encryption_is_demanded(tmp_path: Path)
     """A validator outside a development network may ask for an encrypted file."""
     path = place(tmp_path, encode_key(SEED, None))
     with refused("key_file_unencrypted", "is not encrypted"):
-        read_key(path, None, demand_encryption=True)
+        read_key(path, None, require_encryption=True)
 
 
 def test_empty_passphrase_is_a_mistake_of_the_caller() -> None:

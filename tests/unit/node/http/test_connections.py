@@ -15,8 +15,8 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
+from node.admission.queue import SubmitResult
 from node.http import server
-from node.intake import SubmitResult
 from tests.cluster.cluster import free_port
 from tests.unit.node.http.conftest import Served
 from tests.unit.waiting import NEVER_S, wait_until
@@ -26,7 +26,7 @@ GET = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n"
 
 def refused(served: Served, reason: str) -> float:
     """Return how often the node has refused or cut a connection for a reason."""
-    name = "mbi_http_refused_total"
+    name = "mbi_http_rejected_total"
     return served.node.metrics.registry.get_sample_value(name, {"reason": reason}) or 0.0
 
 
@@ -222,8 +222,8 @@ def test_what_comes_before_the_answer_to_a_post_is_answered_after_it(
 ) -> None:
     last = GET + b"Connection: close\r\n\r\n"
     at_once = served.exchange(post(b"x") + last)
-    monkeypatch.setattr("node.intake.BACKLOG_MAX", 0)  # the post waits for room
-    monkeypatch.setattr("node.intake.HOLD_S_MAX", NEVER_S)
+    monkeypatch.setattr("node.admission.control.BACKLOG_MAX", 0)  # the post waits for room
+    monkeypatch.setattr("node.admission.control.CAPACITY_WAIT_S_MAX", NEVER_S)
     with served.connect() as connection, connection.makefile("rb") as answers:
         for part in (b"", post(b"x"), last[:9], last[9:]):
             connection.sendall(part)
@@ -256,7 +256,7 @@ def test_a_request_ends_with_its_connection(
         finally:
             waiting.clear()
 
-    monkeypatch.setattr(served.node.intake, "submit", wait)
+    monkeypatch.setattr(served.node.admission, "submit", wait)
     with served.connect(post(b"x", header)):
         wait_until(lambda: bool(waiting))
     wait_until(lambda: not waiting)
@@ -280,7 +280,7 @@ async def test_a_post_that_is_under_way_is_answered_before_the_server_ends(
     home = served.node.home
     http = replace(home.config.http, port=free_port(1))
     monkeypatch.setattr(home, "config", replace(home.config, http=http))
-    monkeypatch.setattr(served.node.intake, "submit", submit)
+    monkeypatch.setattr(served.node.admission, "submit", submit)
     serving = asyncio.create_task(server.serve(served.node))
     (idle, silent), (answer, asking) = await connect(), await connect()
     with closing(silent), closing(asking):

@@ -18,7 +18,7 @@ from tests.unit.node.http.conftest import Served
 from tests.unit.waiting import DEADLINE_S, wait_until
 from tests.world.chain import Chain
 from tests.world.genesis import make_network
-from tests.world.node import node_over
+from tests.world.node import make_observer
 
 Event = dict[str, Any]
 
@@ -130,7 +130,7 @@ async def test_stream_gives_way_after_each_block(topics: frozenset[str]) -> None
     """A chain without anything for the client was read in one go, and no vote left meanwhile."""
     chain = Chain()
     chain.blocks(9)
-    node, request = node_over(chain), make_mocked_request("GET", "/v1/events")
+    node, request = make_observer(chain), make_mocked_request("GET", "/v1/events")
     request.app[events.FEED] = events.Feed(node)
     with patch.object(events, "block_item", wraps=events.block_item) as read:
         reading = asyncio.ensure_future(events.events(node, request, topics, events.Position(0)))
@@ -145,7 +145,7 @@ async def test_feed_counts_bytes(served: Served, monkeypatch: pytest.MonkeyPatch
         monkeypatch.setattr(events, name, 100)
     chain = Chain(make_network())
     chain.block(*(chain.anchor() for _ in range(5)))
-    feed = events.Feed(node_over(chain, home=served.node.home))
+    feed = events.Feed(make_observer(chain, served.node.home.config))
     making, turns = asyncio.create_task(feed.items(1)), 0
     while not making.done():
         turns += await asyncio.sleep(0, 1)

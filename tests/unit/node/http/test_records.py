@@ -8,7 +8,7 @@ import pytest
 
 from ledger.values import format_address
 from mbi.wallet import operation
-from node.clock import now_ms
+from node.core.clock import now_ms
 from node.http.routes import records
 from storage.relations import related_ids
 from storage.schema import Topic

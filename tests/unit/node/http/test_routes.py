@@ -14,7 +14,7 @@ from jsonschema import Draft202012Validator
 from ledger.genesis import parse_genesis
 from ledger.values import format_address
 from mbi.wallet import operation
-from node.clock import now_ms
+from node.core.clock import now_ms
 from node.http import openapi
 from node.http.problems import problem_kinds
 from node.http.routes.blocks import epochs
@@ -22,7 +22,7 @@ from node.http.routing import PageRequest
 from tests.unit.node.http.conftest import Served
 from tests.world.chain import Chain
 from tests.world.genesis import make_network
-from tests.world.node import node_over
+from tests.world.node import make_observer
 
 DOCUMENT: Final = openapi.openapi_document()
 READS: Final = {
@@ -233,7 +233,7 @@ async def test_epoch_is_listed_when_the_block_that_opened_it_is_on_disk() -> Non
     chain.request(without=["com-3"])
     while not chain.due():
         chain.blocks(1)
-    node = node_over(chain)
+    node = make_observer(chain)
     chain.apply(chain.next_block((), chain.due()))
     found = await epochs(node, PageRequest())
     assert [one.epoch for one in found.items] == [0]

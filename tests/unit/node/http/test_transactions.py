@@ -15,9 +15,9 @@ from ledger.crypto import SigningKey
 from ledger.errors import WeakPublicKey
 from ledger.json_codec import load_json
 from ledger.values import Digest, Height
+from node.core.mempool import Dropped
 from node.http.routes import transactions
 from node.http.routes.transactions import BATCH_TRANSACTIONS_MAX, BODY_BYTES_MAX
-from node.mempool import Dropped
 from tests.unit.node.http.conftest import JSON, Served
 from tests.unit.waiting import DEADLINE_S, until, wait_until
 from tests.world.operations import register
@@ -55,7 +55,7 @@ def test_failure_is_final_and_named(served: Served) -> None:
 def test_dropped_one_says_why(served: Served, monkeypatch: pytest.MonkeyPatch, stage: Any) -> None:
     """It was pending here, and no block can take it any more."""
     dropped = Dropped(stage, "a_code", "the same in words")
-    monkeypatch.setattr(served.node.mempool, "outcome", lambda _id: dropped)
+    monkeypatch.setattr(served.node.mempool, "drop_reason", lambda _id: dropped)
     found = served.api.get(f"/v1/transactions/{'ab' * 32}")
     assert (found["status"], found["code"], found["detail"]) == dropped
     assert (found["height"], found["index"]) == (None, None)

@@ -1,0 +1,159 @@
+"""Builds this node's proposals from the mempool, and decides whether a new block is needed."""
+
+from __future__ import annotations
+
+from consensus.messages import certificate_hash
+from consensus.ports import Built, RequestProposal
+from consensus.rules import EXECUTION_LAG_MAX
+from ledger.block import HEADER_VERSION, Header, block_hash, transactions_root
+from ledger.block_rules import AncestorNonces
+from ledger.transaction import DecodedTransaction
+from ledger.values import ZERO_DIGEST, Digest, Height, TimeMs, View, encode
+from node.blocks.pacing import Pacing
+from node.blocks.pool import BlockPool, assemble
+from node.core.shared import Core
+
+
+class BlockBuilder:
+    """Builds a block when this node leads a view."""
+
+    def __init__(self, core: Core, pool: BlockPool, pacing: Pacing) -> None:
+        """Create a builder.
+
+        Args:
+            core: The shared state of the node.
+            pool: Holds the ancestors of new blocks, and receives the new blocks.
+            pacing: Limits the number of transactions in a block.
+        """
+        self._core = core
+        self._pool = pool
+        self._pacing = pacing
+
+    def build(self, request: RequestProposal) -> Built:
+        """Build a block on the requested parent and add it to the pool.
+
+        Returns:
+            The header and the proposal's payload. The header is None if no block is needed, if this
+            node has not executed as far as the parent certifies, or if the pool is full.
+        """
+        core = self._core
+        parent = request.parent
+        no_block = Built(view=request.view, header=None, payload=b"")
+        parent_hash = block_hash(core.chain_id, parent)
+        time_ms = TimeMs(max(core.now_ms(), parent.time_ms + 1))
+        executed_height = Height(min(core.progress.height, parent.height))
+        roots = core.progress.roots_at(executed_height)
+        if executed_height < parent.executed_height or roots is None:
+            return no_block
+        state_root, history_root = roots
+        height = Height(parent.height + 1)
+        epoch = core.epochs.current
+        next_set = core.epochs.next_set(executed_height)
+
+        # A boundary block is empty, and so is a block that is too far ahead of execution.
+        transactions: list[DecodedTransaction] = []
+        if height - executed_height <= EXECUTION_LAG_MAX and next_set is None:
+            transactions = self._select_transactions(parent_hash, time_ms)
+        is_needed = (
+            bool(transactions)
+            or next_set is not None
+            or request.empty_allowed
+            or self._would_expire_transactions(parent, parent_hash, time_ms)
+        )
+        if not is_needed:
+            return no_block
+
+        wire_hashes = [transaction.wire_hash for transaction in transactions]
+        header = Header(
+            version=HEADER_VERSION,
+            epoch=epoch.number,
+            height=height,
+            view=request.view,
+            parent_hash=parent_hash,
+            proposer=request.proposer,
+            time_ms=time_ms,
+            transactions_root=transactions_root(wire_hashes),
+            transaction_count=len(transactions),
+            body_bytes=sum(len(transaction.wire) for transaction in transactions),
+            parent_certificate_hash=certificate_hash(request.parent_certificate),
+            validator_set_hash=epoch.validators.hash,
+            executed_height=executed_height,
+            state_root=state_root,
+            history_root=history_root,
+            next_validator_set_hash=ZERO_DIGEST if next_set is None else next_set.hash,
+            previous_boundary_hash=epoch.base_hash,
+        )
+        next_validators = () if next_set is None else next_set.members
+        digest = block_hash(core.chain_id, header)
+        block = assemble(digest, header, request.parent_certificate, transactions, next_validators)
+        block.is_validated = True
+        if not self._pool.add(block):
+            return no_block
+        payload = encode(next_validators) if next_validators else b"".join(wire_hashes)
+        return Built(view=request.view, header=header, payload=payload)
+
+    def would_be_full(self, parent: Header) -> bool:
+        """Return whether enough transactions are pending to fill a block on this parent."""
+        ancestors = self._pool.ancestors(block_hash(self._core.chain_id, parent))
+        already_proposed = sum(len(block.wire_hashes) for block in ancestors)
+        return len(self._core.mempool) - already_proposed >= self._pacing.transactions_max
+
+    def has_work(self, tip: Digest, view: View) -> bool:
+        """Return whether the network needs another block.
+
+        A block is needed if a change of the validator set is due, or if a pending transaction is
+        neither included in a live block nor expired by one. The live blocks are those that may
+        still become final: ``tip``, its ancestors, and the blocks proposed in ``view`` or later.
+
+        Args:
+            tip: The hash of the highest notarized block.
+            view: The current view.
+        """
+        core = self._core
+        if core.epochs.next_set(core.progress.height) is not None:
+            return True
+        if not len(core.mempool):
+            return False
+        live = {block.block_hash: block for block in self._pool.ancestors(tip)}
+        for block in self._pool:
+            if block.header.view >= view:
+                live[block.block_hash] = block
+        latest_ms = max((block.header.time_ms for block in live.values()), default=TimeMs(0))
+        included = [block.wire_hashes for block in live.values()]
+        return core.mempool.has_pending_outside(included, latest_ms)
+
+    def _select_transactions(
+        self, parent_hash: Digest, time_ms: TimeMs
+    ) -> list[DecodedTransaction]:
+        """Choose pending transactions, leaving out any that would make the block invalid."""
+        ancestors = list(self._pool.ancestors(parent_hash))
+        parameters = self._core.state.parameters
+        latest_expiry_ms = time_ms + parameters.validity_window_ms
+        selected = self._core.mempool.select(
+            transactions_max=self._pacing.transactions_max,
+            bytes_max=parameters.block_bytes_max,
+            excluded=[block.wire_hashes for block in ancestors],
+            time_ms=time_ms,
+        )
+        ancestor_nonces = [block.nonces for block in ancestors]
+        used = AncestorNonces(time_ms, [self._core.used_nonces, *ancestor_nonces])
+        are_all_unused = used.isdisjoint({transaction.nonce_key for transaction in selected})
+        return [
+            transaction
+            for transaction in selected
+            if transaction.transaction.until_ms <= latest_expiry_ms
+            # The size limit may have been lowered while the transaction was being admitted.
+            and len(transaction.wire) <= parameters.transaction_bytes_max
+            and (are_all_unused or transaction.nonce_key not in used)
+        ]
+
+    def _would_expire_transactions(
+        self, parent: Header, parent_hash: Digest, time_ms: TimeMs
+    ) -> bool:
+        """Return whether a block with this timestamp would expire a pending transaction.
+
+        A transaction expires only when a later block is final. An idle network must therefore
+        produce an empty block, or the client would wait for the next idle block to hear the result.
+        """
+        included = [block.wire_hashes for block in self._pool.ancestors(parent_hash)]
+        return self._core.mempool.has_pending_outside(included, parent.time_ms, time_ms)

@@ -1,0 +1,269 @@
+"""Runs the consensus engine: queues its inputs, persists its votes, and handles its block effects.
+
+Like the engine, the driver has no event loop, timer or socket. ``node.node`` calls it in
+production, and the simulator calls it on virtual time. The caller runs the engine in turns of three
+steps. Their order makes a crash at any point safe (``docs/protocol.md``, rules P1 to P4):
+
+1. :meth:`Driver.turn` passes the queued inputs to the engine and returns its effects.
+2. :meth:`Driver.prepare_write` returns the batch that must be durable before any of these effects
+   is performed, and the caller writes it.
+3. The caller performs the effects in order, and passes those about blocks back to the driver.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple, Protocol
+
+from consensus import ports
+from consensus.epochs import Replica
+from consensus.messages import Certificate
+from ledger.block import Block, block_hash
+from ledger.execution import BlockOutcome
+from ledger.validators import ValidatorSet
+from ledger.values import Digest, View
+from node.blocks.builder import BlockBuilder
+from node.blocks.pool import BLOCKS_MAX, BlockPool, PoolBlock
+from node.core.shared import Core
+from node.home import Seat
+from storage.kv import Batch
+
+INBOX_MAX: Final = 8_192
+"""Number of queued inputs at which peer messages are dropped. Peers retransmit them."""
+TURN_INPUTS_MAX: Final = 64
+"""Limit on the inputs of one turn. It bounds the turn's duration and the size of its write."""
+DEFERRED_STORES_MAX: Final = 64
+"""Number of deferred ``Store`` effects at which they are written without waiting for a vote."""
+
+log = logging.getLogger("node")
+
+
+class Signer(Protocol):
+    """This node's consensus keys and its protection against signing from an outdated database."""
+
+    def seat_in(self, validators: ValidatorSet) -> Seat | None:
+        """Return this node's seat in a validator set, or None if it is an observer."""
+
+    def count_signing_write(self, batch: Batch) -> Callable[[], None] | None:
+        """Count a batch that contains votes, and return a function to call after its write."""
+
+
+class PendingWrite(NamedTuple):
+    """A batch that must be durable before the effects of a turn are performed."""
+
+    batch: Batch
+    after_write: Callable[[], None] | None
+    """A function to call after the write and before any message is sent."""
+
+
+class Driver:
+    """Owns the consensus engine and connects it to the node's blocks and database."""
+
+    def __init__(
+        self,
+        core: Core,
+        pool: BlockPool,
+        builder: BlockBuilder,
+        *,
+        signer: Signer,
+        timing: ports.Timing,
+        execute: Callable[[PoolBlock, Certificate | None], None],
+        new_nonce: Callable[[], bytes],
+    ) -> None:
+        """Restore the engine and the unexecuted blocks from the database.
+
+        Args:
+            core: The shared state of the node.
+            pool: Holds the bodies of the blocks that the engine refers to by hash.
+            builder: Builds this node's proposals.
+            signer: Provides this node's consensus key for each epoch.
+            timing: The engine's timeouts.
+            execute: Queues a final block for execution, with its own certificate if it has one.
+            new_nonce: Returns random bytes by which an engine recognizes responses to its requests.
+
+        Raises:
+            StoreCorrupt: A stored vote, certificate or block is damaged.
+        """
+        self._core = core
+        self._pool = pool
+        self._builder = builder
+        self._signer = signer
+        self._timing = timing
+        self._execute = execute
+        self._new_nonce = new_nonce
+        self._deferred_stores: list[ports.Store] = []
+        self._has_reported_work = False
+        self._view = View(0)
+        self.inbox: deque[ports.Input] = deque()
+        """The inputs that wait for the engine's next turn."""
+        self.dropped_total = 0
+        """Number of peer messages that were dropped because the inbox was full."""
+        self.restored = self._restore()
+        """The consensus state that was read from the database at start-up."""
+        self.engine = Replica(self._engine_config(), self.restored)
+
+    def _engine_config(self) -> ports.EngineConfig:
+        """Return the engine's configuration for the current epoch."""
+        epoch = self._core.epochs.current
+        seat = self._signer.seat_in(epoch.validators)
+        return ports.EngineConfig(
+            chain_id=self._core.chain_id,
+            validators=epoch.validators,
+            me=None if seat is None else seat.member_index,
+            base=epoch.base,
+            timing=self._timing,
+            sign=None if seat is None else seat.sign,
+            verify=self._core.verify,
+            epoch=epoch.number,
+        )
+
+    def _restore(self) -> ports.Restored:
+        """Load the stored unexecuted blocks into the pool, and return the stored engine state."""
+        core = self._core
+        blocks = core.database.unexecuted_blocks(core.epochs.current.number, BLOCKS_MAX)
+        for block in blocks:
+            digest = block_hash(core.chain_id, block.header)
+            self._pool.add(PoolBlock(digest, block, core.database.decode_transactions(block)))
+        return replace(
+            core.database.votes.restore(nonce=self._new_nonce()),
+            blocks=tuple(block.header for block in blocks),
+            closing_certificates=core.epochs.closing_certificates(),
+        )
+
+    # ------------------------------------------------------------------ turns
+
+    def post(self, event: ports.Input) -> None:
+        """Queue an input. A full inbox drops peer messages, but never this node's own results."""
+        if len(self.inbox) >= INBOX_MAX and isinstance(event, ports.Received):
+            self.dropped_total += 1
+        else:
+            self.inbox.append(event)
+
+    def turn(self, time_ms: int) -> list[ports.Effect]:
+        """Pass queued inputs to the engine at a monotonic time, and return the engine's effects."""
+        engine = self.engine
+        effects: list[ports.Effect] = []
+        with self._core.cpu_timers.measure("consensus"):
+            for _ in range(min(len(self.inbox), TURN_INPUTS_MAX)):
+                effects += engine.step(time_ms, self.inbox.popleft())
+        if engine.view != self._view:
+            # Blocks of earlier views may be abandoned now, so their transactions need a new block.
+            self._view = engine.view
+            self.report_work()
+        return effects
+
+    def prepare_write(
+        self, effects: Sequence[ports.Effect], *, flush: bool = False
+    ) -> PendingWrite | None:
+        """Collect the data that must be durable before any of these effects is performed.
+
+        All ``Persist`` effects of a turn, which hold votes and the blocks voted for, share one
+        synced write. The data of a ``Store`` effect can be fetched again after a crash, so it is
+        deferred until the next write, or until ``DEFERRED_STORES_MAX`` have accumulated.
+
+        Args:
+            effects: The effects of one turn.
+            flush: Whether to write deferred ``Store`` effects now in any case.
+
+        Returns:
+            The write, or None if nothing has to be written.
+        """
+        persists = [effect for effect in effects if isinstance(effect, ports.Persist)]
+        self._deferred_stores += [effect for effect in effects if isinstance(effect, ports.Store)]
+        store_threshold = 1 if flush else DEFERRED_STORES_MAX
+        if not persists and len(self._deferred_stores) < store_threshold:
+            return None
+        stores = self._deferred_stores
+        self._deferred_stores = []
+        database = self._core.database
+        batch = database.store.batch()
+        with self._core.cpu_timers.measure("write"):
+            for persist in persists:
+                database.votes.persist(batch, persist, self._require_wire_block)
+            for store in stores:
+                database.votes.add_certificates(batch, store)
+        after_write = self._signer.count_signing_write(batch) if persists else None
+        return PendingWrite(batch, after_write)
+
+    def _require_wire_block(self, digest: Digest) -> Block:
+        return self._pool.require(digest).wire_block
+
+    def report_work(self) -> None:
+        """Tell the engine whether another block is needed. A repeated "no" is not sent."""
+        has_work = self._builder.has_work(self.engine.tip, self.engine.view)
+        if has_work or self._has_reported_work:
+            self._has_reported_work = has_work
+            self._core.post(ports.WorkChanged(has_work))
+
+    # ------------------------------------------------------------------ blocks
+
+    def build(self, request: ports.RequestProposal) -> None:
+        """Build the block that the engine has requested, and post the result."""
+        with self._core.cpu_timers.measure("propose"):
+            built = self._builder.build(request)
+        self._core.post(built)
+        # After a failed build, reporting work would make the engine request the block again at
+        # once. Only the next executed block can change the result.
+        if built.header is not None:
+            self.report_work()
+
+    def on_validated(self, digest: Digest, verdict: ports.Verdict) -> None:
+        """Post the verdict on a proposed block."""
+        self._core.post(ports.Verified(digest, verdict))
+        self.report_work()
+
+    def finalize(self, effect: ports.Finalize) -> None:
+        """Queue newly final blocks for execution, passing the certificate with the one it names."""
+        certified_hash = effect.certificate.value.block_hash
+        for digest in effect.blocks:
+            block = self._pool.require(digest)
+            self._core.progress.on_finalized(block.header.height, self._core.now_ms())
+            self._execute(block, effect.certificate if digest == certified_hash else None)
+
+    def on_executed(
+        self, block: PoolBlock, outcome: BlockOutcome, certificate: Certificate | None
+    ) -> list[float]:
+        """Update the shared state for a durable block, and notify the engine and waiting clients.
+
+        Args:
+            block: The block, which is executed and on disk.
+            outcome: The result of executing the block.
+            certificate: The block's own finalization certificate, if it has one.
+
+        Returns:
+            Seconds from arrival to execution, for the transactions that were pending on this node.
+        """
+        core = self._core
+        header = block.header
+        now_ms = core.now_ms()
+        core.state.mark_stored(header.height)
+        with core.cpu_timers.measure("checks"):
+            core.used_nonces.merge_block(header.time_ms, block.nonces)
+            latencies_s = core.mempool.remove_finalized(block.transactions, now_ms)
+            expired_ids = core.mempool.expire(header.time_ms)
+        if block.is_boundary or outcome.schedule is not None:
+            core.epochs.reload()
+        self._pool.prune(header.height)
+        core.progress.on_executed(header.height, block.transactions, now_ms, latencies_s)
+        core.progress.wake_waiters(expired_ids)
+        core.post(ports.Executed(header.height))
+        if block.is_boundary and certificate is not None:
+            self._open_epoch(certificate)
+        self.report_work()
+        return latencies_s
+
+    def _open_epoch(self, closing_certificate: Certificate) -> None:
+        """Start the epoch that follows a durable boundary block."""
+        core = self._core
+        config = self._engine_config()
+        core.mempool.apply_parameters(core.state.parameters, core.now_ms())
+        log.info("epoch_opened", extra={"epoch": config.epoch, "voting": config.me is not None})
+        restored = ports.Restored(
+            finalized=config.base,
+            sign_floor=core.database.votes.sign_floor,
+            nonce=self._new_nonce(),
+        )
+        core.post(ports.EpochOpened(config, restored, closing_certificate))

@@ -1,0 +1,151 @@
+"""Executes final blocks in order, and makes each block durable with one synced write.
+
+Execution is deferred: a block is executed only after it is final. There is no speculative state to
+roll back, and consensus does not wait for each block's execution. The executor shares the event
+loop with consensus, so it works in short slices.
+
+The block, its receipts, its index entries and the new state are written together. The API reports
+a transaction as final only after that write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import deque
+from collections.abc import Callable, Generator, Sequence
+from typing import Final, TypeVar
+
+from consensus.messages import Certificate
+from ledger.errors import InvariantViolation
+from ledger.execution import BlockExecution, BlockOutcome
+from ledger.transaction import DecodedTransaction
+from ledger.validators import RoundNumber
+from node.blocks.pacing import Pacing
+from node.blocks.pool import PoolBlock
+from node.core.clock import Stage
+from node.core.shared import Core
+from node.core.threads import Writer
+from storage.kv import Batch
+
+T = TypeVar("T")
+
+SLICE_SECONDS: Final = 0.004
+"""Time after which execution yields to the event loop. It bounds the delay that a vote suffers."""
+SLICE_TRANSACTIONS: Final = 32
+"""Number of transactions that are applied between two readings of the clock."""
+
+log = logging.getLogger("executor")
+
+
+class Executor:
+    """Applies final blocks to the ledger state. No other component changes that state."""
+
+    def __init__(
+        self,
+        core: Core,
+        writer: Writer,
+        pacing: Pacing,
+        on_executed: Callable[[PoolBlock, BlockOutcome, Certificate | None], None],
+    ) -> None:
+        """Create an executor. No block is executed until :meth:`run` is started.
+
+        Args:
+            core: The shared state of the node.
+            writer: Writes each executed block to disk.
+            pacing: Receives the execution time of each block.
+            on_executed: Called with the block, its outcome and its certificate once it is durable.
+        """
+        self._core = core
+        self._writer = writer
+        self._pacing = pacing
+        self._on_executed = on_executed
+        self.queue: deque[tuple[PoolBlock, Certificate | None]] = deque()
+        """The final blocks that wait for execution, with their finalization certificates."""
+        self._queue_changed = asyncio.Event()
+
+    def enqueue(self, block: PoolBlock, certificate: Certificate | None) -> None:
+        """Queue a final block. ``certificate`` is None if it became final through a descendant."""
+        self.queue.append((block, certificate))
+        self._queue_changed.set()
+
+    async def run(self) -> None:
+        """Execute and write the queued blocks until cancelled."""
+        while True:
+            await self._queue_changed.wait()
+            while self.queue:
+                block, certificate = self.queue.popleft()
+                started_s = time.monotonic()
+                outcome = await self._execute(block)
+                await self._writer.write(block_batch(self._core, block, outcome, certificate))
+                self._pacing.record_execution_time(time.monotonic() - started_s)
+                with self._core.cpu_timers.measure("execute"):
+                    self._on_executed(block, outcome, certificate)
+            self._queue_changed.clear()
+
+    async def _execute(self, block: PoolBlock) -> BlockOutcome:
+        next_validators = block.wire_block.next_validators or None
+        execution = BlockExecution(self._core.state, block.header, next_validators)
+        await self._run_in_slices("execute", _apply_in_steps(execution, block.transactions))
+        defects = execution.defects
+        if defects:
+            # A bug in a rule fails the transaction on every node alike, so the chain continues.
+            fields = {"height": block.header.height, "transactions": len(defects)}
+            log.error("rule_defect", exc_info=defects[0], extra=fields)
+        return await self._run_in_slices("tree", execution.finish_steps())
+
+    async def _run_in_slices(self, stage: Stage, steps: Generator[None, None, T]) -> T:
+        """Run a generator to its end, yielding to the event loop after each time slice."""
+        while True:
+            with self._core.cpu_timers.measure(stage):
+                started_s = time.perf_counter()
+                try:
+                    next(steps)
+                    while time.perf_counter() - started_s < SLICE_SECONDS:
+                        next(steps)
+                except StopIteration as stop:
+                    result: T = stop.value
+                    return result
+            await asyncio.sleep(0)
+
+
+def block_batch(
+    core: Core, block: PoolBlock, outcome: BlockOutcome, certificate: Certificate | None
+) -> Batch:
+    """Build the database batch that stores an executed block and prunes the obsolete votes.
+
+    Args:
+        core: The shared state of the node.
+        block: The executed block.
+        outcome: The result of executing the block.
+        certificate: The block's own finalization certificate, if it has one.
+
+    Returns:
+        The batch, which the caller must write.
+
+    Raises:
+        InvariantViolation: A boundary block has no certificate. It has no descendant in its epoch,
+            so only its own certificate can finalize it, and lagging peers need that certificate.
+    """
+    database = core.database
+    header = block.header
+    if block.is_boundary and certificate is None:
+        raise InvariantViolation(
+            "closing_kept", f"boundary block {header.height} has no finalization certificate"
+        )
+    batch = database.store.batch()
+    with core.cpu_timers.measure("write"):
+        core.chain.add_finalized(batch, block.block_hash, block.wire_block, outcome, certificate)
+        database.votes.prune(batch, RoundNumber(header.epoch, header.view))
+    return batch
+
+
+def _apply_in_steps(
+    execution: BlockExecution, transactions: Sequence[DecodedTransaction]
+) -> Generator[None, None, None]:
+    apply = execution.apply
+    for count, transaction in enumerate(transactions, 1):
+        apply(transaction)
+        if count % SLICE_TRANSACTIONS == 0:
+            yield

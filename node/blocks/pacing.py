@@ -1,0 +1,149 @@
+"""Chooses the size of this node's proposals, and how long to collect transactions for them.
+
+**Block size.** A block is notarized only after a quorum has validated its transactions. If that
+takes longer than the view's timeout, the view is nullified and the work is repeated, just when the
+load is highest. The size limit therefore adapts like a TCP congestion window (RFC 5681): it is
+halved after a slow block and grows by a quarter after a fast one. A small block says nothing about
+large ones, so only a block that uses more than half of the limit raises it (RFC 7661).
+
+**Batching delay.** Every block has a fixed cost on each validator, equal to 50 or 60 transactions.
+That cost matters only on a busy machine, where blocks are slow to execute. The leader therefore
+waits in proportion to recent execution times before it builds the next block (ADR 0022).
+
+Both are local choices of the leader within the network's limits. They are not protocol rules.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import OrderedDict, deque
+from statistics import fmean
+from typing import Final, NamedTuple
+
+from consensus.messages import Proposal
+from consensus.ports import Broadcast, Effect, Finalize, RequestVerification
+from ledger.block import Header
+from ledger.values import View
+from node.core.shared import Core
+
+FAST_BLOCK_S: Final = 0.2
+"""Time from proposal to notarization below which the size limit may grow."""
+SLOW_BLOCK_S: Final = 0.4
+"""Time from proposal to notarization above which the size limit shrinks. A validator that is twice
+as slow can still validate the block and propose the next one within the leader timeout of 0.8 s."""
+TRANSACTIONS_INITIAL: Final = 1024
+"""Initial size limit. A small machine notarizes such a block within ``SLOW_BLOCK_S``."""
+TRANSACTIONS_MIN: Final = 64
+"""Smallest size limit. Below it, the fixed cost of a block exceeds the cost of its transactions."""
+TRACKED_VIEWS_MAX: Final = 64
+"""Number of recent views whose proposal time is remembered."""
+
+EXECUTIONS_KEPT: Final = 4
+"""Number of execution times that are averaged. It is small so that the delay ends with a burst."""
+DELAY_PER_EXECUTION: Final = 2
+"""Batching delay as a multiple of the execution time. It leaves half of the time for admission."""
+DELAY_S_MAX: Final = 0.45
+"""Longest batching delay. The other validators wait 0.8 s for a proposal."""
+IDLE_S: Final = 0.05
+"""The batching delay ends when no transaction has arrived for this long, because the clients are
+then probably waiting for this block. It is longer than the interval at which gossip is batched."""
+
+
+class _TrackedProposal(NamedTuple):
+    proposed_s: float
+    """Monotonic time at which this node sent or received the proposal."""
+    transaction_count: int
+
+
+class Pacing:
+    """Adapts the block size and the batching delay to the measured speed of recent blocks."""
+
+    def __init__(self, core: Core, min_block_interval_ms: int) -> None:
+        self._core = core
+        self._min_block_interval_s = min_block_interval_ms / 1000
+        self._size_limit = TRANSACTIONS_INITIAL
+        self._view = View(0)
+        self._proposals: OrderedDict[View, _TrackedProposal] = OrderedDict()
+        self._last_proposal_s = -math.inf
+        self._execution_times_s = deque([0.0], maxlen=EXECUTIONS_KEPT)
+
+    @property
+    def transactions_max(self) -> int:
+        """The largest number of transactions to propose now."""
+        return min(self._size_limit, self._core.state.parameters.block_transactions_max)
+
+    def delay_s(self, validator_count: int, admission_idle_s: float) -> float:
+        """Return how much longer the leader should wait before it builds a block that is not full.
+
+        Args:
+            validator_count: The size of the current validator set.
+            admission_idle_s: Seconds since the last transaction arrived.
+
+        Returns:
+            The remaining delay in seconds. Zero or less means that the block is due.
+        """
+        elapsed_s = time.monotonic() - self._last_proposal_s
+        interval_left_s = self._min_block_interval_s - elapsed_s
+        # A lone validator exchanges no votes, so larger blocks save little and waiting idles it.
+        if validator_count == 1:
+            return interval_left_s
+        batching_s = min(DELAY_S_MAX, DELAY_PER_EXECUTION * fmean(self._execution_times_s))
+        batching_left_s = min(batching_s - elapsed_s, IDLE_S - admission_idle_s)
+        return max(interval_left_s, batching_left_s)
+
+    def record_execution_time(self, seconds: float) -> None:
+        """Record the elapsed time for executing and writing a block, including interruptions."""
+        self._execution_times_s.append(seconds)
+
+    def on_effects(self, effects: list[Effect], view: View) -> None:
+        """Measure views from the effects of an engine turn and the view in which the turn ended.
+
+        A view is timed from its proposal and not from its start, because an idle view may stay open
+        for a long time.
+        """
+        if not effects and view == self._view:
+            return
+        now_s = time.monotonic()
+        is_new_epoch = view < self._view
+        if is_new_epoch:
+            self._proposals.clear()
+            self._view = view
+        for effect in effects:
+            if isinstance(effect, Broadcast) and isinstance(effect.message, Proposal):
+                self._track_proposal(effect.message.view, effect.message.header, now_s)
+            elif isinstance(effect, RequestVerification):
+                self._track_proposal(effect.header.view, effect.header, now_s)
+            elif isinstance(effect, Finalize):
+                self._on_finalized(effect.certificate.view, now_s)
+        if view != self._view:
+            self._on_view_ended(self._view, now_s)
+            self._view = view
+
+    def _track_proposal(self, view: View, header: Header, now_s: float) -> None:
+        if view in self._proposals:
+            return
+        self._last_proposal_s = now_s
+        self._proposals[view] = _TrackedProposal(now_s, header.transaction_count)
+        if len(self._proposals) > TRACKED_VIEWS_MAX:
+            self._proposals.popitem(last=False)
+
+    def _on_finalized(self, view: View, now_s: float) -> None:
+        proposal = self._proposals.get(view)
+        if proposal is not None:
+            elapsed_s = now_s - proposal.proposed_s
+            self._core.metrics.stage_seconds.labels("finalization").observe(elapsed_s)
+
+    def _on_view_ended(self, view: View, now_s: float) -> None:
+        """Adapt the size limit to the time from the view's proposal to the end of the view."""
+        proposal = self._proposals.get(view)
+        if proposal is None:
+            return
+        elapsed_s = now_s - proposal.proposed_s
+        self._core.metrics.stage_seconds.labels("notarization").observe(elapsed_s)
+        limit = self.transactions_max
+        network_limit = self._core.state.parameters.block_transactions_max
+        if elapsed_s > SLOW_BLOCK_S:
+            self._size_limit = max(min(TRANSACTIONS_MIN, network_limit), limit // 2)
+        elif elapsed_s < FAST_BLOCK_S and proposal.transaction_count > limit // 2:
+            self._size_limit = min(network_limit, limit + limit // 4 + 1)

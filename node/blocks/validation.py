@@ -1,0 +1,169 @@
+"""Decides whether this node may vote for a proposed block.
+
+The consensus engine checks the rules that need only headers and certificates. This module checks
+the rules that need a clock, execution results or transactions (``docs/protocol.md``, rules V2, V3,
+V5 and V6). A block is valid, invalid, or cannot be validated yet.
+
+A proposal does not contain its transactions. Its payload lists their wire hashes, and the node
+looks them up in its mempool and fetches the missing ones. The payload of a boundary block is the
+next validator set instead.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Final
+
+from consensus.messages import Proposal
+from consensus.ports import RequestVerification, Verdict
+from ledger.block import Header, transactions_root
+from ledger.block_rules import AncestorNonces, validate_body
+from ledger.errors import LedgerError
+from ledger.transaction import DecodedTransaction
+from ledger.values import DIGEST_BYTES, ZERO_DIGEST, Digest
+from node.blocks.pool import BlockPool, PoolBlock, assemble
+from node.core.epochs import decode_validators, validate_next_validators
+from node.core.shared import Core
+
+TIME_AHEAD_MS_MAX: Final = 500
+"""A block gets no vote while its timestamp is further ahead of the local clock (rule V2)."""
+
+FetchTransactions = Callable[
+    [RequestVerification, Mapping[int, Digest]], Awaitable[dict[Digest, DecodedTransaction]]
+]
+"""Takes a proposal and its missing wire hashes by index in the block. Returns the transactions that
+could be obtained, verified and keyed by wire hash. Raises ``LedgerError`` if one is invalid."""
+
+log = logging.getLogger("blocks")
+
+
+class BlockValidator:
+    """Validates proposed blocks."""
+
+    def __init__(self, core: Core, pool: BlockPool, fetch_transactions: FetchTransactions) -> None:
+        """Create a validator of blocks.
+
+        Args:
+            core: The shared state of the node.
+            pool: Holds the ancestors of proposed blocks, and receives blocks with a valid body.
+            fetch_transactions: Obtains the transactions of a proposal that are not in the mempool.
+        """
+        self._core = core
+        self._pool = pool
+        self._fetch_transactions = fetch_transactions
+
+    async def validate(self, request: RequestVerification) -> Verdict:
+        """Return whether a block may be voted for. Invalid data is a verdict, never an error."""
+        header = request.header
+        if header.time_ms > self._core.now_ms() + TIME_AHEAD_MS_MAX:
+            return Verdict.NOT_YET
+        verdict = self._validate_execution_results(header)
+        if verdict is Verdict.INVALID:
+            return verdict
+        try:
+            block = self._pool.get(request.block_hash) or await self._assemble(request)
+            if block is None:
+                return Verdict.NOT_YET
+            if not block.is_validated:
+                with self._core.cpu_timers.measure("resolve"):
+                    self._validate_body(block)
+                if not self._pool.add(block):
+                    return Verdict.NOT_YET
+        except LedgerError as error:
+            self._pool.discard(request.block_hash)
+            log.warning(
+                "block_invalid",
+                extra={"height": header.height, "view": header.view, "reason": str(error)},
+            )
+            return Verdict.INVALID
+        if verdict is Verdict.NOT_YET:
+            # Execution may have caught up during the fetch. The engine has already been told so,
+            # and would not ask for another verdict until its retry timer fires.
+            return self._validate_execution_results(header)
+        return verdict
+
+    def _validate_execution_results(self, header: Header) -> Verdict:
+        """Compare the header's roots and next validator set with local execution (V3 and V5)."""
+        roots = self._core.progress.roots_at(header.executed_height)
+        if roots is None:
+            return Verdict.NOT_YET
+        next_set = self._core.epochs.next_set(header.executed_height)
+        next_set_hash = ZERO_DIGEST if next_set is None else next_set.hash
+        ours = (*roots, next_set_hash)
+        theirs = (header.state_root, header.history_root, header.next_validator_set_hash)
+        if theirs == ours:
+            return Verdict.VALID
+        log.error(
+            "execution_differs",
+            extra={
+                "height": header.height,
+                "executed_height": header.executed_height,
+                "theirs": [digest.hex() for digest in theirs],
+                "ours": [digest.hex() for digest in ours],
+            },
+        )
+        return Verdict.INVALID
+
+    async def _assemble(self, request: RequestVerification) -> PoolBlock | None:
+        """Return the proposed block, or None if some of its transactions are unavailable."""
+        payload = request.payload
+        if payload is None:
+            return None
+        header = request.header
+        certificate = request.parent_certificate
+        is_boundary = header.next_validator_set_hash != ZERO_DIGEST
+        if is_boundary:
+            return assemble(request.block_hash, header, certificate, [], decode_validators(payload))
+        with self._core.cpu_timers.measure("resolve"):
+            hashes = _split_hashes(payload)
+            found = self._core.mempool.find(hashes)
+            missing = {index: digest for index, digest in enumerate(hashes) if digest not in found}
+        if missing:
+            found |= await self._fetch_transactions(request, missing)
+            fetched_meanwhile = self._pool.get(request.block_hash)
+            if fetched_meanwhile is not None:
+                return fetched_meanwhile
+            if any(digest not in found for digest in hashes):
+                return None
+        with self._core.cpu_timers.measure("resolve"):
+            transactions = [found[digest] for digest in hashes]
+            return assemble(request.block_hash, header, certificate, transactions)
+
+    def _validate_body(self, block: PoolBlock) -> None:
+        """Raise ``LedgerError`` unless the body matches the header and obeys rule V6."""
+        header = block.header
+        ancestor_nonces = [ancestor.nonces for ancestor in self._pool.ancestors(header.parent_hash)]
+        used = AncestorNonces(header.time_ms, [self._core.used_nonces, *ancestor_nonces])
+        validate_body(header, block.transactions, self._core.state.parameters, used)
+        validate_next_validators(header, block.wire_block.next_validators)
+        block.is_validated = True
+
+
+def has_valid_payload(proposal: Proposal) -> bool:
+    """Return whether a proposal's payload may be passed to the consensus engine.
+
+    A boundary block that is proposed again in a later view has no payload, because any node can
+    fetch the block by its certificate. The engine itself checks that such a payload is empty.
+    """
+    is_repeated = proposal.view > proposal.header.view
+    return is_repeated or payload_matches_header(proposal.payload, proposal.header)
+
+
+def payload_matches_header(payload: bytes, header: Header) -> bool:
+    """Return whether a payload is the transaction list or validator set that the header commits to.
+
+    The leader signs only the header, so a peer that relays a proposal could replace the payload.
+    """
+    is_boundary = header.next_validator_set_hash != ZERO_DIGEST
+    if not is_boundary:
+        return transactions_root(_split_hashes(payload)) == header.transactions_root
+    try:
+        validate_next_validators(header, decode_validators(payload))
+    except LedgerError:
+        return False
+    return True
+
+
+def _split_hashes(payload: bytes) -> list[Digest]:
+    return [Digest(payload[i : i + DIGEST_BYTES]) for i in range(0, len(payload), DIGEST_BYTES)]

@@ -1,0 +1,137 @@
+"""Worker threads for disk writes and signature verification, which would block the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import Final, TypeVar
+
+from ledger.crypto import SignatureItem, verify_many
+from node.core.clock import CpuTimers, Stage
+from node.core.metrics import Metrics
+from node.errors import FatalError
+from storage.errors import StorageError
+from storage.kv import Batch, KeyValueStore
+
+T = TypeVar("T")
+
+INLINE_SIGNATURES_MAX: Final = 64
+"""Largest group that is verified on the event loop. It takes about 2 ms, and a round trip to a
+thread would add noticeably to that."""
+
+
+class Worker:
+    """A thread that runs jobs in order and attributes their CPU time to one stage."""
+
+    def __init__(self, cpu_timers: CpuTimers, stage: Stage) -> None:
+        self._cpu_timers = cpu_timers
+        self._stage: Stage = stage
+        self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix=stage)
+
+    async def run(self, job: Callable[[], T]) -> T:
+        """Run a job in the thread, and return its result or raise its exception.
+
+        A submitted job runs to completion even if the caller is cancelled.
+        """
+        future = asyncio.get_running_loop().run_in_executor(self._thread, _run_timed, job)
+        result, cpu_seconds = await asyncio.shield(future)
+        self._cpu_timers.add(self._stage, cpu_seconds)
+        return result
+
+    def close(self) -> None:
+        """Finish the submitted jobs and stop the thread."""
+        self._thread.shutdown()
+
+
+def _run_timed(job: Callable[[], T]) -> tuple[T, float]:
+    started_s = time.thread_time()
+    result = job()
+    return result, time.thread_time() - started_s
+
+
+class Writer:
+    """Performs all writes to the open database, in order, in one thread.
+
+    Callers fill a batch on the event loop and pass it over complete. The thread then makes a single
+    call, which releases the GIL while the disk works. Filling the batch in the thread would compete
+    for the GIL and take thirty times as long.
+    """
+
+    def __init__(self, store: KeyValueStore, cpu_timers: CpuTimers, metrics: Metrics) -> None:
+        """Prepare the thread, which starts with the first write.
+
+        Args:
+            store: The open database.
+            cpu_timers: Receives the CPU time of the writes.
+            metrics: Receives the duration of each write.
+        """
+        self._store = store
+        self._metrics = metrics
+        self._worker = Worker(cpu_timers, "write")
+
+    async def write(self, batch: Batch, *, after_write: Callable[[], None] | None = None) -> None:
+        """Write a batch atomically, and return when it is durable.
+
+        Args:
+            batch: The changes to write.
+            after_write: A function that runs in the thread after the write, before this returns.
+
+        Raises:
+            FatalError: The write failed. It is never retried, because the contents of the disk are
+                unknown after a failed fsync (Rebello et al., "Can Applications Recover from fsync
+                Failures?", USENIX ATC 2020).
+        """
+        started_s = time.perf_counter()
+        try:
+            await self._worker.run(partial(self._write, batch, after_write))
+        except StorageError as error:
+            raise FatalError(f"storage write failed: {error}", cause=error.code) from error
+        self._metrics.storage_write_seconds.observe(time.perf_counter() - started_s)
+
+    def close(self) -> None:
+        """Finish the queued writes. No write may follow."""
+        self._worker.close()
+
+    def _write(self, batch: Batch, after_write: Callable[[], None] | None) -> None:
+        self._store.write(batch)
+        if after_write is not None:
+            after_write()
+
+
+class Verifier:
+    """Verifies the signatures of transactions.
+
+    Native code verifies a whole group and releases the GIL meanwhile. Urgent groups, which a block
+    is waiting for, have their own thread so that they never queue behind gossip.
+    """
+
+    def __init__(self, cpu_timers: CpuTimers) -> None:
+        self._cpu_timers = cpu_timers
+        self._urgent_worker = Worker(cpu_timers, "signature")
+        self._normal_worker = Worker(cpu_timers, "signature")
+
+    async def verify(self, items: Sequence[SignatureItem], *, urgent: bool = False) -> list[bool]:
+        """Return whether each signature is valid.
+
+        A small group is verified on the event loop. Code that many clients can trigger at once must
+        call :meth:`verify_in_thread` instead.
+        """
+        if len(items) <= INLINE_SIGNATURES_MAX:
+            with self._cpu_timers.measure("signature"):
+                return verify_many(items)
+        return await self.verify_in_thread(items, urgent=urgent)
+
+    async def verify_in_thread(
+        self, items: Sequence[SignatureItem], *, urgent: bool = False
+    ) -> list[bool]:
+        """Return whether each signature is valid, without ever blocking the event loop."""
+        worker = self._urgent_worker if urgent else self._normal_worker
+        return await worker.run(partial(verify_many, items))
+
+    def close(self) -> None:
+        """Finish the submitted groups and stop the threads."""
+        self._urgent_worker.close()
+        self._normal_worker.close()

@@ -1,0 +1,80 @@
+"""Sends pending transactions to peers.
+
+The first validator that receives a transaction sends it to all of its peers. Transactions that come
+from a validator are therefore not relayed, and normally cross each link only once. Transactions
+from clients and observers are relayed to every other peer.
+
+Gossip can be lost while a connection is down. The oldest pending transactions are therefore sent
+again periodically, and to each peer that connects.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from consensus.ports import PeerId
+from ledger.values import TimeMs
+from node.core.mempool import Mempool
+from node.core.shared import Core
+from p2p.network import Network
+
+RESEND_AFTER_MS: Final = 1_000
+"""Age at which a pending transaction is sent again."""
+RESEND_TRANSACTIONS: Final = 20
+"""Number of transactions that are sent again. A few are enough to make the other validators
+advance their views, until this node leads and proposes the rest."""
+RECONNECT_TRANSACTIONS: Final = 1_000
+"""Number of pending transactions that are sent to a newly connected peer."""
+
+
+class Gossip:
+    """Decides which transactions are sent to which peers."""
+
+    def __init__(
+        self, core: Core, network: Network, is_validator: Callable[[PeerId], bool]
+    ) -> None:
+        """Create the gossip component.
+
+        Args:
+            core: The shared state, for the mempool.
+            network: Batches and sends the transactions.
+            is_validator: Returns whether a peer is in the current validator set.
+        """
+        self._core = core
+        self._network = network
+        self._is_validator = is_validator
+
+    def publish(self, wires: Sequence[bytes], source: PeerId | None) -> None:
+        """Relay admitted transactions. ``source`` is the sending peer, or None for a client."""
+        with self._core.cpu_timers.measure("gossip"):
+            if source is None:
+                self._network.gossip(wires)
+            elif not self._is_validator(source):
+                self._network.gossip(wires, exclude=(source,))
+
+    def resend_overdue(self, now_ms: TimeMs) -> None:
+        """Send the oldest overdue transactions to all peers again."""
+        wires = overdue_transactions(self._core.mempool, now_ms)
+        if wires:
+            self._network.gossip(wires)
+
+    def on_connected(self, peer: PeerId) -> None:
+        """Send the oldest pending transactions to a newly connected peer."""
+        entries = self._core.mempool.oldest(RECONNECT_TRANSACTIONS)
+        if entries:
+            others = [other for other in self._network.connected() if other != peer]
+            self._network.gossip([entry.transaction.wire for entry in entries], exclude=others)
+
+
+def overdue_transactions(mempool: Mempool, now_ms: TimeMs) -> list[bytes]:
+    """Return the encoded transactions that should be sent again.
+
+    A transaction that arrived "in the future" also counts as overdue. The clock has been set back
+    in that case, and waiting for it to catch up could take hours.
+    """
+    return [
+        entry.transaction.wire
+        for entry in mempool.oldest(RESEND_TRANSACTIONS)
+        if now_ms < entry.received_ms or now_ms >= entry.received_ms + RESEND_AFTER_MS
+    ]

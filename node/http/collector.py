@@ -1,0 +1,188 @@
+"""Builds the ``/metrics`` page in the Prometheus text format.
+
+The page combines the counters and histograms of ``node.core.metrics``, the standard process
+metrics, and values that are read from the node's components at the time of the scrape.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from functools import partial
+from typing import Any
+
+from prometheus_client import ProcessCollector
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.exposition import generate_latest
+from prometheus_client.registry import Collector
+
+from ledger.validators import Chamber, ValidatorSet, chamber_quorum_size, mask_of, quorum_size
+from node.core.clock import now_ms
+from node.core.metrics import PREFIX
+from node.home import DATA
+from node.node import Node
+from node.readiness import LocalCheck
+
+_PROCESS_COLLECTOR = ProcessCollector(PREFIX, registry=None)
+
+
+def render_metrics(node: Node) -> bytes:
+    """Return all metrics of a node in the Prometheus text format, version 0.0.4."""
+    return generate_latest(NodeCollector(node))
+
+
+class NodeCollector(Collector):
+    """Collects every metric of one node."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+
+    def collect(self) -> Iterable[Metric]:
+        """Yield the current value of each metric family."""
+        yield from self._node.metrics.registry.collect()
+        yield from _PROCESS_COLLECTOR.collect()
+        yield from self._chain_metrics()
+        yield from self._consensus_metrics()
+        yield from self._mempool_metrics()
+        yield from self._p2p_metrics()
+        yield from self._node_metrics()
+
+    def _chain_metrics(self) -> Iterable[Metric]:
+        head = self._node.chain.head()
+        age_s = (now_ms() - head.header.time_ms) / 1000
+        yield _gauge("chain_height", "Height of the latest executed block", head.height)
+        yield _gauge("chain_head_age_seconds", "Age of the latest block by the local clock", age_s)
+        yield _counter("chain_blocks", "Blocks in the chain", head.height)
+
+    def _consensus_metrics(self) -> Iterable[Metric]:
+        node = self._node
+        status = node.engine.status()
+        validators = node.validators
+        is_voting = status.me is not None and not status.quarantined and status.halted is None
+        failed_checks = [check for check in node.readiness.checks() if not check.ok]
+        is_halted = any(not isinstance(check, LocalCheck) for check in failed_checks)
+        yield _gauge("consensus_epoch", "Current epoch", status.epoch)
+        yield _gauge("consensus_voting", "1 if this node is a validator and may vote", is_voting)
+        yield _gauge(
+            "consensus_halted",
+            "1 if no block can become final; /readyz gives the reason",
+            is_halted,
+        )
+        yield _gauge(
+            "consensus_spare_validators",
+            "Further validators that may fail before the quorum is lost; negative without a quorum",
+            spare_validators(validators, status.connected),
+        )
+        yield _gauge(
+            "consensus_validators",
+            "Members of the validator set, by connection state",
+            {"connected": len(status.connected), "missing": len(status.missing)},
+            "state",
+        )
+        chamber_sizes = {
+            chamber.name.lower(): validators.chamber_mask(chamber).bit_count()
+            for chamber in Chamber
+        }
+        yield _gauge(
+            "consensus_members",
+            "Members of the validator set, by chamber",
+            chamber_sizes,
+            "chamber",
+        )
+        proposed = node.participation.proposed
+        missed = node.participation.missed
+        yield _counter(
+            "consensus_views",
+            "Views up to the latest final block, by how they ended",
+            {"notarized": proposed.total(), "nullified": missed.total()},
+            "reason",
+        )
+        yield _counter("consensus_missed", "Skipped views, by leader", missed, "validator")
+
+    def _mempool_metrics(self) -> Iterable[Metric]:
+        mempool = self._node.mempool
+        oldest = mempool.oldest(1)
+        age_ms = now_ms() - oldest[0].received_ms if oldest else 0
+        yield _gauge("mempool_transactions", "Pending transactions", len(mempool))
+        yield _gauge(
+            "mempool_oldest_age_seconds",
+            "Age of the oldest pending transaction; 0 if the mempool is empty",
+            age_ms / 1000,
+        )
+        yield _counter(
+            "mempool_rejected",
+            "Transactions rejected or dropped during admission, by error code",
+            self._node.admission.rejected,
+            "code",
+        )
+
+    def _p2p_metrics(self) -> Iterable[Metric]:
+        node = self._node
+        peers = node.network.peers()
+        behind = node.readiness.network_height() - node.progress.height
+        yield _gauge("p2p_peers", "Connected peers", sum(peer.is_connected for peer in peers))
+        yield _gauge("p2p_blocks_behind", "Blocks by which this node trails its best peer", behind)
+        yield _gauge(
+            "p2p_certificate_expiry_timestamp_seconds",
+            "Expiry of this node's TLS certificate, in Unix time",
+            node.network.identity.expires_at.timestamp(),
+        )
+        round_trips_s = {
+            peer.name: peer.round_trip_s for peer in peers if peer.round_trip_s is not None
+        }
+        yield _gauge("p2p_rtt_seconds", "Round-trip time to each peer", round_trips_s, "peer")
+        traffic = {("in", peer.name): peer.traffic.bytes_in for peer in peers}
+        traffic |= {("out", peer.name): peer.traffic.bytes_out for peer in peers}
+        yield _counter("p2p_bytes", "Bytes exchanged with each peer", traffic, "direction", "peer")
+        dropped = Counter(inbox_full=node.driver.dropped_total)
+        for peer in peers:
+            dropped += peer.traffic.dropped
+        yield _counter("p2p_dropped", "Dropped messages and peers, by reason", dropped, "reason")
+
+    def _node_metrics(self) -> Iterable[Metric]:
+        node = self._node
+        responses = node.metrics.http_requests
+        free_bytes = shutil.disk_usage(node.home.path / DATA).free
+        yield _counter("http_requests", "Completed HTTP requests", responses, "route", "status")
+        yield _counter(
+            "node_stage_cpu_seconds", "CPU time, by stage", node.cpu_timers.seconds, "stage"
+        )
+        yield _gauge("node_clock_timestamp_seconds", "Local clock, in Unix time", now_ms() / 1000)
+        yield _gauge("node_disk_free_bytes", "Free space on the database's disk", free_bytes)
+
+
+def _family(
+    kind: type[GaugeMetricFamily | CounterMetricFamily],
+    name: str,
+    documentation: str,
+    values: float | Mapping[Any, float],
+    *labels: str,
+) -> Metric:
+    """Build a metric from one value, or from values keyed by a label or a tuple of labels."""
+    family = kind(f"{PREFIX}_{name}", documentation, labels=labels)
+    samples = values if isinstance(values, Mapping) else {(): values}
+    for key, value in samples.items():
+        label_values = (key,) if isinstance(key, str) else key
+        family.add_metric(label_values, value)
+    return family
+
+
+_gauge = partial(_family, GaugeMetricFamily)
+_counter = partial(_family, CounterMetricFamily)
+
+
+def spare_validators(validators: ValidatorSet, connected: Iterable[int]) -> int:
+    """Return how many connected validators may fail, in the worst case, without losing the quorum.
+
+    Zero means that one more failure can stop the chain. A negative number means that the connected
+    validators do not form a quorum now.
+    """
+    connected_mask = mask_of(connected)
+    margins = [connected_mask.bit_count() - quorum_size(validators.size)]
+    for chamber in Chamber:
+        chamber_mask = validators.chamber_mask(chamber)
+        if chamber_mask:
+            needed = chamber_quorum_size(chamber_mask.bit_count())
+            margins.append((connected_mask & chamber_mask).bit_count() - needed)
+    return min(margins)

@@ -1,0 +1,69 @@
+"""Maintains the list of peers that may connect, and penalizes peers that send invalid data.
+
+A peer may connect if it is listed in the configuration, or if it is a member of the current or a
+scheduled validator set.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from consensus.ports import PeerId
+from node.config import PeerEntry
+from node.core.epochs import Epochs
+from p2p.network import Network
+from p2p.peers import PeerConfig
+
+PENALTY_POINTS: Final = 10
+"""Points added to a peer's penalty score for one invalid transaction, block or message."""
+
+
+class PeerManager:
+    """Keeps the network's peer list in step with the configuration and the validator sets."""
+
+    def __init__(self, network: Network, epochs: Epochs, configured: Sequence[PeerEntry]) -> None:
+        """Give the network its first peer list.
+
+        Args:
+            network: The peer-to-peer network.
+            epochs: The source of the current and scheduled validator sets.
+            configured: The peers from ``p2p.peers`` in the configuration.
+        """
+        self._network = network
+        self._epochs = epochs
+        self.configure(configured)
+
+    def configure(self, entries: Sequence[PeerEntry]) -> None:
+        """Replace the configured peers. A peer that is no longer allowed is disconnected."""
+        self._configured = tuple(_peer_config(entry) for entry in entries)
+        self.update_peer_list()
+
+    def update_peer_list(self) -> None:
+        """Update the network's peer list. Call this when a validator set is scheduled or starts."""
+        configured_ids = {peer.node_id for peer in self._configured}
+        # The chain records no addresses, so a validator that is not configured must dial this node.
+        validators = [
+            PeerConfig(name=name, node_id=PeerId(node_key), host="", port=None)
+            for node_key, name in self._epochs.current_and_scheduled_members().items()
+            if node_key not in configured_ids
+        ]
+        self._network.update_peers((*self._configured, *validators))
+
+    def connected(self) -> list[PeerId]:
+        """Return the peers that are connected now."""
+        return self._network.connected()
+
+    def penalize(self, peer: PeerId, reason: str) -> None:
+        """Penalize a peer for sending invalid data."""
+        self._network.penalize(peer, reason, PENALTY_POINTS)
+
+
+def _peer_config(entry: PeerEntry) -> PeerConfig:
+    host, _, port = (entry.address or "").rpartition(":")
+    return PeerConfig(
+        name=entry.name,
+        node_id=PeerId(bytes.fromhex(entry.node_id)),
+        host=host,
+        port=int(port) if port else None,
+    )

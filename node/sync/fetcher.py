@@ -1,0 +1,132 @@
+"""Runs the state machines of ``node.sync.fetches`` on the event loop and the real network."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import Final
+
+from consensus.ports import FetchBlock, FetchChain, PeerId, RequestVerification
+from ledger.errors import LedgerError
+from ledger.transaction import DecodedTransaction
+from ledger.values import Digest
+from node.admission.pipeline import Admission
+from node.blocks.pool import PoolBlock
+from node.core.shared import Spawn
+from node.sync.fetches import (
+    REQUEST_TIMEOUT_MS,
+    BlockFetch,
+    ChainFetch,
+    Fetch,
+    FetchContext,
+    FetchedBlock,
+    PeerRequest,
+    TransactionFetch,
+)
+from p2p.errors import RequestError
+from p2p.messages import Request, Response
+
+GOSSIP_GRACE_S: Final = 0.03
+"""Time to wait for gossip before fetching a proposal's transactions. A proposal can overtake the
+gossip, and an immediate request would transfer the transactions twice."""
+
+REQUEST_TIMEOUT_S: Final = REQUEST_TIMEOUT_MS / 1000
+
+
+class Fetcher:
+    """Sends the requests of fetches to peers, and verifies the transactions that come back."""
+
+    def __init__(
+        self,
+        context: FetchContext,
+        admission: Admission,
+        send_request: Callable[[PeerId, Request, float], Awaitable[Response]],
+        spawn: Spawn,
+    ) -> None:
+        """Create a fetcher.
+
+        Args:
+            context: The node's shared state, block pool and peers.
+            admission: Decodes and verifies transactions.
+            send_request: Sends a request to a peer with a timeout in seconds, and returns the
+                response or raises ``RequestError``.
+            spawn: Starts a task for each request.
+        """
+        self._context = context
+        self._admission = admission
+        self._send_request = send_request
+        self._spawn = spawn
+        self._response_processed = asyncio.Event()
+        """An event that is set and then replaced after each response."""
+
+    async def fetch_transactions(
+        self, request: RequestVerification, missing: Mapping[int, Digest]
+    ) -> dict[Digest, DecodedTransaction]:
+        """Obtain the missing transactions of a proposal, from gossip or by asking peers.
+
+        Args:
+            request: The proposal that is being validated.
+            missing: The wire hashes of the missing transactions, by index in the block.
+
+        Returns:
+            The transactions that could be obtained, verified and keyed by wire hash.
+
+        Raises:
+            LedgerError: A transaction is malformed or has an invalid signature. The block commits
+                to its hash, so the block is invalid regardless of which peer sent the transaction.
+        """
+        await self._admission.wait_until_pending(missing.values(), GOSSIP_GRACE_S)
+        found = self._context.core.mempool.find(missing.values())
+        still_missing = {index: digest for index, digest in missing.items() if digest not in found}
+        fetch = TransactionFetch(self._context, request, still_missing, _monotonic_ms())
+        await self._run(fetch)
+        fetched = await self._admission.decode_and_verify(fetch.wires)
+        return found | {transaction.wire_hash: transaction for transaction in fetched}
+
+    async def fetch_block(self, request: FetchBlock) -> None:
+        """Fetch one block by its hash, add it to the pool and notify the engine."""
+        await self._run(BlockFetch(self._context, request, _monotonic_ms()))
+
+    async def fetch_chain(self, request: FetchChain) -> None:
+        """Fetch final blocks from height ``request.first``, as far as peers can prove them."""
+        await self._run(ChainFetch(self._context, request, _monotonic_ms()))
+
+    async def _run(self, fetch: Fetch) -> None:
+        while not fetch.is_done:
+            while (request := fetch.next_request(_monotonic_ms())) is not None:
+                self._spawn((fetch, request), self._exchange(fetch, request))
+            with suppress(TimeoutError):
+                async with asyncio.timeout((fetch.wake_ms - _monotonic_ms()) / 1000):
+                    await self._response_processed.wait()
+
+    async def _exchange(self, fetch: Fetch, request: PeerRequest) -> None:
+        """Send one request and pass the outcome to its fetch."""
+        peer = request.peer
+        try:
+            response = await self._send_request(peer, request.message, REQUEST_TIMEOUT_S)
+        except RequestError:
+            response = None
+        fetched_blocks = fetch.on_response(peer, response, _monotonic_ms())
+        if fetched_blocks is not None:
+            try:
+                blocks = [await self._verify_transactions(fetched) for fetched in fetched_blocks]
+            except LedgerError as error:
+                fetch.reject(peer, error, _monotonic_ms())
+            else:
+                fetch.accept(peer, blocks, _monotonic_ms())
+        self._response_processed.set()
+        self._response_processed = asyncio.Event()
+
+    async def _verify_transactions(self, fetched: FetchedBlock) -> PoolBlock:
+        """Decode and verify the transactions of a block, unless the pool already has the block."""
+        pooled = self._context.pool.get(fetched.block_hash)
+        if pooled is not None:
+            return pooled
+        transactions = await self._admission.decode_and_verify(fetched.block.transactions)
+        return PoolBlock(fetched.block_hash, fetched.block, transactions)
+
+
+def _monotonic_ms() -> int:
+    return time.monotonic_ns() // 1_000_000

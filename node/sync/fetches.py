@@ -1,0 +1,475 @@
+"""State machines that fetch missing data: which peer to ask, when to retry, and when to give up.
+
+A fetch obtains the missing transactions of a proposal, one block, or the chain from a given height.
+It has no socket, clock or event loop. ``node.sync.fetcher`` sends its requests and passes the
+responses back, and the simulator does the same on virtual time.
+
+No response is trusted. The hashes of a block are recomputed, every signature is verified, and a
+chain segment is accepted only when a finalization certificate covers it. A peer that sends invalid
+data is penalized, and the next peer is asked. The height that a peer claims decides nothing.
+"""
+
+from __future__ import annotations
+
+import logging
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Mapping, Sequence
+from hashlib import sha256
+from typing import ClassVar, Final, NamedTuple, Protocol
+
+from consensus import ports
+from consensus.errors import ConsensusError
+from consensus.messages import Certificate, CertificateMessage, verify_certificate
+from consensus.ports import PeerId
+from ledger.block import PARENT_CERTIFICATE_BYTES_MAX, Block, block_hash, transactions_root
+from ledger.errors import LedgerError
+from ledger.transaction import wire_hash
+from ledger.validators import VoteKind
+from ledger.values import ZERO_DIGEST, Digest, Height, StrictDecoder
+from node.blocks.pool import BlockPool, PoolBlock
+from node.core.epochs import validate_next_validators
+from node.core.shared import Core
+from p2p import messages
+from p2p.messages import BLOCK_WIRE_BYTES_MAX, CHAIN_BLOCKS_MAX, Request, Response
+
+REQUEST_TIMEOUT_MS: Final = 2_000
+"""Timeout of one request. The largest response arrives in this time at 5 Mbit/s."""
+STAGGER_MS: Final = 150
+"""Time without a response after which the next peer is asked as well."""
+ROUNDS_MAX: Final = 5
+"""Number of times that every peer is asked. Consensus starts a new fetch if it still needs one."""
+ROUND_PAUSE_MS: Final = 200
+"""Pause between two rounds."""
+
+SEGMENT_PAGES_MAX: Final = 32
+"""Number of responses that are collected from one peer before a certificate must cover them. Only
+the first few blocks without one can contain transactions (rule V4), so they use little memory."""
+SEGMENT_TIMEOUT_MS: Final = 10_000
+"""Time limit for all pages of one segment."""
+SLOW_SEGMENT_MS: Final = 2_000
+"""A peer that takes longer for a segment is dropped from the fetch, unless it is the last peer."""
+BACKLOG_BLOCKS_MAX: Final = 64
+"""Number of fetched but unexecuted blocks at which a chain fetch pauses."""
+BACKLOG_WAIT_MS_MAX: Final = 2_000
+"""Longest pause for execution to catch up. After it, execution is presumably blocked on something
+else, and the chain fetch ends."""
+BACKLOG_POLL_MS: Final = 20
+"""Interval at which a paused chain fetch checks the executed height."""
+
+log = logging.getLogger("fetch")
+
+_decode_block = StrictDecoder(Block, BLOCK_WIRE_BYTES_MAX).decode
+_decode_certificate = StrictDecoder(Certificate, PARENT_CERTIFICATE_BYTES_MAX).decode
+
+
+class Peers(Protocol):
+    """The peers as a fetch sees them."""
+
+    def connected(self) -> list[PeerId]:
+        """Return the peers that are connected now."""
+
+    def penalize(self, peer: PeerId, reason: str) -> None:
+        """Penalize a peer for sending invalid data."""
+
+
+class FetchContext(NamedTuple):
+    """The dependencies that all fetches of a node share."""
+
+    core: Core
+    pool: BlockPool
+    peers: Peers
+
+
+class PeerRequest(NamedTuple):
+    """A request and the peer to send it to. The sender assigns the request id."""
+
+    peer: PeerId
+    message: Request
+
+
+class FetchedBlock(NamedTuple):
+    """A block whose body matches its header. Its transactions are not yet decoded or verified."""
+
+    block_hash: Digest
+    block: Block
+
+
+class BadResponse(Exception):
+    """A peer's response does not match the request."""
+
+
+class Fetch(ABC):
+    """The search for one piece of missing data.
+
+    Peers are asked in turn, a short delay apart. Until :attr:`is_done`, the caller must:
+
+    1. Send every request that :meth:`next_request` returns, and call it again at :attr:`wake_ms`.
+    2. Pass each response to :meth:`on_response`, or None after :data:`REQUEST_TIMEOUT_MS`.
+    3. Verify the transactions of any blocks that :meth:`on_response` returns, and report the result
+       with :meth:`accept` or :meth:`reject`.
+
+    All times are monotonic milliseconds.
+    """
+
+    stagger_ms: ClassVar[int] = STAGGER_MS
+
+    def __init__(
+        self,
+        context: FetchContext,
+        preferred_peers: Sequence[PeerId],
+        now_ms: int,
+        rounds: int = ROUNDS_MAX,
+    ) -> None:
+        """Start a fetch.
+
+        Args:
+            context: The node's shared state, block pool and peers.
+            preferred_peers: The peers to ask first, because they probably have the data.
+            now_ms: The current time.
+            rounds: How many times to ask every peer.
+        """
+        self.is_done = False
+        """Whether the fetch has succeeded or given up."""
+        self.wake_ms = now_ms
+        """The time at which the next request is due, unless a response arrives earlier."""
+        self._core = context.core
+        self._pool = context.pool
+        self._peers = context.peers
+        self._preferred_peers = preferred_peers
+        self._rounds_left = rounds
+        self._peers_to_ask: deque[PeerId] = deque()
+        """The peers that have not been asked in this round."""
+        self._outstanding: set[PeerId] = set()
+        """The peers whose response is awaited or being verified."""
+
+    @abstractmethod
+    def _make_request(self) -> Request:
+        """Return the request for the next peer."""
+
+    @abstractmethod
+    def _process_response(
+        self, peer: PeerId, response: Response, now_ms: int
+    ) -> list[FetchedBlock] | None:
+        """Return the requested blocks, or None if the response yields no blocks to verify.
+
+        Raises:
+            BadResponse: The response does not match the request.
+            LedgerError: The response is malformed.
+        """
+
+    def next_request(self, now_ms: int) -> PeerRequest | None:
+        """Return a request that is due. Call this repeatedly until it returns None."""
+        if self.is_done or now_ms < self.wake_ms:
+            return None
+        if not self._peers_to_ask and not self._outstanding:
+            self._start_round()
+        if not self._peers_to_ask:
+            self._schedule_next(now_ms)
+            return None
+        peer = self._peers_to_ask.popleft()
+        self._outstanding.add(peer)
+        self.wake_ms = now_ms + self.stagger_ms
+        return PeerRequest(peer, self._make_request())
+
+    def on_response(
+        self, peer: PeerId, response: Response | None, now_ms: int
+    ) -> Sequence[FetchedBlock] | None:
+        """Process a peer's response.
+
+        Args:
+            peer: The peer that was asked.
+            response: Its response, or None if the request failed or timed out.
+            now_ms: The current time.
+
+        Returns:
+            The blocks whose transactions the caller must verify, or None if there are none.
+        """
+        if self.is_done:
+            return None
+        blocks = None
+        if response is not None:
+            try:
+                with self._core.cpu_timers.measure("resolve"):
+                    blocks = self._process_response(peer, response, now_ms)
+            except (BadResponse, LedgerError) as error:
+                self.reject(peer, error, now_ms)
+                return None
+        if blocks is None:
+            self._outstanding.discard(peer)
+            self._schedule_next(now_ms)
+        return blocks
+
+    def reject(self, peer: PeerId, error: Exception, now_ms: int) -> None:
+        """Penalize a peer for an invalid response, and continue with the other peers.
+
+        Args:
+            peer: The peer that sent the response.
+            error: The defect that was found, for the log.
+            now_ms: The current time.
+        """
+        log.warning("peer_response_rejected", extra={"peer": peer.hex(), "reason": str(error)})
+        self._peers.penalize(peer, "bad_response")
+        self._outstanding.discard(peer)
+        self._schedule_next(now_ms)
+
+    def accept(self, peer: PeerId, blocks: Sequence[PoolBlock], now_ms: int) -> None:
+        """Deliver verified blocks to the pool and the consensus engine.
+
+        Args:
+            peer: The peer that sent the blocks.
+            blocks: The blocks from :meth:`on_response`, with their transactions verified.
+            now_ms: The current time.
+        """
+        self.is_done = True
+        self._deliver(blocks)
+
+    def _start_round(self) -> None:
+        self._rounds_left -= 1
+        connected = self._peers.connected()
+        ordered = dict.fromkeys((*self._preferred_peers, *connected))
+        self._peers_to_ask.extend(peer for peer in ordered if peer in connected)
+
+    def _schedule_next(self, now_ms: int) -> None:
+        """Ask the next peer at once. At the end of a round, pause or give up."""
+        self.wake_ms = now_ms
+        if self._peers_to_ask:
+            return
+        if self._outstanding or self._rounds_left:
+            self.wake_ms += ROUND_PAUSE_MS
+        else:
+            self.is_done = True
+
+    def _deliver(self, blocks: Sequence[PoolBlock]) -> bool:
+        """Add unexecuted blocks to the pool and tell the engine. Return False if the pool fills."""
+        for block in blocks:
+            if block.header.height <= self._core.progress.height:
+                continue
+            encoded = block.wire_block.parent_certificate
+            parent_certificate = _decode_certificate(encoded) if encoded else None
+            if not self._pool.add(block):
+                return False
+            self._core.post(ports.BlockReceived(block.header, parent_certificate))
+        return True
+
+
+class TransactionFetch(Fetch):
+    """Fetches the transactions of a proposal that gossip has not delivered."""
+
+    def __init__(
+        self,
+        context: FetchContext,
+        request: ports.RequestVerification,
+        missing: Mapping[int, Digest],
+        now_ms: int,
+    ) -> None:
+        """Start with the peer that sent the proposal, and ask each peer once.
+
+        Args:
+            context: The node's shared state, block pool and peers.
+            request: The proposal that is being validated.
+            missing: The wire hashes of the missing transactions, by index in the block.
+            now_ms: The current time.
+        """
+        preferred_peers = () if request.source is None else (request.source,)
+        super().__init__(context, preferred_peers, now_ms, rounds=1)
+        self.wires: Sequence[bytes] = ()
+        """The result: all the missing transactions, or none if the fetch failed."""
+        self._block_hash = request.block_hash
+        self._missing = dict(sorted(missing.items()))
+        self.is_done = not missing
+
+    def _make_request(self) -> Request:
+        return messages.GetTransactions(
+            request_id=0, block_hash=self._block_hash, indexes=tuple(self._missing)
+        )
+
+    def _process_response(self, peer: PeerId, response: Response, now_ms: int) -> None:
+        if not isinstance(response, messages.Transactions) or not response.wires:
+            return
+        if [wire_hash(wire) for wire in response.wires] != list(self._missing.values()):
+            raise BadResponse("the transactions are not the requested ones")
+        self.wires = response.wires
+        self.is_done = True
+
+
+class BlockFetch(Fetch):
+    """Fetches one block by its hash."""
+
+    def __init__(self, context: FetchContext, request: ports.FetchBlock, now_ms: int) -> None:
+        """Look in the pool first, because it may hold a block that the engine has pruned.
+
+        Args:
+            context: The node's shared state, block pool and peers.
+            request: The block hash and the peers to ask first.
+            now_ms: The current time.
+        """
+        super().__init__(context, request.peers, now_ms)
+        self._block_hash = request.block_hash
+        pooled = self._pool.get(request.block_hash)
+        if pooled is not None:
+            self.is_done = True
+            self._deliver((pooled,))
+
+    def _make_request(self) -> Request:
+        return messages.GetBlock(request_id=0, block_hash=self._block_hash)
+
+    def _process_response(
+        self, peer: PeerId, response: Response, now_ms: int
+    ) -> list[FetchedBlock] | None:
+        if not isinstance(response, messages.BlockResponse) or response.block is None:
+            return None
+        fetched = _decode_and_match(self._core.chain_id, response.block)
+        if fetched.block_hash != self._block_hash:
+            raise BadResponse(f"expected block {self._block_hash.hex()}, got another block")
+        return [fetched]
+
+
+class ChainFetch(Fetch):
+    """Fetches final blocks from a given height, as far as peers can prove them.
+
+    The chain arrives in segments. A segment is a run of blocks from one peer, in one or more pages,
+    that ends with a finalization certificate. Peers take turns to send a segment each. A peer that
+    is slow, sends invalid data or has no more blocks is dropped from the rotation.
+    """
+
+    stagger_ms = 60_000  # Longer than any segment takes, so only one peer is asked at a time.
+
+    def __init__(self, context: FetchContext, request: ports.FetchChain, now_ms: int) -> None:
+        """Start at the first missing height.
+
+        Args:
+            context: The node's shared state, block pool and peers.
+            request: The first height to fetch and the peers to ask first.
+            now_ms: The current time.
+        """
+        super().__init__(context, request.peers, now_ms)
+        self._first_height = request.first
+        """The height at which the current segment starts."""
+        self._required_height = request.first - BACKLOG_BLOCKS_MAX
+        """The height that must be executed before the next request is sent."""
+        self._segment_started_ms = now_ms
+        self._unproven: list[FetchedBlock] = []
+        """The blocks of the current segment so far, which no certificate covers yet."""
+        self._page_count = 0
+        self._segment_end: tuple[Block, Certificate] | None = None
+        """The last block and the certificate of the segment that the caller is verifying."""
+
+    def next_request(self, now_ms: int) -> PeerRequest | None:
+        """Return a request that is due, unless execution is too far behind."""
+        if not self._outstanding and self._core.progress.height < self._required_height:
+            self.wake_ms = now_ms + BACKLOG_POLL_MS
+            self.is_done = now_ms > self._segment_started_ms + BACKLOG_WAIT_MS_MAX
+            return None
+        if not self._unproven:
+            self._segment_started_ms = now_ms
+            self._page_count = 0
+        return super().next_request(now_ms)
+
+    def _make_request(self) -> Request:
+        first = self._first_height + len(self._unproven)
+        return messages.GetChain(request_id=0, first=first, count=CHAIN_BLOCKS_MAX)
+
+    def _process_response(
+        self, peer: PeerId, response: Response, now_ms: int
+    ) -> list[FetchedBlock] | None:
+        # The earlier pages are discarded unless this page continues the segment.
+        segment = self._unproven
+        self._unproven = []
+        if not isinstance(response, messages.ChainResponse) or not response.blocks:
+            return None
+        for data in response.blocks:
+            segment.append(_decode_and_match(self._core.chain_id, data))
+            self._validate_last_link(segment)
+        if response.certificate is None:
+            self._page_count += 1
+            has_time_left = now_ms < self._segment_started_ms + SEGMENT_TIMEOUT_MS
+            if self._page_count < SEGMENT_PAGES_MAX and has_time_left:
+                self._unproven = segment
+                self._peers_to_ask.appendleft(peer)  # The same peer sends the next page.
+            return None
+        # Blocks that were executed in the meantime need no proof. Their certificate might also
+        # belong to an epoch that has ended, and would then fail verification.
+        last = segment[-1]
+        executed_height = self._core.progress.height
+        if last.block.header.height > executed_height:
+            self._verify_finalization(response.certificate, last.block_hash)
+        self._segment_end = (last.block, response.certificate)
+        return [fetched for fetched in segment if fetched.block.header.height > executed_height]
+
+    def _validate_last_link(self, segment: Sequence[FetchedBlock]) -> None:
+        """Check that the last block of a segment extends the block before it."""
+        header = segment[-1].block.header
+        expected_height = self._first_height + len(segment) - 1
+        if header.height != expected_height:
+            raise BadResponse(f"expected height {expected_height}, got {header.height}")
+        if len(segment) > 1:
+            parent = segment[-2]
+            if parent.block.next_validators:
+                raise BadResponse(f"block {header.height} is beyond the end of the epoch")
+            if header.parent_hash != parent.block_hash:
+                raise BadResponse(f"block {header.height} does not extend the previous block")
+
+    def _verify_finalization(self, certificate: Certificate, digest: Digest) -> None:
+        if certificate.kind is not VoteKind.FINALIZE or certificate.value.block_hash != digest:
+            raise BadResponse("the certificate is not a finalization of the last block")
+        core = self._core
+        epoch = core.epochs.current
+        try:
+            verify_certificate(
+                certificate, core.chain_id, epoch.validators, epoch.number, core.verify
+            )
+        except ConsensusError as error:
+            raise BadResponse(str(error)) from error
+
+    def accept(self, peer: PeerId, blocks: Sequence[PoolBlock], now_ms: int) -> None:
+        """Deliver a verified segment, and continue with the next one unless the pool is full.
+
+        Args:
+            peer: The peer that sent the segment.
+            blocks: The blocks from :meth:`on_response`, with their transactions verified.
+            now_ms: The current time.
+        """
+        assert self._segment_end is not None
+        last_block, certificate = self._segment_end
+        self._outstanding.discard(peer)
+        self.is_done = not self._deliver(blocks)
+        if self.is_done:
+            return
+        self._first_height = Height(last_block.header.height + 1)
+        if last_block.next_validators:
+            # The next segment is verified with the new set, which execution of this block installs.
+            self._required_height = last_block.header.height
+        else:
+            self._required_height = self._first_height - BACKLOG_BLOCKS_MAX
+        self._rounds_left = 0  # Consensus starts a new fetch if blocks are still missing.
+        was_fast = now_ms < self._segment_started_ms + SLOW_SEGMENT_MS
+        if was_fast or not self._peers_to_ask:
+            self._peers_to_ask.append(peer)
+        self.wake_ms = now_ms
+        self._segment_started_ms = now_ms
+        self._core.post(ports.Received(peer, CertificateMessage((certificate,))))
+
+
+def _decode_and_match(chain_id: Digest, data: bytes) -> FetchedBlock:
+    """Decode a block, and check that its body matches the hashes in its header.
+
+    Raises:
+        BadResponse: The parent certificate or the transactions do not match the header.
+        LedgerError: The block is malformed, or its next validators do not match the header.
+    """
+    block = _decode_block(data)
+    header = block.header
+    validate_next_validators(header, block.next_validators)
+    certificate_hash = ZERO_DIGEST
+    if block.parent_certificate:
+        certificate_hash = Digest(sha256(block.parent_certificate).digest())
+        _decode_certificate(block.parent_certificate)
+    if certificate_hash != header.parent_certificate_hash:
+        raise BadResponse("the parent certificate does not match the header")
+    if len(block.transactions) != header.transaction_count:
+        raise BadResponse("the number of transactions does not match the header")
+    wire_hashes = [wire_hash(wire) for wire in block.transactions]
+    if transactions_root(wire_hashes) != header.transactions_root:
+        raise BadResponse("the transactions do not match the header")
+    return FetchedBlock(block_hash(chain_id, header), block)

@@ -1,0 +1,83 @@
+"""Process-wide performance settings for the scheduler, the allocator and the garbage collector.
+
+None of them affects correctness. A setting that the platform does not support is skipped.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import gc
+import os
+import struct
+import sys
+from typing import Final
+
+from ledger.crypto import IS_NATIVE
+from storage.leveldb import lower_compaction_priority
+
+TIME_SLICE_NS: Final = 10_000_000
+"""Requested scheduler time slice. When nodes share cores, each context switch leaves the CPU cache
+cold. Compared with the usual 1 to 3 ms, this raises the throughput of four nodes on two cores by
+a tenth."""
+SCHED_SETATTR_SYSCALL: Final = {"x86_64": 314, "aarch64": 274}
+"""System call number of ``sched_setattr(2)`` by architecture. Python has no wrapper for it."""
+
+M_TRIM_THRESHOLD: Final = -1
+"""The ``mallopt(3)`` option for the amount of free heap that is returned to the system."""
+M_MMAP_THRESHOLD: Final = -3
+"""The ``mallopt(3)`` option for the size from which an allocation gets its own mapping."""
+MMAP_THRESHOLD_BYTES: Final = 2 * 1024 * 1024
+"""A size above a full block of payments, and below the nonce table of a busy minute."""
+
+THREAD_SWITCH_INTERVAL_S: Final = 0.0005
+"""Python's thread switch interval when signatures are verified one by one. The default is 5 ms."""
+
+GC_THRESHOLD: Final = 100_000
+"""Net number of new container objects that triggers a garbage collection. A pending transaction has
+three containers and no reference cycle, so a full mempool should not trigger one."""
+
+
+def tune_process() -> None:
+    """Apply the settings that must be in place before any thread starts or the database opens."""
+    lower_compaction_priority()
+    _request_long_time_slices()
+    _fix_mmap_threshold()
+    if not IS_NATIVE:
+        # Without the native verifier, each verification holds the GIL. The shorter interval returns
+        # the GIL to the event loop after about ten signatures instead of a hundred.
+        sys.setswitchinterval(THREAD_SWITCH_INTERVAL_S)
+
+
+def tune_garbage_collector() -> None:
+    """Exempt all existing objects from collection, and collect less often. Call after start-up."""
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(GC_THRESHOLD)
+
+
+def _request_long_time_slices() -> None:
+    """Request longer time slices for this thread and its future threads, at the same CPU share.
+
+    Linux honours the request since version 6.12. A failure is harmless and is ignored.
+    """
+    if sys.platform != "linux":
+        return
+    syscall_number = SCHED_SETATTR_SYSCALL.get(os.uname().machine)
+    if syscall_number is None or os.sched_getscheduler(0) != os.SCHED_OTHER:
+        return
+    sched_attr = struct.Struct("II8xi4xQ16x")  # The fields are size, policy, nice and runtime.
+    attributes = sched_attr.pack(sched_attr.size, os.SCHED_OTHER, os.nice(0), TIME_SLICE_NS)
+    ctypes.CDLL(None).syscall(syscall_number, 0, attributes, 0)
+
+
+def _fix_mmap_threshold() -> None:
+    """Make glibc return large allocations to the system when they are freed.
+
+    By default, glibc raises its mmap threshold to the largest block freed so far. Nonce tables then
+    come from the heap, where small allocations fragment the gaps that they leave, so the heap grows
+    with every new table.
+    """
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    if mallopt is not None:
+        mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES)
+        mallopt(M_TRIM_THRESHOLD, 2 * MMAP_THRESHOLD_BYTES)  # glibc uses the same ratio itself.

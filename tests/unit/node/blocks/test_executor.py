@@ -1,0 +1,110 @@
+"""Execution of final blocks: in slices, and durable before anyone hears of it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from unittest.mock import patch
+
+import pytest
+
+from consensus.messages import Certificate
+from ledger.errors import InvariantViolation
+from ledger.execution import BlockOutcome, execute_genesis
+from ledger.instruments.assets import Transfer
+from ledger.values import ZERO_DIGEST
+from node.blocks import executor as executor_module
+from node.blocks.executor import SLICE_TRANSACTIONS, Executor, block_batch
+from node.blocks.pacing import Pacing
+from node.blocks.pool import PoolBlock, assemble
+from node.core.threads import Writer
+from tests.world.chain import Chain, make_header
+from tests.world.genesis import make_genesis
+from tests.world.node import make_core, until
+from tests.world.operations import pay
+
+SLICES = 4
+
+
+class Harness:
+    """An executor on a test chain, which records the blocks that it reports as executed."""
+
+    def __init__(self) -> None:
+        chain = Chain()
+        self.core = make_core(chain)
+        self.writer = Writer(chain.store, self.core.cpu_timers, self.core.metrics)
+        self.pacing = Pacing(self.core, min_block_interval_ms=0)
+        self.executor = Executor(self.core, self.writer, self.pacing, self._on_executed)
+        self._reports: list[tuple[int, int, str]] = []
+
+    def _on_executed(self, block: PoolBlock, outcome: BlockOutcome, _: Certificate | None) -> None:
+        stored_height = self.core.chain.head().height
+        self._reports.append((block.header.height, stored_height, outcome.receipts[0].code))
+
+    async def execute(self, count: int) -> list[tuple[int, int, str]]:
+        """Execute blocks. Return each one's height, the stored height then, and its first code."""
+        source = Chain()
+        for _ in range(count):
+            wires = [
+                source.wire("alice", pay("bob", 1)) for _ in range(SLICES * SLICE_TRANSACTIONS)
+            ]
+            step = source.add(source.next_block(wires))
+            self.executor.enqueue(PoolBlock(step.digest, step.block, source.decoded(wires)), None)
+        running = asyncio.create_task(self.executor.run())
+        await until(lambda: len(self._reports) == count)
+        running.cancel()
+        return self._reports
+
+
+@pytest.fixture
+def harness() -> Iterator[Harness]:
+    harness = Harness()
+    yield harness
+    harness.writer.close()
+
+
+async def test_blocks_are_on_disk_when_they_are_told_in_their_order(harness: Harness) -> None:
+    assert await harness.execute(2) == [(1, 1, "ok"), (2, 2, "ok")]
+    assert not harness.executor.queue
+    assert all(harness.core.cpu_timers.seconds[stage] > 0 for stage in ("execute", "tree", "write"))
+
+
+async def test_the_pace_follows_the_time_of_each_block(harness: Harness) -> None:
+    with patch.object(harness.pacing, "record_execution_time") as told:
+        await harness.execute(2)
+    first_s, second_s = (call.args[0] for call in told.call_args_list)
+    assert first_s + second_s > harness.core.cpu_timers.seconds["tree"]
+
+
+async def test_others_get_a_turn_between_the_slices_of_a_block(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A vote must not wait until a full block is executed."""
+    monkeypatch.setattr(executor_module, "SLICE_SECONDS", 0.0)
+    seen = set()
+    with patch.object(Transfer, "apply", autospec=True, side_effect=Transfer.apply) as applied:
+        executing = asyncio.create_task(harness.execute(1))
+        while not executing.done():
+            seen.add(applied.call_count)
+            await asyncio.sleep(0)
+    assert await executing == [(1, 1, "ok")]
+    assert len(seen) > SLICES
+
+
+async def test_a_defect_of_a_rule_is_told_once_per_block(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """All nodes record the failure and go on: only the log says that the program is wrong."""
+    monkeypatch.setattr(Transfer, "apply", lambda *_: 1 // 0)
+    assert await harness.execute(1) == [(1, 1, "execution_error")]
+    (told,) = [record for record in caplog.records if record.levelname == "ERROR"]
+    assert told.message == "rule_defect"
+    assert "ZeroDivisionError" in caplog.text
+
+
+def test_a_boundary_block_is_kept_with_its_own_finalization_only(harness: Harness) -> None:
+    """Whoever is behind is shown it for ever."""
+    members = make_genesis().validators
+    block = assemble(ZERO_DIGEST, make_header(1), None, [], members)
+    with pytest.raises(InvariantViolation, match="closing_kept"):
+        block_batch(harness.core, block, execute_genesis(make_genesis()), None)

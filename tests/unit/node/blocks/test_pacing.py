@@ -1,0 +1,145 @@
+"""Blocks are as large as can be agreed on quickly, and grow while there is no time to spare."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+from prometheus_client import generate_latest
+
+from consensus.ports import Broadcast, Effect, Finalize, RequestVerification, Timing
+from ledger.genesis import DEFAULT_PARAMETERS
+from ledger.values import ZERO_DIGEST, View
+from node.blocks import pacing
+from node.blocks.pacing import (
+    EXECUTIONS_KEPT,
+    FAST_BLOCK_S,
+    SLOW_BLOCK_S,
+    TRANSACTIONS_INITIAL,
+    TRANSACTIONS_MIN,
+    Pacing,
+)
+from tests.world.chain import Chain, make_header
+from tests.world.engine import Net
+from tests.world.genesis import make_genesis
+from tests.world.node import make_core
+
+SLOW = SLOW_BLOCK_S + 0.1
+FAST = FAST_BLOCK_S / 2
+INTERVAL_MS = 50
+
+
+class Leader:
+    """A leader's pacing with the clock in the test's hand."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, network_limit: int = 4096) -> None:
+        """Lead a network that allows so many transactions in a block."""
+        self.now_s, self.view = 100.0, 1
+        monkeypatch.setattr(pacing, "time", SimpleNamespace(monotonic=lambda: self.now_s))
+        limits = msgspec.structs.replace(DEFAULT_PARAMETERS, block_transactions_max=network_limit)
+        self.core = make_core(Chain(make_genesis(parameters=limits)))
+        self.pacing = Pacing(self.core, INTERVAL_MS)
+        self.validator_count = 4
+        self.admission_idle_s = 0.0
+
+    def delay_s(self) -> float:
+        return self.pacing.delay_s(self.validator_count, self.admission_idle_s)
+
+    def block(self, seconds: float, transactions: int) -> int:
+        """Let a block take so long; return how large the next may be."""
+        header = make_header(self.view)
+        header = msgspec.structs.replace(header, transaction_count=transactions)
+        started: list[Effect] = [RequestVerification(ZERO_DIGEST, header, b"", None)]
+        self.pacing.on_effects(started, View(self.view))
+        self.now_s += seconds
+        self.view += 1
+        self.pacing.on_effects([], View(self.view))
+        return self.pacing.transactions_max
+
+    def batching_delay_s(self, execution_s: float) -> float:
+        """Let some blocks take so long to execute; return how long the next one grows."""
+        for _ in range(EXECUTIONS_KEPT):
+            self.pacing.record_execution_time(execution_s)
+        self.block(0.0, 1)
+        began_s = self.now_s
+        while (wait_s := round(self.delay_s(), 3)) > 0:
+            self.now_s += wait_s
+        return round(self.now_s - began_s, 3)
+
+
+@pytest.fixture
+def leader(monkeypatch: pytest.MonkeyPatch) -> Leader:
+    return Leader(monkeypatch)
+
+
+def test_slow_blocks_make_blocks_smaller_down_to_a_floor(leader: Leader) -> None:
+    assert leader.block(SLOW, 1) == TRANSACTIONS_INITIAL // 2
+    assert [leader.block(SLOW, 0) for _ in range(20)][-1] == TRANSACTIONS_MIN
+
+
+def test_quick_full_blocks_let_them_grow_to_the_limit(leader: Leader) -> None:
+    sizes = [leader.pacing.transactions_max]
+    while sizes[-1] < 4096:
+        sizes.append(leader.block(FAST, sizes[-1]))
+        assert sizes[-1] > sizes[-2]
+    assert leader.block(FAST, 4096) == 4096
+
+
+def test_quick_small_blocks_say_nothing_about_large_ones(leader: Leader) -> None:
+    """A burst after hours of little traffic must not begin with blocks that nobody has tried."""
+    for _ in range(1000):
+        leader.block(FAST, TRANSACTIONS_INITIAL // 2)
+    assert leader.pacing.transactions_max == TRANSACTIONS_INITIAL
+
+
+def test_between_quick_and_slow_nothing_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert Leader(monkeypatch, 1000).block((FAST_BLOCK_S + SLOW_BLOCK_S) / 2, 1000) == 1000
+
+
+def test_a_network_with_tiny_blocks_keeps_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert Leader(monkeypatch, 10).block(10.0, 10) == 10
+
+
+def test_a_block_grows_for_the_rest_of_the_interval(leader: Leader) -> None:
+    assert leader.delay_s() < 0, "no block was proposed yet"
+    leader.block(0.01, 1)
+    assert leader.delay_s() == pytest.approx(INTERVAL_MS / 1000 - 0.01)
+    leader.now_s += 0.05
+    assert leader.delay_s() < 0
+
+
+def test_blocks_grow_while_they_are_slow_to_execute_and_no_longer(leader: Leader) -> None:
+    assert [leader.batching_delay_s(each) for each in (0.01, 0.06, 0.1, 0.01)] == [
+        0.05,
+        0.12,
+        0.2,
+        0.05,
+    ]
+
+
+def test_a_block_is_proposed_while_the_others_still_wait(leader: Leader) -> None:
+    assert leader.batching_delay_s(60.0) < Timing().lead_ms / 1000
+
+
+def test_a_lone_validator_lets_nothing_grow(leader: Leader) -> None:
+    leader.validator_count = 1
+    assert leader.batching_delay_s(0.1) == INTERVAL_MS / 1000
+
+
+def test_a_block_does_not_wait_for_transactions_that_have_stopped_coming(leader: Leader) -> None:
+    leader.admission_idle_s = 0.06
+    assert leader.batching_delay_s(0.1) == INTERVAL_MS / 1000
+
+
+def test_an_own_proposal_starts_the_clock_of_its_view(leader: Leader) -> None:
+    net = Net()
+    leader.pacing.on_effects([], View(2))
+    leader.now_s += 3600  # an idle view is open for long
+    leader.pacing.on_effects([Broadcast(net.proposal(net.block(2)))], View(2))
+    leader.now_s += 0.25
+    leader.pacing.on_effects([], View(3))
+    leader.pacing.on_effects([Finalize((ZERO_DIGEST,), net.finalization(net.block(2)))], View(3))
+    page = generate_latest(leader.core.metrics.registry)
+    for stage in (b"notarization", b"finalization"):
+        assert b'mbi_consensus_stage_seconds_sum{stage="%s"} 0.25' % stage in page

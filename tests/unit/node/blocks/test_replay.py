@@ -1,0 +1,118 @@
+"""A sender's nonce appears at most once in a chain of blocks, executed or not (rule V6)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.ports import RequestProposal, RequestVerification, Verdict
+from ledger.block import Header, block_hash
+from ledger.transaction import DecodedTransaction
+from ledger.values import Digest, TimeMs, View
+from node.blocks.builder import BlockBuilder
+from node.blocks.pacing import Pacing
+from node.blocks.pool import BlockPool
+from node.blocks.validation import BlockValidator
+from tests.world.chain import Chain, make_header
+from tests.world.genesis import GENESIS_TIME_MS
+from tests.world.node import make_core
+from tests.world.operations import pay
+
+NONCE = 77
+
+
+class Validator:
+    """A node that has executed only the genesis block and validates blocks above it."""
+
+    def __init__(self) -> None:
+        self.chain = Chain()
+        self.core = make_core(self.chain)
+        self.core.now_ms = lambda: TimeMs(GENESIS_TIME_MS + 10_000)
+        pool = BlockPool(must_retain=lambda *_: True)
+        self.builder = BlockBuilder(self.core, pool, Pacing(self.core, 0))
+        self._block_validator = BlockValidator(self.core, pool, self._fetch_transactions)
+        self._body: Sequence[DecodedTransaction] = ()
+
+    async def _fetch_transactions(self, *_: object) -> dict[Digest, DecodedTransaction]:
+        """Act as the fetcher, and deliver the transactions of the block being validated."""
+        return {transaction.wire_hash: transaction for transaction in self._body}
+
+    def payment(self, amount: int, sender: str = "alice") -> DecodedTransaction:
+        return self.chain.transaction(sender, pay("carol", amount), nonce=NONCE)
+
+    async def validate(self, parent: Header, *body: DecodedTransaction) -> tuple[Verdict, Header]:
+        """Validate a child of ``parent`` with these transactions; return the verdict and header."""
+        genesis = self.chain.steps[0].outcome
+        header = replace(
+            make_header(parent.height + 1, body),
+            parent_hash=block_hash(self.chain.chain_id, parent),
+            executed_height=genesis.height,
+            state_root=genesis.state_root,
+            history_root=genesis.history_root,
+        )
+        self._body = body
+        payload = b"".join(transaction.wire_hash for transaction in body)
+        digest = block_hash(self.chain.chain_id, header)
+        verdict = await self._block_validator.validate(
+            RequestVerification(digest, header, payload, None)
+        )
+        return verdict, header
+
+    async def extend(self, parent: Header, *body: DecodedTransaction) -> Header:
+        verdict, header = await self.validate(parent, *body)
+        assert verdict is Verdict.VALID
+        return header
+
+    async def tip_above(self, transaction: DecodedTransaction, empty_blocks: int) -> Header:
+        """Add an unexecuted block with the transaction, then empty blocks; return the last."""
+        tip = await self.extend(self.chain.base, transaction)
+        for _ in range(empty_blocks):
+            tip = await self.extend(tip)
+        return tip
+
+
+@pytest.mark.parametrize("empty_blocks", [0, 1, 3])
+@pytest.mark.parametrize("amount", [1, 2], ids=["same transaction", "same nonce"])
+async def test_a_block_that_reuses_the_nonce_of_an_unexecuted_ancestor_is_invalid(
+    empty_blocks: int, amount: int
+) -> None:
+    validator = Validator()
+    tip = await validator.tip_above(validator.payment(1), empty_blocks)
+    verdict, _ = await validator.validate(tip, validator.payment(amount))
+    assert verdict is Verdict.INVALID
+    await validator.extend(tip, validator.payment(amount, sender="bob"))
+
+
+async def test_a_block_that_reuses_the_nonce_of_an_executed_block_is_invalid() -> None:
+    validator = Validator()
+    validator.core.used_nonces.add_block(TimeMs(GENESIS_TIME_MS), [validator.payment(1)])
+    verdict, _ = await validator.validate(validator.chain.base, validator.payment(1))
+    assert verdict is Verdict.INVALID
+
+
+async def test_a_block_that_uses_a_nonce_twice_is_invalid() -> None:
+    validator = Validator()
+    body = [validator.payment(1), validator.payment(2)]
+    verdict, _ = await validator.validate(validator.chain.base, *body)
+    assert verdict is Verdict.INVALID
+
+
+async def test_a_block_may_use_the_nonce_of_a_block_on_another_branch() -> None:
+    validator = Validator()
+    await validator.extend(validator.chain.base, validator.payment(1))
+    await validator.extend(validator.chain.base, validator.payment(2))
+
+
+@pytest.mark.parametrize("empty_blocks", [0, 1, 3])
+async def test_a_leader_leaves_out_a_transaction_whose_nonce_an_unexecuted_ancestor_used(
+    empty_blocks: int,
+) -> None:
+    validator = Validator()
+    tip = await validator.tip_above(validator.payment(1), empty_blocks)
+    fresh = validator.payment(2, sender="bob")
+    for transaction in (validator.payment(2), fresh):
+        validator.core.mempool.add(transaction, "bank", TimeMs(GENESIS_TIME_MS))
+    built = validator.builder.build(RequestProposal(View(9), tip, None, 0, True))
+    assert built.payload == fresh.wire_hash

@@ -1,0 +1,107 @@
+"""What a node knows of validators: which set votes and follows, and what each one did."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.rules import leader_order
+from ledger.errors import BodyMismatch, LedgerError, NonCanonicalEncoding
+from ledger.instruments.governance import SetParameters
+from ledger.values import Epoch, Height, encode
+from node.core.epochs import Epochs, Participation, decode_validators, validate_next_validators
+from tests.world.chain import Chain, make_header
+from tests.world.genesis import make_network, validator
+from tests.world.node import make_core
+
+MEMBERS = Chain(make_network()).members
+
+
+def sizes(epochs: Epochs) -> list[int]:
+    """Return how large a set blocks must bring that certify the heights 0 to 4."""
+    epochs.reload()
+    return [len(epochs.next_set(Height(height)) or ()) for height in range(5)]
+
+
+def test_a_set_counts_from_the_height_that_scheduled_it_until_its_boundary() -> None:
+    """V5: what a block certifies as executed decides; what came later waits for the next one."""
+    chain = Chain(make_network())
+    epochs, joining = make_core(chain).epochs, validator("gov-8")
+    assert (epochs.current.base, epochs.closing_certificates(), sizes(epochs)) == (
+        chain.base,
+        (),
+        [0] * 5,
+    )
+    chain.enact(SetParameters(chain.state.parameters))  # the same set again is a boundary too
+    chain.block()
+    chain.request(joining)
+    assert sizes(epochs) == [0, 5, 5, 6, 6]
+    assert epochs.current_and_scheduled_members() == {
+        one.node_key: one.name for one in (*MEMBERS, joining)
+    }
+    chain.blocks(1)
+    assert sizes(epochs) == [0, 0, 0, 6, 6]
+    assert (epochs.current.number, epochs.current.base_hash) == (1, chain.steps[4].digest)
+
+
+def test_a_closed_epoch_keeps_its_set_and_its_closing_finalization() -> None:
+    chain = Chain(make_network()).run()
+    epochs, ends = make_core(chain).epochs, [s for s in chain.steps if s.block.next_validators]
+    assert list(epochs.closing_certificates()) == [step.certificate for step in ends]
+    sets = [MEMBERS.members, *(step.block.next_validators for step in ends)]
+    assert [tuple(epochs.validators_of(Epoch(epoch)) or ()) for epoch in range(4)] == sets
+    assert epochs.validators_of(Epoch(4)) is None
+
+
+# --- The body of a boundary block -----------------------------------------------------------------
+
+
+def test_a_body_holds_the_set_that_the_header_names() -> None:
+    members = MEMBERS.members
+    header = replace(make_header(1), next_validator_set_hash=MEMBERS.hash)
+    validate_next_validators(header, members)
+    for wrong in ((), members[:-1], members[::-1], members[:1] * 2):
+        with pytest.raises(LedgerError):
+            validate_next_validators(header, wrong)
+    with pytest.raises(BodyMismatch):
+        validate_next_validators(make_header(1), members)
+
+
+def test_members_are_decoded_strictly() -> None:
+    """One encoding only."""
+    members = MEMBERS.members
+    payload = encode(members)
+    assert decode_validators(payload) == members
+    for wrong in (payload + b"\0", payload[:-1], b"", b"\xc0"):
+        with pytest.raises(LedgerError):
+            decode_validators(wrong)
+    with pytest.raises(NonCanonicalEncoding):
+        decode_validators(b"\xdc\x00" + bytes([len(members)]) + payload[1:])
+
+
+# --- What validators did --------------------------------------------------------------------------
+
+
+def test_what_validators_did_is_counted_by_name_whatever_their_index_becomes() -> None:
+    chain = Chain(make_network())
+    epochs = make_core(chain).epochs
+    seen, proposed, signed = (
+        Participation(chain.chain_id, chain.base, epochs),
+        Counter[str](),
+        Counter[str](),
+    )
+    for _, block, _, certificate in Chain(make_network()).run().steps[1:]:
+        proposed[chain.members[block.header.proposer].name] += 1
+        signed.update(member.name for member in chain.members)
+        chain.add(block)
+        epochs.reload()
+        seen.on_executed(block.header, certificate)
+    assert (seen.proposed, seen.signed, seen.missed.total()) == (proposed, signed, 0)
+    # Views restart at 1 in another epoch: the leaders of 1 and 2 let theirs pass.
+    seen.on_executed(chain.add_boundary(chain.members.members), None)
+    epochs.reload()
+    seen.on_executed(replace(chain.next_block().header, view=3), None)
+    order = leader_order(chain.chain_id, chain.epoch, chain.members)
+    assert seen.missed == {chain.members[index].name: 1 for index in order[1:3]}

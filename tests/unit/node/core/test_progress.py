@@ -1,0 +1,40 @@
+"""Requests can wait for blocks and transactions, and recent throughput is sampled."""
+
+from __future__ import annotations
+
+import asyncio
+
+from ledger.values import Digest, Height, TimeMs
+from node.core.progress import SAMPLE_INTERVAL_MS, SAMPLES_MAX, Progress
+from tests.unit.waiting import NEVER_S
+from tests.world.chain import Chain
+from tests.world.node import DEADLINE_S
+
+NOW = TimeMs(1_700_000_000_000)
+
+
+async def test_who_waits_hears_of_blocks_and_of_what_can_never_be_in_one() -> None:
+    progress = Progress(Chain().chain)
+    waiting = [
+        asyncio.create_task(progress.wait_above(Height(0))),
+        asyncio.create_task(progress.wait_transaction(Digest(b"a"), NEVER_S)),
+        asyncio.create_task(progress.wait_transaction(Digest(b"a"), 0.0)),
+    ]
+    await waiting[2]
+    assert progress.awaited_transactions == 1
+    progress.wake_waiters([Digest(b"a")])
+    progress.on_executed(Height(1), [], NOW, [])
+    async with asyncio.timeout(DEADLINE_S):
+        await asyncio.gather(*waiting)
+    assert (progress.height, progress.awaited_transactions) == (1, 0)
+
+
+def test_steps_without_a_block_are_there_too() -> None:
+    progress = Progress(Chain().chain)
+    for height, later_ms in enumerate([0, 1, 2 * SAMPLE_INTERVAL_MS], 1):
+        progress.on_executed(Height(height), [], TimeMs(NOW + later_ms), [0.5, 1.0])
+    found = [
+        (step.blocks, step.latency_sum_s, step.latency_count) for step in progress.samples(NOW)
+    ]
+    assert found == [(2, 3.0, 4), (0, 0.0, 0), (1, 1.5, 2)]
+    assert len(progress.samples(TimeMs(NOW + 10**9))) == SAMPLES_MAX

@@ -1,0 +1,33 @@
+"""The metrics page follows the naming rules and reports the margin of the quorum."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from ledger.validators import members_of
+from node.http.collector import spare_validators
+from tests.world.engine import validators
+from tests.world.node import metrics_page
+
+
+@pytest.mark.parametrize("sizes", [(1, 0), (2, 2), (5, 2), (3, 4)])
+def test_spare_is_how_many_may_fail_whoever_they_are(sizes: tuple[int, int]) -> None:
+    """Negative without a quorum; with one, it is one more than after the worst loss."""
+    members = validators(*sizes)
+    for mask in range(1 << len(members)):
+        up = set(members_of(mask))
+        spare = spare_validators(members, up)
+        assert (spare >= 0) == members.has_quorum(mask)
+        if spare >= 0:
+            assert spare == 1 + min(spare_validators(members, up - {lost}) for lost in up)
+
+
+def test_every_metric_has_the_prefix_and_a_family() -> None:
+    families = list(text_string_to_metric_families(metrics_page()))
+    assert len(families) > 30
+    pattern = re.compile(r"mbi_(chain|consensus|mempool|p2p|http|node|process)_[a-z_]+")
+    assert [family.name for family in families if not pattern.fullmatch(family.name)] == []
+    assert all(family.documentation for family in families)

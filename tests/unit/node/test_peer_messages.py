@@ -1,0 +1,143 @@
+"""What peers are told, who takes what they send, and who may connect."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest.mock import Mock, call, create_autospec, patch
+
+import pytest
+from msgspec.structs import replace
+from prometheus_client import generate_latest
+
+from consensus.messages import Proposal
+from consensus.ports import PeerConnected, PeerDisconnected, PeerId, Received
+from ledger.block import transactions_root
+from ledger.validators import NULL_VALUE, Vote, VoteKind
+from ledger.values import Digest, Epoch, Signature, TimeMs, View
+from node import node as node_module
+from node.config import NodeConfig, P2pConfig, PeerEntry
+from node.gossip import RESEND_AFTER_MS, RESEND_TRANSACTIONS
+from node.node import Node
+from p2p.messages import EvidenceMessage, GetBlock, Priority, TransactionBatch
+from p2p.network import Network
+from storage.chain import Evidence
+from tests.world.chain import Chain
+from tests.world.engine import genesis
+from tests.world.genesis import GENESIS_TIME_MS, make_network
+from tests.world.node import make_observer
+from tests.world.operations import pay
+
+MEMBERS = Chain(make_network()).members
+VALIDATOR = PeerId(MEMBERS[1].node_key)
+OBSERVER = PeerId(b"o" * 32)
+OTHER = PeerId(b"x" * 32)
+CHAIN_ID = Digest(b"c" * 32)
+VOTE = Vote(VoteKind.NULLIFY, Epoch(0), View(1), NULL_VALUE, 1, Signature(bytes(64)))
+EVIDENCE = EvidenceMessage(*Chain(make_network()).double_vote())
+
+
+@pytest.fixture
+def network(monkeypatch: pytest.MonkeyPatch) -> Any:
+    """Return the mock that replaces the network of the node."""
+    network_class = create_autospec(Network)
+    monkeypatch.setattr(node_module, "Network", network_class)
+    network_class.return_value.connected.return_value = [VALIDATOR, OBSERVER]
+    return network_class.return_value
+
+
+@pytest.fixture
+def node(network: Mock) -> Node:
+    """Return a node that is not running, with one configured peer and a mock network."""
+    far = PeerEntry("far", OTHER.hex(), "198.51.100.7:26100")
+    return make_observer(Chain(make_network()), NodeConfig(p2p=P2pConfig(peers=(far,))))
+
+
+def add_pending(node: Node, count: int, received_ms: int = GENESIS_TIME_MS) -> list[bytes]:
+    """Let transactions wait in the mempool; return their bytes."""
+    chain, operation = Chain(), pay("bob", 1)
+    transactions = [chain.transaction("alice", operation) for _ in range(count)]
+    for transaction in transactions:
+        node.mempool.add(transaction, "bank", TimeMs(received_ms))
+    return [transaction.wire for transaction in transactions]
+
+
+def test_a_transaction_crosses_each_link_once(node: Node, network: Mock) -> None:
+    """A validator has told every other one itself; passing on once more would be a storm."""
+    node.gossip.publish([b"own"], None)
+    node.gossip.publish([b"an observer's"], OBSERVER)
+    node.gossip.publish([b"a validator's"], VALIDATOR)
+    assert network.gossip.mock_calls == [
+        call([b"own"]),
+        call([b"an observer's"], exclude=(OBSERVER,)),
+    ]
+
+
+def test_a_part_of_what_waits_long_is_told_again(node: Node, network: Mock) -> None:
+    """A connection may have been down when it was told first."""
+    old = add_pending(node, RESEND_TRANSACTIONS + 5)
+    node.gossip.resend_overdue(TimeMs(GENESIS_TIME_MS + RESEND_AFTER_MS - 1))
+    network.gossip.assert_not_called()
+    node.gossip.resend_overdue(TimeMs(GENESIS_TIME_MS + RESEND_AFTER_MS))
+    network.gossip.assert_called_once_with(old[:RESEND_TRANSACTIONS])
+
+
+def test_a_clock_that_went_back_does_not_silence_a_node(node: Node, network: Mock) -> None:
+    """Who alone has a transaction would keep it to itself for as long as the clock was set back."""
+    only = add_pending(node, 1)
+    node.gossip.resend_overdue(TimeMs(GENESIS_TIME_MS - 3_600_000))
+    network.gossip.assert_called_once_with(only)
+
+
+def test_a_peer_that_comes_hears_what_is_pending_and_proven(node: Node, network: Mock) -> None:
+    wires = add_pending(node, 2)
+    node.evidence.add(Evidence(EVIDENCE.first, EVIDENCE.second))
+    node.on_connected(OBSERVER)
+    network.gossip.assert_called_once_with(wires, exclude=[VALIDATOR])
+    network.send.assert_called_once_with(OBSERVER, EVIDENCE, priority=Priority.CONSENSUS)
+    with patch.object(node.sync_server, "on_disconnected") as on_disconnected:
+        node.on_disconnected(OBSERVER)
+    on_disconnected.assert_called_once_with(OBSERVER)
+    assert list(node.driver.inbox) == [PeerConnected(OBSERVER), PeerDisconnected(OBSERVER)]
+
+
+def test_each_message_has_its_taker(node: Node) -> None:
+    with patch.object(node.admission, "on_gossip") as on_gossip:
+        node.on_message(OBSERVER, TransactionBatch((b"w" * 100,)))
+    on_gossip.assert_called_once_with(OBSERVER, (b"w" * 100,))
+    with patch.object(node.sync_server, "on_request") as on_request:
+        node.on_message(OBSERVER, GetBlock(7, CHAIN_ID))
+    on_request.assert_called_once_with(OBSERVER, GetBlock(7, CHAIN_ID))
+    with patch.object(node.evidence, "on_message") as on_evidence:
+        node.on_message(OBSERVER, EVIDENCE)
+    on_evidence.assert_called_once_with(OBSERVER, EVIDENCE)
+    node.on_message(VALIDATOR, VOTE)
+    assert list(node.driver.inbox) == [Received(VALIDATOR, VOTE)]
+    assert b'mbi_consensus_votes_total{kind="nullify"} 1.0' in generate_latest(
+        node.metrics.registry
+    )
+
+
+def test_a_proposal_with_another_payload_costs_its_sender(node: Node, network: Mock) -> None:
+    """The leader signs the header only, so whoever passes it on could change the list."""
+    header = replace(genesis(MEMBERS), transactions_root=transactions_root([]))
+    right = Proposal(header.epoch, header.view, NULL_VALUE, header, b"", None, (), None, VOTE)
+    node.on_message(OBSERVER, replace(right, payload=bytes(32)))
+    assert network.penalize.call_args.args[:2] == (OBSERVER, "payload_mismatch")
+    assert not node.driver.inbox
+    node.on_message(OBSERVER, right)
+    assert list(node.driver.inbox) == [Received(OBSERVER, right)]
+
+
+def test_members_of_coming_sets_may_connect_and_the_configured_stay(
+    node: Node, network: Mock
+) -> None:
+    def listed_names() -> list[str]:
+        return [peer.name for peer in network.update_peers.call_args.args[0]]
+
+    assert listed_names() == ["far", *(member.name for member in MEMBERS)]
+    members = {OTHER: "far by the chain", MEMBERS[0].node_key: "gov-9"}
+    with patch.object(node.epochs, "current_and_scheduled_members", return_value=members):
+        node.peers.update_peer_list()
+        assert listed_names() == ["far", "gov-9"]
+        node.peers.configure([PeerEntry("near", OBSERVER.hex(), "198.51.100.8:1")])
+        assert listed_names() == ["near", "far by the chain", "gov-9"]
