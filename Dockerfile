@@ -1,12 +1,12 @@
-# Image of a node, and of the `mbi` command. The same image serves every role; see docker-compose.yml.
+# One image for validators, observers and the `mbi` command; see docker-compose.yml.
 #
 #   docker build -t mbi-node:0.1.0 .
 #
-# BASE may carry a digest (python:3.12-slim-bookworm@sha256:...), which is what production should build from.
+# For production, pin BASE to a digest (python:3.12-slim-bookworm@sha256:...).
 ARG BASE=python:3.12-slim-bookworm
 
-# Signatures in native code cost half. Debian keeps a recent compiler beside its old one; where neither that nor the crates
-# can be had, the image is built all the same and checks signatures one by one.
+# The optional Rust extension halves the cost of signature verification. Debian's cargo-web package provides a recent Rust
+# toolchain. If the toolchain or the crates are unavailable, the build continues and the node verifies signatures one by one.
 FROM ${BASE} AS native
 WORKDIR /src
 COPY native ./
@@ -15,7 +15,7 @@ RUN mkdir /native \
         && apt-get install -y -qq --no-install-recommends ca-certificates cargo-web libc6-dev >/dev/null \
         && cargo build --quiet --release --locked \
         && cp target/release/libmbi_signatures.so /native/mbi_signatures.abi3.so; \
-    } || echo "native/ was not built: signatures will be checked one by one" >&2
+    } || echo "native/ was not built: signatures will be verified one by one" >&2
 
 FROM ${BASE} AS build
 
@@ -24,14 +24,14 @@ ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_PROGRESS_BAR=off
 RUN python3 -m venv /tools
 
 # The dependencies get their own layer, because they change less often than the code. All of them have wheels. The
-# locked setuptools is installed because it builds this project's own wheel below.
+# locked version of setuptools is installed to build this project's own wheel below.
 COPY requirements.lock ./
 RUN sed -n '/^setuptools==/,/[^\\]$/p' requirements.lock > setuptools.lock \
     && /tools/bin/pip install --quiet --require-hashes --requirement setuptools.lock \
     && /tools/bin/pip download --quiet --only-binary :all: --require-hashes \
         --requirement requirements.lock --dest /wheels
 
-# From here on nothing is downloaded, so only what the lock names can get in.
+# The remaining steps download nothing, so only packages from the lock file can be installed.
 COPY pyproject.toml README.md LICENSE ./
 COPY ledger ledger
 COPY consensus consensus
@@ -47,8 +47,8 @@ RUN /tools/bin/pip wheel --quiet --no-index --no-deps --no-build-isolation --whe
 
 FROM ${BASE}
 
-# A new volume takes the owner of the directory that it is mounted on. So there is one for the home of this node,
-# and one for the home of every node of a network that the init service makes (mbi localnet init --containers).
+# A new volume inherits the owner of its mount point. Create the mount points in advance: one for this node's home, and
+# one for each home that the init service can create (mbi localnet init --containers).
 RUN mkdir -p /var/lib/mbi /network \
     && for number in $(seq 1 50); do \
         mkdir -p "/network/nodes/gov-$number" "/network/nodes/com-$number" "/network/nodes/obs-$number"; \
@@ -59,10 +59,10 @@ RUN mkdir -p /var/lib/mbi /network \
 COPY --from=build /opt/mbi /opt/mbi
 COPY --from=native /native /opt/mbi/native
 
-# The root file system may be read-only: nothing but the home is written.
+# The node writes only to its home, so the root file system can be read-only.
 ENV PATH=/opt/mbi/bin:$PATH PYTHONPATH=/opt/mbi/native HOME=/var/lib/mbi PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 WORKDIR /var/lib/mbi
-# Not in the password file, and a number, so that an orchestrator can see that it is not root.
+# The user is numeric so that an orchestrator can verify that it is not root. It has no entry in /etc/passwd.
 USER 10001:10001
 
 ARG BASE
@@ -74,10 +74,10 @@ LABEL org.opencontainers.image.title="mbi-node" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.base.name="${BASE}"
 
-# Channel between nodes, HTTP.
+# The peer-to-peer port and the HTTP port.
 EXPOSE 26100 26101
 
-# Asks the node itself. 200 means synchronised and with a quorum in reach.
+# /readyz returns 200 when the node is synchronized and connected to a quorum.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s --retries=3 \
     CMD ["python", "-c", "import http.client as h; c = h.HTTPConnection('127.0.0.1', 26101, timeout=4); c.request('GET', '/readyz'); raise SystemExit(c.getresponse().status != 200)"]
 

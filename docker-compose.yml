@@ -1,19 +1,24 @@
-# A network of four validators and one observer on this machine, for trying out and for testing.
+# A network of four validators and one observer on this machine, for evaluation and testing.
 #
-#   docker-compose up -d --build      make the keys (once), start, publish http://127.0.0.1:26101
+#   docker-compose up -d --build      create the keys (first run only) and start; the API is at http://127.0.0.1:26101
 #   docker-compose run --rm mbi tx send --from alice --to bob --asset issuer/MYR --amount 100 --wait
 #   docker-compose run --rm bench --rate 500 --duration 60
-#   docker-compose --profile monitoring up -d      Prometheus on port 9090, Grafana on port 3000, of 127.0.0.1
-#   docker-compose --profile monitoring down -v    remove everything, keys and chain included
+#   docker-compose --profile monitoring up -d      add Prometheus (127.0.0.1:9090) and Grafana (127.0.0.1:3000)
+#   docker-compose --profile monitoring down -v    remove everything, including the keys and the chain
 #
-# Read by Compose v1.29 and v2. Variables: MBI_HTTP_PORT, PROMETHEUS_PORT, GRAFANA_PORT (published ports), MBI_IMAGE (name
-# of the image), BASE (base image), PROMETHEUS_IMAGE, GRAFANA_IMAGE, MBI_BUILD_NETWORK (network of the build). For
-# development only: one service makes all keys here, whereas in production each organisation makes its own; see
-# docs/operating.md.
+# This file works with Compose v1.29 and v2, and reads these optional variables:
+#
+#   MBI_HTTP_PORT, PROMETHEUS_PORT, GRAFANA_PORT    published ports
+#   MBI_IMAGE, PROMETHEUS_IMAGE, GRAFANA_IMAGE      image names
+#   BASE                                            base image of the build
+#   MBI_BUILD_NETWORK                               Docker network of the build
+#
+# Use it for development only. Here one service creates all keys, whereas in production each organisation creates its
+# own; see docs/operating.md.
 
 x-hardened: &hardened
   image: ${MBI_IMAGE:-mbi-node:0.1.0}
-  # Built by the init service: a registry must not be asked for a name that anyone could take there.
+  # The init service builds this image. Never pull it, because a third party could publish an image with this name.
   pull_policy: never
   read_only: true
   tmpfs: [/tmp]
@@ -29,22 +34,22 @@ x-hardened: &hardened
 x-node: &node
   <<: *hardened
   restart: unless-stopped
-  # A node stops within five seconds; more means that it hangs.
+  # A node normally stops within five seconds.
   stop_grace_period: 15s
   depends_on:
     init: {condition: service_completed_successfully}
   networks: [nodes]
 
-x-watcher: &watcher
+x-monitoring: &monitoring
   <<: *hardened
   pull_policy: if_not_present
   profiles: [monitoring]
   restart: unless-stopped
-  # Reaches the nodes on the one, and is published through the other.
+  # These services reach the nodes through `nodes` and publish their ports through `edge`.
   networks: [nodes, edge]
 
 services:
-  # Makes genesis, authority, certificates and one home per node, each in a volume of its own. Later runs keep them.
+  # Creates the genesis, the certificate authority, and each node's home in its own volume. Later runs keep them.
   init:
     <<: *hardened
     pull_policy: build
@@ -54,7 +59,7 @@ services:
       args:
         BASE: ${BASE:-python:3.12-slim-bookworm}
     command: [localnet, init, /network, --containers, --validators, "4", --observers, "1"]
-    # Overrides the image's: there is no node in here to ask.
+    # No node runs in this container, so the image's health check does not apply.
     healthcheck: {disable: true}
     network_mode: none
     volumes:
@@ -81,14 +86,14 @@ services:
     <<: *node
     volumes: ["com-2:/var/lib/mbi"]
 
-  # The only node that anything outside can reach.
+  # The observer is the only node that is reachable from the host.
   obs-1:
     <<: *node
     networks: [nodes, edge]
     ports: ["127.0.0.1:${MBI_HTTP_PORT:-26101}:26101"]
     volumes: ["obs-1:/var/lib/mbi"]
 
-  # The command line with the keys of the funded accounts; starts only when it is asked for.
+  # The `mbi` command with the keys of the funded accounts. It runs only through `docker-compose run`.
   mbi:
     <<: *hardened
     profiles: [tools]
@@ -99,7 +104,7 @@ services:
     networks: [nodes]
     volumes: ["network:/network:ro"]
 
-  # The load generator, on all validators in turn. Its reports stay in the volume `bench`.
+  # The load generator, which sends to all validators in turn. It saves its reports in the `bench` volume.
   bench:
     <<: *hardened
     profiles: [bench]
@@ -113,9 +118,9 @@ services:
     volumes: ["network:/network:ro", "bench:/var/lib/mbi"]
 
   prometheus:
-    <<: *watcher
+    <<: *monitoring
     image: ${PROMETHEUS_IMAGE:-prom/prometheus:v2.53.4}
-    # nobody, as in the image
+    # The unprivileged user that the image uses by default.
     user: "65534:65534"
     command:
       - --config.file=/etc/prometheus/prometheus.yml
@@ -127,11 +132,11 @@ services:
       - prometheus:/prometheus
 
   grafana:
-    <<: *watcher
+    <<: *monitoring
     image: ${GRAFANA_IMAGE:-grafana/grafana:11.6.0}
     user: "472:472"
     environment:
-      # Whoever reaches the port may look and nobody can log in, so there is no password to keep.
+      # Access is anonymous and read-only. Login is disabled, so there is no password to manage.
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
       GF_AUTH_BASIC_ENABLED: "false"
@@ -147,7 +152,7 @@ services:
       - grafana:/var/lib/grafana
 
 networks:
-  # Has no way out and no way in.
+  # An internal network has no route to or from the outside.
   nodes: {internal: true}
   edge: {}
 

@@ -1,5 +1,5 @@
-# Prometheus for a network of MBI nodes. Which nodes: targets.json (of the compose network), read again when it changes.
-# An organisation that watches its own nodes only writes a targets.json of its own.
+# Prometheus configuration for MBI nodes. targets.json lists the nodes and is reloaded when it changes. The supplied file
+# describes the Compose network; to monitor other nodes, replace it.
 global:
   scrape_interval: 5s
   scrape_timeout: 4s
@@ -12,7 +12,7 @@ scrape_configs:
   - job_name: mbi
     file_sd_configs:
       - files: [targets.json]
-    # The name of a node in place of its address.
+    # Use the node's name instead of its address as the instance label.
     relabel_configs:
       - source_labels: [node]
         target_label: instance

@@ -1,18 +1,19 @@
-# Alerts of an MBI network. Every node says what it sees, so an organisation that scrapes only its own node hears of the
-# others, too. What to do on each: docs/operating.md, under the name of the alert.
+# Alerts for an MBI network. Each node reports its view of the whole network, so an organisation that scrapes only its own
+# node also learns about problems of other validators. docs/operating.md has a runbook entry for each alert.
 groups:
   - name: mbi
     rules:
-      # Thirty seconds: the check of a node during a restart must not wake anybody.
+      # The 30 s delay keeps an ordinary restart from raising the alert.
       - alert: MbiNodeDown
         expr: up{job="mbi"} == 0
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is not responding"
           runbook: docs/operating.md#mbinodedown
 
-      # The clock decides nothing alone: a network without work makes a block every 30 s (consensus.idle_beat_ms).
+      # An idle network makes a block only every 30 s (consensus.idle_beat_ms). The alert therefore also requires that
+      # a transaction is waiting or that several idle blocks are overdue.
       - alert: MbiNoFinality
         expr: |
           changes(mbi_chain_height[1m]) == 0
@@ -20,27 +21,27 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "nothing became final on {{ $labels.instance }} for a minute"
+          summary: "{{ $labels.instance }} has not finalized a block for a minute"
           runbook: docs/operating.md#mbinofinality
 
-      # The stricter of the two rules, more than 2/3 of all and half of each chamber, has nothing left to lose.
+      # A quorum needs more than 2/3 of all validators and half of each chamber. One of these rules has no margin left.
       - alert: MbiQuorumAtRisk
         expr: mbi_consensus_spare_validators == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "as {{ $labels.instance }} sees it, the network halts when one more validator goes"
+          summary: "{{ $labels.instance }} reports that the network may halt if one more validator fails"
           runbook: docs/operating.md#mbiquorumatrisk
 
-      # Counted since the start of the node. One is proof of a fault, so this never calms down by itself.
+      # A single equivocation proves a fault. The counter covers the node's whole uptime, so the alert does not clear itself.
       - alert: MbiEvidence
         expr: sum without (kind) (mbi_consensus_evidence_total) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} holds proof that a validator signed two votes that exclude each other"
+          summary: "{{ $labels.instance }} has evidence that a validator signed two conflicting votes"
           runbook: docs/operating.md#mbievidence
 
-      # A node stops when its disk is full. Five gigabytes leave time to act; a trend that needs less counts, too.
+      # A node stops when its disk is full. Alert below 5 GB, or if the current trend fills the disk within a day.
       - alert: MbiDiskLow
         expr: |
           mbi_node_disk_free_bytes < 5e9
@@ -48,7 +49,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left, too little for a day"
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of free disk space and may run out soon"
           runbook: docs/operating.md#mbidisklow
 
       - alert: MbiCertificateExpires
@@ -56,5 +57,5 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "the channel certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          summary: "the peer-to-peer TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           runbook: docs/operating.md#mbicertificateexpires

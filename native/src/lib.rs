@@ -1,32 +1,35 @@
-//! Checks Ed25519 signatures in groups, in half the time, under the rule of ZIP 215: there a group and its members,
-//! checked alone, always get the same verdict. Nothing of the rule is written here; see `ledger/crypto.py`.
+//! Batch verification of Ed25519 signatures, which takes about half the time of verifying them one by one.
+//!
+//! The `ed25519-zebra` crate implements the validation rules of ZIP 215, under which batch and single verification
+//! always agree. `ledger/crypto.py` describes the rules and calls this module if it has been built.
 
 use ed25519_zebra::{batch, Signature, VerificationKeyBytes};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 
-/// Public key, message, signature: the interpreter's own bytes, not copied.
+/// A public key, a message and a signature, borrowed from Python without copying.
 type Item = (PyBackedBytes, PyBackedBytes, PyBackedBytes);
 
-/// Tell for each item whether its signature holds. The interpreter runs on meanwhile.
+/// Return for each item whether its signature is valid. The GIL is released during verification.
 #[pyfunction]
 fn verify_many(py: Python<'_>, items: Vec<Item>) -> Vec<bool> {
     py.detach(|| {
-        let read: Vec<Option<batch::Item>> = items.iter().map(read).collect();
-        let mut group = batch::Verifier::new();
-        for item in read.iter().flatten() {
-            group.queue(item.clone());
+        let parsed: Vec<Option<batch::Item>> = items.iter().map(parse).collect();
+        let mut verifier = batch::Verifier::new();
+        for item in parsed.iter().flatten() {
+            verifier.queue(item.clone());
         }
-        // A group of one would cost twice its single check.
-        let all_hold = items.len() > 1 && group.verify(rand::thread_rng()).is_ok();
-        read.into_iter()
-            .map(|item| item.is_some_and(|item| all_hold || item.verify_single().is_ok()))
+        // A batch of one costs twice as much as a single verification. If the batch fails, each
+        // signature is verified separately to find the invalid ones.
+        let all_valid = items.len() > 1 && verifier.verify(rand::thread_rng()).is_ok();
+        parsed.into_iter()
+            .map(|item| item.is_some_and(|item| all_valid || item.verify_single().is_ok()))
             .collect()
     })
 }
 
-/// Return what the group needs of an item, None if the length of key or signature is wrong.
-fn read((key, message, signature): &Item) -> Option<batch::Item> {
+/// Convert an item for the batch verifier. Return `None` if the key or signature has the wrong length.
+fn parse((key, message, signature): &Item) -> Option<batch::Item> {
     let key = VerificationKeyBytes::try_from(&key[..]).ok()?;
     let signature = Signature::try_from(&signature[..]).ok()?;
     Some((key, signature, message).into())

@@ -1,1 +1,1 @@
-"""Networks of real node processes on loopback, observed through HTTP only."""
+"""Tests of networks of real node processes on the loopback interface."""

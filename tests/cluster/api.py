@@ -1,6 +1,7 @@
-"""A plain HTTP client for tests: sends exactly what it is told and keeps no opinion of the answer.
+"""A plain HTTP client for tests that sends requests unchanged and returns any response.
 
-Built on the standard library only, so that what the tests see is what any program would see.
+It uses ``http.client`` instead of the project's own client, so the tests see the API as any other
+program would.
 """
 
 from __future__ import annotations
@@ -15,20 +16,20 @@ from urllib.parse import urlsplit
 import msgpack
 
 MSGPACK: Final = "application/msgpack"
-ANSWER_TIMEOUT_S: Final = 60.0
-PAGE: Final = 100
+RESPONSE_TIMEOUT_S: Final = 60.0
+PAGE_ITEMS: Final = 100
 
-# A connection closed by a stopped node, an answer cut short: both mean that it cannot be reached.
-NO_ANSWER: Final = (OSError, http.client.HTTPException)
+# A closed connection and a truncated response both mean that the node is unreachable.
+TRANSPORT_ERRORS: Final = (OSError, http.client.HTTPException)
 
 
 class NoResponse(OSError):
-    """The node closed the connection, refused it, or did not answer in time."""
+    """The node did not accept the connection, closed it, or did not respond in time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """Status and body of one answer."""
+    """The status, content type and body of an HTTP response."""
 
     status: int
     content_type: str
@@ -36,44 +37,60 @@ class Response:
 
     @property
     def document(self) -> Any:
-        """The body read as JSON."""
+        """The body decoded as JSON."""
         return json.loads(self.body)
 
     @property
     def unpacked(self) -> Any:
-        """The body read as msgpack."""
+        """The body decoded as MessagePack."""
         return msgpack.unpackb(self.body)
 
 
 class Api:
-    """One keep-alive connection to one node; opened when first used and again after a failure."""
+    """A keep-alive connection to one node, opened on first use and reopened after a failure."""
 
     def __init__(
         self,
         url: str,
-        timeout_s: float = ANSWER_TIMEOUT_S,
-        watch: Callable[[bytes], None] | None = None,
+        timeout_s: float = RESPONSE_TIMEOUT_S,
+        on_body: Callable[[bytes], None] | None = None,
     ) -> None:
-        """``watch`` sees every body; the search for leaked keys is one."""
+        """Create a client without connecting.
+
+        Args:
+            url: The node's base URL.
+            timeout_s: Socket timeout in seconds.
+            on_body: Called with every response body, for example to search it for leaked keys.
+        """
         parts = urlsplit(url)
-        self.host, self.port = str(parts.hostname), int(parts.port or 80)
+        self.host = str(parts.hostname)
+        self.port = int(parts.port or 80)
         self._timeout_s = timeout_s
-        self._watch = watch
+        self._on_body = on_body
         self._connection: http.client.HTTPConnection | None = None
 
     def request(
         self, method: str, path: str, body: bytes | None = None, **headers: str
     ) -> Response:
-        """Send one request and return its answer; header names use ``_`` for ``-``.
+        """Send one request and return its response.
 
-        Raises :class:`NoResponse`. A request on a connection that the node has closed is sent
-        once more: the same signed bytes do nothing twice.
+        If the node has closed a reused connection, the request is retried once. This is safe
+        because a signed transaction executes at most once.
+
+        Args:
+            method: The HTTP method.
+            path: The path, including any query string.
+            body: The request body.
+            **headers: Request headers, with ``_`` in place of ``-`` in their names.
+
+        Raises:
+            NoResponse: The node is unreachable or did not respond in time.
         """
-        was_kept = self._connection is not None
+        is_reused = self._connection is not None
         try:
             return self._exchange(method, path, body, headers)
         except NoResponse as error:
-            if not (was_kept and isinstance(error.__cause__, ConnectionError)):
+            if not (is_reused and isinstance(error.__cause__, ConnectionError)):
                 raise
         return self._exchange(method, path, body, headers)
 
@@ -85,29 +102,29 @@ class Api:
         names = {name.replace("_", "-"): value for name, value in headers.items()}
         try:
             self._connection.request(method, path, body, names)
-            response = self._connection.getresponse()
-            answer = Response(response.status, response.headers.get_content_type(), response.read())
-        except NO_ANSWER as error:
+            raw = self._connection.getresponse()
+            response = Response(raw.status, raw.headers.get_content_type(), raw.read())
+        except TRANSPORT_ERRORS as error:
             self.close()
             raise NoResponse(f"{method} {path} on port {self.port}: {error!r}") from error
-        if self._watch is not None:
-            self._watch(answer.body)
-        return answer
+        if self._on_body is not None:
+            self._on_body(response.body)
+        return response
 
     def get(self, path: str) -> Any:
-        """Return the document at ``path``, which must be there."""
-        answer = self.request("GET", path)
-        assert answer.status == 200, f"GET {path}: {answer.status} {answer.body[:300]!r}"
-        return answer.document
+        """Return the JSON document at ``path``, asserting status 200."""
+        response = self.request("GET", path)
+        assert response.status == 200, f"GET {path}: {response.status} {response.body[:300]!r}"
+        return response.document
 
     def items(self, path: str, order: str) -> Iterator[Any]:
-        """Iterate over a list, page after page; ``order`` is asc or desc."""
+        """Iterate over all pages of a list; ``order`` is ``asc`` or ``desc``."""
         cursor = ""
         while True:
-            page = self.get(f"{path}?order={order}&limit={PAGE}{cursor}")
+            page = self.get(f"{path}?order={order}&limit={PAGE_ITEMS}{cursor}")
             yield from page["items"]
-            # Where more will come, the last page has a cursor too.
-            if page["next_cursor"] is None or len(page["items"]) < PAGE:
+            # A list that can still grow has a cursor even on its last page.
+            if page["next_cursor"] is None or len(page["items"]) < PAGE_ITEMS:
                 return
             cursor = f"&cursor={page['next_cursor']}"
 
@@ -124,21 +141,21 @@ class Api:
         return self.request("POST", f"/v1/transactions{query}", wire, Content_Type=MSGPACK)
 
     def submit_batch(self, wires: list[bytes]) -> list[dict[str, Any]]:
-        """Post many; return one result for each."""
+        """Post a batch of signed transactions and return one result for each."""
         body = msgpack.packb(wires)
-        answer = self.request("POST", "/v1/transactions/batch", body, Content_Type=MSGPACK)
-        assert answer.status == 200, f"batch: {answer.status} {answer.body[:300]!r}"
-        return list(answer.document["items"])
+        response = self.request("POST", "/v1/transactions/batch", body, Content_Type=MSGPACK)
+        assert response.status == 200, f"batch: {response.status} {response.body[:300]!r}"
+        return list(response.document["items"])
 
     def transaction(self, identifier: str) -> Any:
-        """Return what the node knows about a transaction."""
+        """Return the node's status document for a transaction."""
         return self.get(f"/v1/transactions/{identifier}")
 
     def block_ids(self, height: int) -> list[str]:
-        """Return the ids in a final block."""
-        answer = self.request("GET", f"/v1/blocks/{height}/ids", Accept=MSGPACK)
-        assert answer.status == 200, f"ids of block {height}: {answer.status}"
-        return [identifier.hex() for identifier in answer.unpacked[2]]
+        """Return the transaction ids of a finalized block."""
+        response = self.request("GET", f"/v1/blocks/{height}/ids", Accept=MSGPACK)
+        assert response.status == 200, f"ids of block {height}: {response.status}"
+        return [identifier.hex() for identifier in response.unpacked[2]]
 
     def close(self) -> None:
         """Close the connection; the next request opens a new one."""

@@ -1,7 +1,7 @@
-"""A wall clock for node processes that a test can set, while they run too.
+"""A wall clock for node processes that a test can shift, even while they are running.
 
-Only what Python code reads is shifted: ``time.time`` and ``time.time_ns``. Monotonic clocks, and
-with them all timers, go on as if nothing had happened, as they do when somebody sets the clock.
+Only ``time.time`` and ``time.time_ns`` are shifted. Monotonic clocks, and therefore all timers, are
+unaffected, just as when an operator sets the system clock.
 """
 
 from __future__ import annotations
@@ -9,21 +9,22 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-SITE: Final = Path(__file__).with_name("fault_injection")
+FAULT_INJECTION_PATH: Final = Path(__file__).with_name("fault_injection")
+"""The directory to put on a node's ``PYTHONPATH`` to enable fault injection."""
 
 
 class WallClock:
-    """The clock of all processes that are started with :attr:`environment`."""
+    """The wall clock of every process that is started with :attr:`environment`."""
 
     def __init__(self, file: Path) -> None:
-        """``file`` is made; it holds the shift."""
+        """Create ``file``, which stores the offset, with an offset of zero."""
         self._file = file
         self.shift(0)
-        self.environment: Final = {"PYTHONPATH": str(SITE), "TEST_CLOCK": str(file)}
+        self.environment: Final = {"PYTHONPATH": str(FAULT_INJECTION_PATH), "TEST_CLOCK": str(file)}
 
     def shift(self, seconds: float) -> None:
-        """Let the clock go ahead of the real one by so much, or behind it if negative."""
+        """Set the offset from the real time; a negative offset puts the clock behind."""
         offset_ns = int(seconds * 1e9)
-        # In place: a reader never sees an empty file.
+        # Overwrite without truncating, so that a node never reads an empty file.
         with self._file.open("r+b" if self._file.exists() else "wb") as file:
             file.write(offset_ns.to_bytes(8, signed=True))

@@ -1,4 +1,4 @@
-"""Fixtures of the cluster tests; a failed test shows the last log lines of its nodes."""
+"""Fixtures for the cluster tests. The report of a failed test includes its nodes' logs."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ import pytest
 from tests.cluster.cluster import Cluster
 
 SEED: Final = "cluster tests"
-"""A network with the same seed but another topology has the same accounts on another chain."""
+"""The key seed. Networks with this seed but different nodes share accounts, not a chain id."""
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark every test of this folder, and give it the time that real processes may take."""
+    """Mark every test in this directory and allow it more time before it counts as hung."""
     item.add_marker(pytest.mark.cluster)
     item.add_marker(pytest.mark.timeout(900))
 
 
 @pytest.fixture(scope="session")
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Four validators and an observer, shared by all tests that do not need another network."""
+    """Four validators and an observer, shared by all tests that need no network of their own."""
     with Cluster.build(tmp_path_factory.mktemp("cluster") / "net", seed=SEED) as cluster:
         cluster.start()
         yield cluster
@@ -36,7 +36,7 @@ def cluster(network: Cluster) -> Cluster:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, Any]:
-    """Add what the nodes said to the report of a failed test."""
+    """Add the nodes' last log lines to the report of a failed test."""
     report = yield
     if report.failed:
         for value in getattr(item, "funcargs", {}).values():

@@ -1,7 +1,8 @@
-"""Looks for private keys where none may be, in every form that text or bytes could carry."""
+"""Detection of private keys in responses, logs and other output, in any common encoding."""
 
 from __future__ import annotations
 
+import math
 from base64 import b64encode, urlsafe_b64encode
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,32 +12,33 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 
 class KeyLeakDetector:
-    """Knows all private keys of a network; :meth:`check` fails on bytes that contain one."""
+    """Searches data for the private keys of a local network."""
 
     def __init__(self, directory: Path) -> None:
-        """``directory``: of a local network, whose key files are all unencrypted."""
-        self._forms = {
-            form: path.name
+        """Load every key file below ``directory``; the files must be unencrypted."""
+        self._file_names = {
+            encoded: path.name
             for path in sorted(directory.rglob("*.pem"))
-            for form in forms(_seed(path))
+            for encoded in encodings(_seed(path))
         }
-        assert self._forms, f"no key files below {directory}"
+        assert self._file_names, f"no key files below {directory}"
 
     def check(self, data: bytes, where: str) -> None:
         """Fail, naming the key file but not the key, if ``data`` holds a private key."""
-        found = sorted({name for form, name in self._forms.items() if form in data})
+        found = sorted({name for encoded, name in self._file_names.items() if encoded in data})
         assert not found, f"private key of {', '.join(found)} found in {where}"
 
 
-def forms(seed: bytes) -> Iterator[bytes]:
-    """Yield the seed raw, in hex and in base64 at each alignment inside a longer text."""
+def encodings(seed: bytes) -> Iterator[bytes]:
+    """Yield the seed as raw bytes, in hex, and in base64 at each of the three alignments."""
     yield seed
     yield seed.hex().encode()
     yield seed.hex().upper().encode()
     for encode in (b64encode, urlsafe_b64encode):
         for shift in range(3):
-            # Characters that mix in bits of what stands before or after the seed are left out.
-            first, last = -(-8 * shift // 6), (8 * (shift + len(seed))) // 6
+            # Leave out the characters that also depend on the bytes before or after the seed.
+            first = math.ceil(8 * shift / 6)
+            last = 8 * (shift + len(seed)) // 6
             yield encode(bytes(shift) + seed)[first:last]
 
 

@@ -1,4 +1,4 @@
-"""Runs the project's programs as a user does, with the code under test, and sees processes end."""
+"""Helpers that run the project's programs as subprocesses, as a user would."""
 
 from __future__ import annotations
 
@@ -21,9 +21,13 @@ def run(
     directory: Path | None = None,
     settings: dict[str, str] | None = None,
 ) -> subprocess.CompletedProcess[str]:
-    """Run a program to its end; return its exit code and what it printed.
+    """Run a program to completion and return its exit code and output.
 
-    ``settings`` are added to its environment, from which those of the user's own nodes are gone.
+    Args:
+        *command: The program and its arguments.
+        directory: The working directory.
+        settings: Extra environment variables. Node settings in the user's own environment are not
+            passed on.
     """
     return subprocess.run(
         command,
@@ -37,7 +41,7 @@ def run(
 
 
 def has_ended(pid: int) -> bool:
-    """Tell whether a process that is no child of ours is gone, or a mere entry nobody collects."""
+    """Return whether a process is gone or is a zombie. It need not be a child of this one."""
     try:
         return psutil.Process(pid).status() in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
     except psutil.NoSuchProcess:

@@ -1,4 +1,4 @@
-"""The way of transactions into the network: what one customer does costs nobody else anything."""
+"""Transaction admission on a real network: one client's bad input does not harm others."""
 
 from __future__ import annotations
 
@@ -16,29 +16,32 @@ from mbi.localnet.genesis import DEV_ASSET
 from tests.cluster.api import MSGPACK
 from tests.cluster.cluster import Cluster
 
-LATE_RATE: Final = 1_000
-"""Transactions per second that one customer posts to two validators in turn."""
-LATE_BATCH: Final = 50
-LATE_BATCHES: Final = 100
-LATE_S: Final = 0.02
-"""What such a transaction has left when it is signed: about its way to the other nodes."""
-ABSURD_ITEMS: Final = 500_000
+EXPIRING_RATE: Final = 1_000
+"""The highest rate, in transactions per second, at which the client submits."""
+EXPIRING_BATCH: Final = 50
+EXPIRING_BATCHES: Final = 100
+EXPIRING_VALID_S: Final = 0.02
+"""The validity period of these transactions, which is about the delay of gossip."""
+OVERSIZED_ITEMS: Final = 500_000
 
 
-def post_late(cluster: Cluster) -> None:
+def submit_expiring(cluster: Cluster) -> None:
     """Submit transactions that expire at about the time their gossip reaches the other nodes."""
     wallet = cluster.wallet("bob")
     operations = [cluster.payment(to=cluster.address("alice"))]
-    for number in range(LATE_BATCHES):
-        wires = [wallet.sign(operations, valid_for_s=LATE_S).wire for _ in range(LATE_BATCH)]
+    for number in range(EXPIRING_BATCHES):
+        wires = [
+            wallet.sign(operations, valid_for_s=EXPIRING_VALID_S).wire
+            for _ in range(EXPIRING_BATCH)
+        ]
         cluster.validators[number % 2].api.submit_batch(wires)
-        time.sleep(LATE_BATCH / LATE_RATE)  # Spread the batches over many blocks.
+        time.sleep(EXPIRING_BATCH / EXPIRING_RATE)  # Spread the batches over many blocks.
 
 
-def test_nobody_is_charged_for_what_ends_on_its_way(cluster: Cluster) -> None:
+def test_expired_gossip_does_not_penalize_the_sender(cluster: Cluster) -> None:
     """A peer cannot know when its gossip will be read, so it is not to blame for expiry."""
     with ThreadPoolExecutor() as pool:
-        posting = pool.submit(post_late, cluster)
+        posting = pool.submit(submit_expiring, cluster)
         while not posting.done():
             cluster.finalize_one(cluster.validators[2])
     posting.result()
@@ -49,11 +52,11 @@ def test_nobody_is_charged_for_what_ends_on_its_way(cluster: Cluster) -> None:
     cluster.assert_equal_chains()
 
 
-def test_a_stranger_cannot_set_the_status_of_a_transaction(cluster: Cluster) -> None:
-    """An id covers what is signed: anybody can post it with another signature."""
+def test_forged_signature_does_not_change_the_status_of_a_transaction(cluster: Cluster) -> None:
+    """The id does not cover the signatures, so an attacker can reuse it with a forged one."""
     signed = cluster.wallet().transfer(DEV_ASSET, cluster.address("bob"), 1)
-    stranger = SigningKey(b"stranger".ljust(32))
-    forged = signed.wire[:-SIGNATURE_BYTES] + stranger.sign(b"")
+    attacker = SigningKey(b"attacker".ljust(32))
+    forged = signed.wire[:-SIGNATURE_BYTES] + attacker.sign(b"")
     for node in cluster.nodes:
         assert node.api.submit(forged).document["code"] == "invalid_signature"
         assert Client(node.entry.http).transaction(signed.id).status == "unknown"
@@ -62,15 +65,14 @@ def test_a_stranger_cannot_set_the_status_of_a_transaction(cluster: Cluster) -> 
 
 
 @pytest.mark.parametrize("form", ["json", "json objects", "msgpack"])
-def test_an_absurd_batch_is_refused_before_it_is_taken_apart(cluster: Cluster, form: str) -> None:
-    """A limit that is looked at after the work protects from nothing."""
+def test_batch_with_too_many_items_is_rejected(cluster: Cluster, form: str) -> None:
     api = cluster.nodes[0].api
     if form == "msgpack":
-        body = b"\xdd" + ABSURD_ITEMS.to_bytes(4, "big") + b"\xc4\x00" * ABSURD_ITEMS
+        body = b"\xdd" + OVERSIZED_ITEMS.to_bytes(4, "big") + b"\xc4\x00" * OVERSIZED_ITEMS
         content_type = MSGPACK
     else:
         item: Any = 0 if form == "json" else {}
-        count = ABSURD_ITEMS if form == "json" else ABSURD_ITEMS * 2 // 3
+        count = OVERSIZED_ITEMS if form == "json" else OVERSIZED_ITEMS * 2 // 3
         body = json.dumps([item] * count, separators=(",", ":")).encode()
         content_type = "application/json"
     answer = api.request("POST", "/v1/transactions/batch", body, Content_Type=content_type)

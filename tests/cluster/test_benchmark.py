@@ -1,4 +1,4 @@
-"""``mbi bench run`` on networks of its own: every kind of load ends in balances that add up."""
+"""``mbi bench run`` on its own networks: each workload ends with correct balances."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.unit.mbi.commands import mbi
 
 
 def bench(tmp_path: Path, validators: int, *options: str) -> dict[str, Any]:
-    """Run the command, which has to succeed, and return its document."""
+    """Run the benchmark, assert that it succeeds, and return its result document."""
     port = free_port(validators)
     network = ["--validators", str(validators), "--port", str(port), "--accounts", "40"]
     words = ("--json", "bench", "run", *network, "--report", str(tmp_path), *options)
@@ -36,8 +36,8 @@ def assert_all_accounted_for(result: dict[str, Any], offered: int) -> None:
     assert counts["finalized"] + sum(counts["rejected"].values()) == offered
 
 
-def test_settlements_in_steps(tmp_path: Path) -> None:
-    """Two signatures in each transaction, at changing rates."""
+def test_settlement_workload_runs_at_stepped_rates(tmp_path: Path) -> None:
+    """Each transaction of this workload has two signatures."""
     result = bench(tmp_path, 4, "--workload", "settlement", "--steps", "60x1,120x2,60x1")
     assert_all_accounted_for(result, 360)
     assert [step["offered_per_s"] for step in result["steps"]] == [60, 120, 60]
@@ -45,8 +45,7 @@ def test_settlements_in_steps(tmp_path: Path) -> None:
     assert result["command"] in (tmp_path / "report.html").read_text()
 
 
-def test_single_posts_to_one_validator(tmp_path: Path) -> None:
-    """One request for each, and what the node used is known."""
+def test_unbatched_load_on_one_validator_reports_resource_usage(tmp_path: Path) -> None:
     result = bench(tmp_path, 1, "--rate", "200", "--batch", "1", "--duration", "2")
     assert_all_accounted_for(result, 400)
     (node,) = result["nodes"]
@@ -54,8 +53,8 @@ def test_single_posts_to_one_validator(tmp_path: Path) -> None:
     assert node["rss_bytes"] > 2**24
 
 
-def test_closed_loop_outlives_a_killed_validator(tmp_path: Path) -> None:
-    """The others go on, and the one that comes back has the same ledger."""
+def test_closed_loop_survives_a_killed_validator(tmp_path: Path) -> None:
+    """The integrity check includes the restarted validator, so its ledger must match."""
     options = ("--closed", "200", "--batch", "20", "--duration", "9", "--kill-at", "2")
     result = bench(tmp_path, 4, *options)
     assert [event["event"] for event in result["events"]] == ["com-2 killed", "com-2 recovered"]
@@ -69,10 +68,10 @@ def test_closed_loop_outlives_a_killed_validator(tmp_path: Path) -> None:
         (Integrity(unfinished=["a node is behind"]), ExitCode.UNKNOWN),
     ],
 )
-def test_exit_code_says_what_the_checks_found(
+def test_exit_code_reflects_the_integrity_check(
     found: Integrity, code: ExitCode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A run that proves nothing has no figures to rely on, whatever they are."""
+    """A run whose integrity check fails or is incomplete must not look like a success."""
     monkeypatch.setattr("mbi.cli.bench.check_integrity", lambda _: found)
     network = f"--validators 1 --port {free_port(1)} --accounts 40"
     mbi(f"bench run {network} --report {tmp_path} --rate 20 --duration 1", code)

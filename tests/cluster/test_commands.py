@@ -1,4 +1,4 @@
-"""What the shell gets from ``mbi``: the documented exit codes, one clear line, no traceback."""
+"""``mbi`` as a shell sees it: documented exit codes, one-line errors, and no tracebacks."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 pytestmark = pytest.mark.usefixtures("user")
 
 RECEIPTS: Final = (b"r", b"s")
-"""Where a database keeps what became of transactions (``storage.schema``)."""
+"""The database key range that holds the receipts (see ``storage.schema``)."""
 
 
-def test_the_process_ends_with_the_code_of_the_command(cluster: Cluster) -> None:
-    """Which call has which code is in ``tests/unit/mbi``; 5 and 130 are below."""
+def test_process_exits_with_the_code_of_the_command(cluster: Cluster) -> None:
+    """``tests/unit/mbi`` covers the individual commands. Codes 5 and 130 are tested below."""
     keys = cluster.network.accounts_directory
     pay = f"tx send --key-dir {keys} --from alice --to bob --asset {DEV_ASSET} --wait --amount"
     for line, code in (
@@ -49,8 +49,7 @@ def test_the_process_ends_with_the_code_of_the_command(cluster: Cluster) -> None
     wait_until("the command exits with code 4", times_out)
 
 
-def test_output_that_cannot_be_written_is_a_failure() -> None:
-    """A report on a full disk is no report."""
+def test_command_fails_if_its_output_cannot_be_written() -> None:
     with Path("/dev/full").open("w") as full:
         for words in (["version"], ["version", "--json"], ["--help"]):
             done = subprocess.run(
@@ -62,7 +61,7 @@ def test_output_that_cannot_be_written_is_a_failure() -> None:
 
 
 def test_interrupted_commands_exit_with_130(cluster: Cluster) -> None:
-    # A shell that runs the tests in the background has them ignore it, and what they start, too.
+    # A shell makes background jobs ignore SIGINT, and child processes would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     command = [*MBI, "localnet", "logs", "-f", "gov-1", "--dir", str(cluster.network.directory)]
     with subprocess.Popen(
@@ -76,8 +75,7 @@ def test_interrupted_commands_exit_with_130(cluster: Cluster) -> None:
     assert errors.strip() == "error: interrupted"
 
 
-def test_violated_integrity_exits_with_5(cluster: Cluster, tmp_path: Path) -> None:
-    """A database that was changed."""
+def test_audit_of_a_tampered_database_exits_with_5(cluster: Cluster, tmp_path: Path) -> None:
     node = cluster.nodes[-1]
     cluster.finalize_one(node)
     node.terminate()
@@ -93,8 +91,8 @@ def test_violated_integrity_exits_with_5(cluster: Cluster, tmp_path: Path) -> No
     assert run(*MBI, "audit", "verify", "home").returncode == 5
 
 
-def test_a_node_that_ends_at_once_is_no_success(cluster: Cluster) -> None:
-    """The reason is the last word of its log."""
+def test_start_fails_if_the_node_exits_immediately(cluster: Cluster) -> None:
+    """The error message includes the end of the node's log."""
     node = cluster.nodes[-1]
     start = f"localnet node start {node.name} --dir {cluster.network.directory}"
     stop = f"localnet node stop {node.name} --dir {cluster.network.directory}"
@@ -112,7 +110,9 @@ def test_a_node_that_ends_at_once_is_no_success(cluster: Cluster) -> None:
     mbi_error(stop, 1)
 
 
-def test_one_node_is_frozen_and_killed_while_the_others_go_on(cluster: Cluster) -> None:
+def test_localnet_pauses_resumes_and_kills_one_node_while_the_others_continue(
+    cluster: Cluster,
+) -> None:
     name = cluster.nodes[-1].name
     directory = cluster.network.directory
 
@@ -128,7 +128,7 @@ def test_one_node_is_frozen_and_killed_while_the_others_go_on(cluster: Cluster) 
 
 
 def test_printed_commands_can_be_pasted(tmp_path: Path) -> None:
-    """With a blank and a quote in the path, in another directory, without `mbi` on the PATH."""
+    """They work with a space and a quote in the path, and without ``mbi`` on the ``PATH``."""
     directory = tmp_path / "don't keep me"
     made = run(*MBI, "localnet", "init", str(directory), "--validators=1", f"--port={free_port(2)}")
     assert made.returncode == 0, made.stderr
@@ -141,8 +141,8 @@ def test_printed_commands_can_be_pasted(tmp_path: Path) -> None:
     assert "stopped 2 nodes" in stopped.stdout
 
 
-def test_second_process_on_a_home_is_refused(cluster: Cluster) -> None:
-    """The database is locked; one line says so, and the first process goes on."""
+def test_second_process_cannot_start_on_the_same_home(cluster: Cluster) -> None:
+    """The second process reports the database lock in one line; the first is unaffected."""
     node = cluster.validators[0]
     second = run(*MBI, "node", "start", "--home", str(node.home))
     assert second.returncode == 2

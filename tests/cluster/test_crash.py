@@ -1,4 +1,4 @@
-"""What happens to processes: nothing final is lost, and a quorum waits for nobody."""
+"""Process failures: no finalized transaction is lost, and a quorum keeps making progress."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from tests.cluster.load import RATE, Load
 from tests.cluster.waiting import wait_until
 
 FILE_BYTES_MAX: Final = 128 * 1024
-"""Far below what the database writes in seconds under load, far above the log of a quiet node."""
+"""A file size limit that the database soon exceeds under load, but the node's log does not."""
 
 
 def kill(node: Node, _: Load) -> None:
-    """End it without a chance to write."""
+    """Kill the node with SIGKILL."""
     node.kill()
 
 
 def terminate(node: Node, _: Load) -> None:
-    """SIGTERM ends a node in time, with exit code 0 and its last word."""
+    """Stop the node with SIGTERM and assert that it shuts down cleanly."""
     assert node.terminate() == 0
     assert '"stopped"' in node.log().splitlines()[-1]
 
@@ -40,9 +40,8 @@ def pause(node: Node, load: Load) -> None:
 
 
 def fill_disk(node: Node, _: Load) -> None:
-    """A write that fails ends the node, which says so."""
-    # Every file of the process is limited from now on: the next append to the log of the database
-    # fails as it does on a full disk.
+    """Make the node's writes fail and assert that it exits with an explanation."""
+    # With this limit, appending to the database's write-ahead log fails as on a full disk.
     resource.prlimit(node.pid, resource.RLIMIT_FSIZE, (FILE_BYTES_MAX, FILE_BYTES_MAX))
     code = node.wait_exit()
     assert code not in (0, -signal.SIGXFSZ), f"exit code {code}"
@@ -51,19 +50,19 @@ def fill_disk(node: Node, _: Load) -> None:
     assert "Free space" in last
 
 
-def test_what_happens_to_one_validator_costs_nobody_anything(cluster: Cluster) -> None:
-    """One accident after the other: the others go on, and it comes back to the head."""
+def test_network_survives_each_failure_of_one_validator(cluster: Cluster) -> None:
+    """After each failure the other nodes keep finalizing, and the failed node catches up."""
     with Load(cluster).running() as load:
         leader = cluster.node(cluster.nodes[-1].consensus()["leader"])
         first, second, third = (node for node in cluster.validators if node is not leader)
-        for node, accident in (
+        for node, fail in (
             (leader, kill),
             (first, kill),
             (second, terminate),
             (third, pause),
             (first, fill_disk),
         ):
-            accident(node, load)
+            fail(node, load)
             load.wait_more(RATE)
             if not node.is_running:
                 node.start()
@@ -73,8 +72,7 @@ def test_what_happens_to_one_validator_costs_nobody_anything(cluster: Cluster) -
     cluster.assert_on_every_node(load.finalized)
 
 
-def test_nothing_final_is_lost_when_all_nodes_are_killed(cluster: Cluster) -> None:
-    """Kill -9 of all nodes at once; what any node called final is on all of them."""
+def test_no_finalized_transaction_is_lost_when_all_nodes_are_killed(cluster: Cluster) -> None:
     with Load(cluster).running() as load:
         load.wait_more(2 * RATE)
         for node in cluster.nodes:
@@ -86,10 +84,11 @@ def test_nothing_final_is_lost_when_all_nodes_are_killed(cluster: Cluster) -> No
     cluster.assert_on_every_node(load.finalized)
 
 
-def test_two_of_four_stopped_halt_the_chain_and_are_named(cluster: Cluster) -> None:
-    """Without a quorum nothing becomes final; the missing are named; then it goes on."""
-    cluster.come_to_rest()
-    stopped, left = cluster.nodes[:2], cluster.nodes[2:]
+def test_chain_halts_while_two_of_four_validators_are_stopped(cluster: Cluster) -> None:
+    """The remaining nodes name the missing validators, and the chain resumes on their return."""
+    cluster.wait_idle()
+    stopped = cluster.nodes[:2]
+    remaining = cluster.nodes[2:]
     assert [node.terminate() for node in stopped] == [0, 0]
     names = sorted(node.name for node in stopped)
 
@@ -98,14 +97,14 @@ def test_two_of_four_stopped_halt_the_chain_and_are_named(cluster: Cluster) -> N
         assert sorted(seen["missing"]) == names, seen
         return seen["state"] == "halted" and "1 more" in seen["reason"]
 
-    for node in left:
-        wait_until(f"{node.name} names the missing", partial(sees_halt, node))
+    for node in remaining:
+        wait_until(f"{node.name} names the missing validators", partial(sees_halt, node))
         assert all(name in node.why_not_ready("quorum") for name in names)
         assert node.api.request("GET", "/healthz").status == 200
 
-    heights = [node.api.height() for node in left]
-    identifier = cluster.submit_in_vain(left[0])
-    assert [node.api.height() for node in left] == heights
+    heights = [node.api.height() for node in remaining]
+    identifier = cluster.submit_expecting_pending(remaining[0])
+    assert [node.api.height() for node in remaining] == heights
 
     for node in stopped:
         node.start()

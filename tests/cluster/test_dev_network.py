@@ -1,4 +1,4 @@
-"""``mbi dev`` with real nodes: what a newcomer types first works, and nothing is left behind."""
+"""``mbi dev`` with real nodes: a new user's first commands work, and shutdown cleans up."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ class Dev(NamedTuple):
     directory: Path
 
     def stop(self, number: signal.Signals) -> tuple[int, str]:
-        """Signal the command; return its exit code and what it printed."""
+        """Send a signal to the command and return its exit code and standard output."""
         self.process.send_signal(number)
         printed, _ = self.process.communicate(timeout=DEADLINE_S)
         return self.process.returncode, printed
 
-    def has_no_nodes(self) -> bool:
+    def all_nodes_exited(self) -> bool:
         return all(has_ended(node["pid"]) for node in self.document["nodes"])
 
 
@@ -46,18 +46,18 @@ class Dev(NamedTuple):
 def dev(
     user: None, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Dev]:
-    """The command with the options of a test, ready; other commands talk to its first node."""
+    """A ready ``mbi dev`` with the test's options. Other commands use its first node."""
     ready = Path("ready.json")
-    words = f"dev --port {free_port(NODES)} --ready-file {ready} {request.param}".split()
-    # A killed command cannot clean up after itself, so its files lie with those of the test.
+    arguments = f"dev --port {free_port(NODES)} --ready-file {ready} {request.param}".split()
+    # A killed command cannot delete its temporary files, so keep them in the test's directory.
     environment = child_environment(exit_with_parent=False) | {"TMPDIR": str(Path.cwd())}
     with ERRORS.open("w") as errors:
         process = subprocess.Popen(
-            [*MBI, *words], stdout=subprocess.PIPE, stderr=errors, text=True, env=environment
+            [*MBI, *arguments], stdout=subprocess.PIPE, stderr=errors, text=True, env=environment
         )
     with process:
         try:
-            wait_until("ready", lambda: ready.exists() or process.poll() is not None)
+            wait_until("mbi dev is ready", lambda: ready.exists() or process.poll() is not None)
             assert ready.exists(), ERRORS.read_text()
             document = json.loads(ready.read_text())
             directory = Path(document["nodes"][0]["home"]).parent.parent
@@ -69,8 +69,8 @@ def dev(
 
 
 @pytest.mark.parametrize("dev", [""], indirect=True)
-def test_first_minutes_of_a_newcomer(dev: Dev) -> None:
-    """One command makes a network, one sends money, Ctrl-C leaves no process and no files."""
+def test_new_user_starts_a_network_pays_and_stops_it(dev: Dev) -> None:
+    """After Ctrl-C no processes or files remain."""
     nodes = dev.document["nodes"]
     assert [node["role"] for node in nodes] == 4 * ["validator"] + ["observer"]
     chambers = sorted(str(node["chamber"]) for node in nodes)
@@ -98,17 +98,17 @@ def test_first_minutes_of_a_newcomer(dev: Dev) -> None:
         assert account["address"] in printed
         assert account["private_key"] not in printed
     assert "all nodes stopped" in printed + ERRORS.read_text()
-    assert dev.has_no_nodes()
+    assert dev.all_nodes_exited()
     assert not dev.directory.exists()
 
 
 @pytest.mark.parametrize("dev", ["--json --observers 0"], indirect=True)
-def test_killed_node_is_reported_and_the_others_go_on(dev: Dev) -> None:
-    """A dead node is named with its last words, and can be started again by hand."""
+def test_killed_node_is_reported_and_the_others_continue(dev: Dev) -> None:
+    """The killed node can be restarted manually, and ``mbi dev`` still stops it at exit."""
     victim = dev.document["nodes"][1]
     os.kill(victim["pid"], signal.SIGKILL)
-    words = "node com-1 exited with signal SIGKILL"
-    wait_until("the death is reported", lambda: words in ERRORS.read_text())
+    expected = "node com-1 exited with signal SIGKILL"
+    wait_until("the node's exit is reported", lambda: expected in ERRORS.read_text())
     mbi(f"{PAY} bob")
     restarted = mbi_json(f"localnet node start com-1 --dir {dev.directory}")
     mbi(f"wait --ready --node {victim['http']} --timeout {DEADLINE_S}")
@@ -120,6 +120,6 @@ def test_killed_node_is_reported_and_the_others_go_on(dev: Dev) -> None:
 
 @pytest.mark.parametrize("dev", ["--validators 1"], indirect=True)
 def test_killed_supervisor_leaves_no_orphans(dev: Dev) -> None:
-    """Nodes end by themselves when the command that started them is gone."""
+    """Nodes exit on their own when the command that started them is gone."""
     dev.stop(signal.SIGKILL)
-    wait_until("no orphans", dev.has_no_nodes)
+    wait_until("all nodes have exited", dev.all_nodes_exited)

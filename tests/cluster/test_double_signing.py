@@ -1,9 +1,9 @@
-"""Two processes with one validator key: proven, removed by the others, and nobody else is hurt.
+"""Two processes share a validator key: the others obtain evidence and remove the validator.
 
-A process that hears of a vote of its own key that it did not make stops voting, before it has
-done anything that contradicts it. So both have to propose before word of the one is at the other.
-The culprit leads the first view, in which the chain rests until somebody has work for it, and who
-could carry the word is paused until both have proposed.
+A process stops voting as soon as it sees a vote by its own key that it did not cast. To equivocate,
+both processes must therefore propose before either hears of the other. The test duplicates the
+leader of the first view, in which the chain is idle until a transaction arrives, and pauses the
+nodes that could relay votes until both processes have proposed.
 """
 
 from __future__ import annotations
@@ -37,62 +37,72 @@ def first_leader(cluster: Cluster) -> str:
     return validators[leader(order, FIRST_VIEW)].name
 
 
-def copy(cluster: Cluster, original: Node, beside: list[Node]) -> Node:
-    """Copy a node, key and all; some reach the copy under its name, the others the original."""
-    port, home = free_port(1), shutil.copytree(original.home, original.home.with_name("twin"))
+def make_twin(cluster: Cluster, original: Node, neighbors: list[Node]) -> Node:
+    """Copy a node, including its keys, and split its peers between the two processes.
+
+    Args:
+        cluster: The cluster, which must not be running yet.
+        original: The node to copy.
+        neighbors: The nodes that connect to the copy. All others connect to the original.
+    """
+    port = free_port(1)
+    home = shutil.copytree(original.home, original.home.with_name("twin"))
     entry = make_node_entry(original.name, original.entry.chamber, LOOPBACK, port)
-    twin = Node(replace(entry, home=str(home)), cluster.secrets)
+    twin = Node(replace(entry, home=str(home)), cluster.key_leaks)
     for old, new in zip(original.entry.ports, entry.ports, strict=True):
         twin.configure(f"port = {old}\n", f"port = {new}\n")
-    twin.keep_peers({node.name for node in beside})
-    original.keep_peers({node.name for node in cluster.others(*beside)})
-    for node in beside:
+    twin.keep_peers({node.name for node in neighbors})
+    original.keep_peers({node.name for node in cluster.others(*neighbors)})
+    for node in neighbors:
         node.configure(original.entry.p2p, entry.p2p)
     return twin
 
 
 def has_vote(node: Node, voter: str) -> bool:
-    """Tell whether a node counts a vote of this validator for a block of the first view."""
+    """Return whether a node has counted the voter's notarize vote in the first view."""
     seen = node.consensus()
     assert seen["view"] == FIRST_VIEW, seen
     return voter in seen["votes"]["notarize"]
 
 
-def is_proven(node: Node, culprit: str) -> bool:
-    """Tell whether a node knows the evidence."""
+def has_evidence(node: Node, culprit: str) -> bool:
+    """Return whether a node holds evidence against the culprit."""
     accused = [item["validator"]["name"] for item in node.api.get("/v1/evidence")["items"]]
     assert accused in ([], [culprit]), accused
     return bool(accused)
 
 
-def is_silent(node: Node) -> bool:
-    """Tell whether a node has left the set, or stopped voting for good."""
+def has_stopped_voting(node: Node) -> bool:
+    """Return whether a node has left the validator set or halted."""
     seen = node.consensus()
     return seen["validator"] is None or bool(seen["halted"])
 
 
-def test_a_key_in_two_processes_is_proven_and_removed(tmp_path: Path) -> None:
-    """Both lead one view; the blocks are evidence; the others go on without the key."""
+def test_validator_that_runs_twice_is_detected_and_removed(tmp_path: Path) -> None:
+    """Both processes propose in one view, and the network continues without their key."""
     cluster = Cluster.build(tmp_path / "net", validators=6, observers=1, seed=SEED)
     culprit = first_leader(cluster)
     original = cluster.node(culprit)
     honest = cluster.others(original)
     near, *far, observer = honest
-    twin = copy(cluster, original, [near, observer])
-    with cluster, ExitStack() as in_the_end:
+    twin = make_twin(cluster, original, [near, observer])
+    with cluster, ExitStack() as cleanup:
         twin.start()
-        in_the_end.callback(twin.terminate)
+        cleanup.callback(twin.terminate)
         cluster.start()
-        # The neighbours of the twin are no quorum, so it is never ready.
+        # The twin's neighbors are not a quorum, so the twin never becomes ready.
         sides = {near.name, observer.name}, {node.name for node in far}
-        wait_until("connected", lambda: (twin.connected(), original.connected()) == sides)
+        wait_until(
+            "both processes are connected",
+            lambda: (twin.connected(), original.connected()) == sides,
+        )
 
-        with paused(far[0]):  # without it neither block gets a quorum
+        with paused(far[0]):  # Without this validator neither block gets a quorum.
             with paused(near, observer):
                 for node in (twin, original):
                     assert not has_vote(node, culprit)
                     assert node.api.submit(cluster.transfer()[1]).status == 202
-                    wait_until("it has proposed", partial(has_vote, node, culprit))
+                    wait_until("the process has proposed", partial(has_vote, node, culprit))
             # On a busy machine the first view may time out before the vote is observed.
             wait_until(
                 "the twin's neighbor has processed the proposal",
@@ -100,8 +110,8 @@ def test_a_key_in_two_processes_is_proven_and_removed(tmp_path: Path) -> None:
             )
 
         for node in honest:
-            wait_until(f"{node.name} has the evidence", partial(is_proven, node, culprit))
-        Membership(cluster).dismiss(culprit)
+            wait_until(f"{node.name} has the evidence", partial(has_evidence, node, culprit))
+        Membership(cluster).remove(culprit)
         wait_members(honest, [node.name for node in (near, *far)])
 
         cluster.wait_final(cluster.finalize_one(near), honest)
@@ -110,5 +120,5 @@ def test_a_key_in_two_processes_is_proven_and_removed(tmp_path: Path) -> None:
             assert not list(node.home.glob("halt-*.json"))
             assert epoch(node) == 1
         for node in (twin, original):
-            wait_until("the key votes no more", partial(is_silent, node))
+            wait_until("the process has stopped voting", partial(has_stopped_voting, node))
         cluster.assert_equal_chains()

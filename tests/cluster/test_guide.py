@@ -1,9 +1,9 @@
-"""``docs/guide`` as its reader goes through it: every command, page after page, on one network.
+"""Runs every command of the tutorials and the API guide, in order, on one network.
 
-Each line of an ``sh`` block must succeed, unless it ends with ``# fails with: CODE``. A
-word in capitals stands for the id that was printed last. The lines of the block ``text`` below it
-must be in what the commands print, in this order; spaces do not count. The guide ends in
-``docs/api.md``.
+Each line of an ``sh`` block is a command that must succeed, unless it ends with the comment
+``# fails with: CODE``. An upper-case placeholder such as ``TRANSACTION`` stands for the id of that
+kind that was printed last. The lines of the following ``text`` block must appear in the output in
+the same order, ignoring whitespace.
 """
 
 from __future__ import annotations
@@ -22,17 +22,18 @@ from tests.unit.mbi.commands import mbi, mbi_json
 
 DOCS: Final = Path("docs").resolve()
 PAGES: Final = [*sorted(DOCS.glob("guide/[1-9]-*.md")), DOCS / "api.md"]
-PRINTED: Final = {
+PLACEHOLDERS: Final = {
     "ADDRESS": re.compile(r"mbi1\w{38}"),
     "SETTLEMENT": re.compile(r"settlement ([0-9a-f]{64})"),
     "TRANSACTION": re.compile(r"transaction ([0-9a-f]{64})"),
 }
+"""The pattern that finds each placeholder's value in earlier output."""
 _BLOCK: Final = re.compile(r"^```(sh|text)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
 @pytest.fixture(scope="module")
-def economy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One validator is enough to read the guide, and starts soonest."""
+def guide_network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """A network of one validator, which is enough for the guide and starts fastest."""
     directory = tmp_path_factory.mktemp("guide") / "net"
     with Cluster.build(directory, validators=1, observers=0) as cluster:
         cluster.start()
@@ -40,60 +41,68 @@ def economy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 @pytest.fixture(autouse=True)
-def terminal(economy: Cluster, user: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The reader's."""
-    monkeypatch.setenv("MBI_KEYS", str(economy.network.accounts_directory))
-    monkeypatch.setenv("MBI_NODE", economy.nodes[0].entry.http)
+def terminal(guide_network: Cluster, user: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Set the environment variables that the guide asks its reader to set."""
+    monkeypatch.setenv("MBI_KEYS", str(guide_network.network.accounts_directory))
+    monkeypatch.setenv("MBI_NODE", guide_network.nodes[0].entry.http)
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
-def test_the_page_is_true(page: Path) -> None:
+def test_commands_on_the_page_work_as_shown(page: Path) -> None:
     if "curl " in page.read_text() and shutil.which("curl") is None:
         pytest.skip("needs curl")
-    printed = shown = ""
+    all_output = block_output = ""
     for kind, content in _BLOCK.findall(page.read_text()):
         if kind == "text":
             lines = [re.escape(" ".join(line.split())) for line in content.splitlines()]
-            assert re.search(".*".join(lines), " ".join(shown.split())), f"{content}\n{shown}"
+            assert re.search(".*".join(lines), " ".join(block_output.split())), (
+                f"{content}\n{block_output}"
+            )
             continue
-        shown = ""
+        block_output = ""
         for line in content.replace("\\\n", "").splitlines():
-            command, _, refused = line.partition("  # fails with: ")
-            for word, pattern in PRINTED.items():
-                if word in command:
-                    command = command.replace(word, pattern.findall(printed)[-1])
+            command, _, error_code = line.partition("  # fails with: ")
+            for placeholder, pattern in PLACEHOLDERS.items():
+                if placeholder in command:
+                    command = command.replace(placeholder, pattern.findall(all_output)[-1])
             if command.startswith("mbi "):
                 code, out, err = mbi(command.removeprefix("mbi "), None)
             else:
                 done = subprocess.run(command, shell=True, capture_output=True, text=True)
                 code, out, err = done.returncode, done.stdout, done.stderr
-            assert bool(code) == bool(refused), f"{line}\n{out}{err}"
-            assert refused in err, f"{line}\n{err}"
-            shown += out
-            printed += out + err
+            assert bool(code) == bool(error_code), f"{line}\n{out}{err}"
+            assert error_code in err, f"{line}\n{err}"
+            block_output += out
+            all_output += out + err
 
 
-def test_what_the_reader_has_made_outlives_the_network(economy: Cluster) -> None:
-    """Section 7 of ``docs/operating.md``: the validators are gone, and others take over."""
-    (node,) = economy.nodes
-    words = ("account show alice", "account show bob", "title list", "licence list", "anchor list")
-    before = [mbi_json(word) for word in words]
-    seat = node.api.get("/v1/genesis")["validators"][0]
-    economy.stop()
+def test_exported_genesis_carries_the_state_to_a_new_network(guide_network: Cluster) -> None:
+    """Follow the recovery procedure of ``docs/operating.md`` for the loss of all validators."""
+    (node,) = guide_network.nodes
+    queries = (
+        "account show alice",
+        "account show bob",
+        "title list",
+        "licence list",
+        "anchor list",
+    )
+    before = [mbi_json(query) for query in queries]
+    validator = node.api.get("/v1/genesis")["validators"][0]
+    guide_network.stop()
     Path("member.toml").write_text(
         f'[organisation]\nid = "gov-1"\nname = "x"\nkind = "government"\n'
-        f'admin_key = "{seat["node_key"]}"\n'
-        f'[[validators]]\nname = "new"\nconsensus_key = "{seat["consensus_key"]}"\n'
-        f'node_key = "{seat["node_key"]}"\n'
+        f'admin_key = "{validator["node_key"]}"\n'
+        f'[[validators]]\nname = "new"\nconsensus_key = "{validator["consensus_key"]}"\n'
+        f'node_key = "{validator["node_key"]}"\n'
     )
     mbi(f"genesis export {node.home} member.toml --out genesis.json")
     for name in ("data", "signer.json"):
         (node.home / name).rename(name)
     Path("genesis.json").replace(node.home / "genesis.json")
     mbi(f"node init --home {node.home}")
-    economy.start()
+    guide_network.start()
     assert mbi_json("validators")["validators"][0]["name"] == "new"
-    after = [mbi_json(word) for word in words]
+    after = [mbi_json(query) for query in queries]
     for former, now in zip(before, after, strict=True):
         assert now.get("items") == former.get("items")
         assert now.get("balances") == former.get("balances")

@@ -1,6 +1,7 @@
-"""Strangers, liars and noise on the ports of nodes, and what must never be seen from outside.
+"""Hostile traffic on the nodes' ports, and a search for private keys in their output.
 
-Some nodes never run: a rogue takes their place, with genuine identities, and is this process.
+Three observers of the network are never started. The test process uses their genuine identities to
+act as authenticated but misbehaving peers.
 """
 
 from __future__ import annotations
@@ -29,50 +30,53 @@ from tests.cluster.cluster import Cluster, Node
 from tests.cluster.conftest import SEED
 from tests.cluster.waiting import DEADLINE_S, wait_until
 
-LIAR, BOASTER, GLUTTON = ROGUES = ("obs-2", "obs-3", "obs-4")
+MALFORMED_PEER: Final = "obs-2"
+OVERSIZED_PEER: Final = "obs-3"
+FLOODING_PEER: Final = "obs-4"
+ROGUES: Final = (MALFORMED_PEER, OVERSIZED_PEER, FLOODING_PEER)
 HELLO_TAG: Final = 32
 GOODBYE_TAG: Final = 33
 GET_CHAIN_TAG: Final = 41
-CHAIN_ANSWER_TAG: Final = 42
-GLUTTON_REQUESTS: Final = 200
-"""In one connection."""
-GLUTTON_CONNECTIONS: Final = 16
+CHAIN_RESPONSE_TAG: Final = 42
+FLOOD_REQUESTS: Final = 200
+"""The number of requests that the flooding peer sends on each connection."""
+FLOOD_CONNECTIONS: Final = 16
 """Connections of the flooding peer; together they cost twice the burst allowance."""
 NOISE_CONNECTIONS: Final = 50
-"""Per port."""
+"""The number of connections with random bytes that each port receives."""
 SPARE_DESCRIPTORS: Final = 12
-"""Files of the database and connections of clients come and go; a leak would be of hundreds."""
+"""Tolerance for database files and client connections. A leak would be in the hundreds."""
 LOG_BYTES_MAX: Final = 1024 * 1024
 
 
 @pytest.fixture(scope="module")
-def besieged(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Four validators and an observer run; more observers never do, a rogue has their keys."""
+def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Four running validators and an observer, plus the rogue observers, which stay stopped."""
     observers = 1 + len(ROGUES)
-    directory = tmp_path_factory.mktemp("besieged") / "net"
+    directory = tmp_path_factory.mktemp("target") / "net"
     with Cluster.build(directory, observers=observers, seed=SEED) as cluster:
         cluster.start(node for node in cluster.nodes if node.name not in ROGUES)
         cluster.wait_connected()
         yield cluster
 
 
-def test_nodes_listen_on_loopback_only(besieged: Cluster) -> None:
-    """Two ports per node, both on 127.0.0.1."""
-    for node in besieged.running:
+def test_nodes_listen_on_loopback_only(target: Cluster) -> None:
+    """Each node has two ports, both on 127.0.0.1."""
+    for node in target.running:
         sockets = psutil.Process(node.pid).net_connections("tcp")
         listening = [socket.laddr for socket in sockets if socket.status == "LISTEN"]
         assert sorted(listening) == sorted(("127.0.0.1", port) for port in node.entry.ports)
 
 
 def make_noise(port: int, generator: random.Random) -> None:
-    """Connect, send random bytes in random pieces, and go without a word."""
+    """Connect, send a few chunks of random bytes, and disconnect."""
     with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 2.0) as noise:
         for _ in range(generator.randrange(1, 4)):
             noise.sendall(generator.randbytes(generator.randrange(1, 4096)))
 
 
 def send_bad_requests(node: Node) -> None:
-    """Send what no HTTP client sends; every answer must be a client error, or the end."""
+    """Send malformed HTTP requests; each must get a 4xx status or a closed connection."""
     port = node.entry.ports[1]
     for head in (
         b"GET / HTTP/9.9\r\n\r\n",
@@ -96,53 +100,56 @@ def send_bad_requests(node: Node) -> None:
             assert 400 <= response.status < 500, f"{response.status} for {head[:60]!r}"
 
 
-def test_noise_on_every_port_changes_nothing(besieged: Cluster) -> None:
-    """Nodes finalise meanwhile, leak no descriptors and flood no log."""
+def test_random_bytes_on_every_port_do_no_harm(target: Cluster) -> None:
+    """The nodes keep finalizing, leak no file descriptors and do not flood their logs."""
     generator = random.Random(SEED)
-    before = {node: psutil.Process(node.pid).num_fds() for node in besieged.running}
-    logged = {node: node.entry.log_path.stat().st_size for node in besieged.running}
+    before = {node: psutil.Process(node.pid).num_fds() for node in target.running}
+    logged = {node: node.entry.log_path.stat().st_size for node in target.running}
 
     def has_closed(node: Node) -> bool:
         return psutil.Process(node.pid).num_fds() <= before[node] + SPARE_DESCRIPTORS
 
     for round_number in range(NOISE_CONNECTIONS):
-        for node in besieged.running:
+        for node in target.running:
             for port in node.entry.ports:
                 make_noise(port, generator)
         if round_number % 10 == 0:
-            besieged.finalize_one(besieged.running[round_number // 10 % len(besieged.running)])
-    for node in besieged.running:
+            target.finalize_one(target.running[round_number // 10 % len(target.running)])
+    for node in target.running:
         send_bad_requests(node)
-    besieged.finalize_one(besieged.nodes[0])
-    besieged.assert_equal_chains()
-    for node in besieged.running:
-        wait_until(f"{node.name} has closed what strangers opened", partial(has_closed, node))
+    target.finalize_one(target.nodes[0])
+    target.assert_equal_chains()
+    for node in target.running:
+        wait_until(f"{node.name} has closed the hostile connections", partial(has_closed, node))
         assert node.entry.log_path.stat().st_size - logged[node] < LOG_BYTES_MAX
 
 
 @contextlib.contextmanager
-def rogue_on(
+def connect_as_rogue(
     cluster: Cluster, node: Node, name: str
 ) -> Iterator[tuple[Callable[[bytes], None], Iterator[Any]]]:
-    """Say hello as an observer that does not run; return a way to send, and the node's messages."""
+    """Connect to a node as the stopped observer ``name`` and send a hello.
+
+    Yields a function that sends bytes, and an iterator over the node's decoded messages.
+    """
     keys = cluster.node(name).home / "keys"
     identity = load_identity(keys / "node.pem", keys / "node.crt", keys / "ca.crt")
     hello = [HELLO_TAG, 1, 1, cluster.chain_id, identity.node_id, 0, "rogue"]
     raw = socket.create_connection(("127.0.0.1", node.entry.ports[0]), DEADLINE_S)
     with identity.client_context.wrap_socket(raw) as channel, channel.makefile("rb") as stream:
 
-        def heard() -> Iterator[Any]:
+        def received() -> Iterator[Any]:
             with contextlib.suppress(ConnectionError, ssl.SSLError):
                 while length := int.from_bytes(stream.read(4)):
                     if len(payload := stream.read(length)) == length:
                         yield msgpack.unpackb(payload)
 
         channel.sendall(encode_frame(msgpack.packb(hello)))
-        yield channel.sendall, heard()
+        yield channel.sendall, received()
 
 
-def lies(chain_id: bytes) -> list[bytes]:
-    """Return messages that decode, or nearly, and are false or absurd."""
+def invalid_messages(chain_id: bytes) -> list[bytes]:
+    """Return payloads that are malformed, or well formed but invalid."""
     digest, signature = secrets.token_bytes(32), secrets.token_bytes(64)
     vote: list[Any] = [1, 1, 0, 0, 1, [0, digest], 0, signature]
     messages: list[Any] = [
@@ -161,78 +168,78 @@ def lies(chain_id: bytes) -> list[bytes]:
     return [*(msgpack.packb(message) for message in messages), b"\xdd\xff\xff\xff\xff", b"\xc1"]
 
 
-def test_lying_member_is_cut_and_nobody_else_suffers(besieged: Cluster) -> None:
-    """Absurd messages of an authenticated peer cost it its connection only."""
-    for node in besieged.running:
-        with rogue_on(besieged, node, LIAR) as (send, heard):
-            assert next(heard)[0] == HELLO_TAG
+def test_peer_that_sends_invalid_messages_is_banned(target: Cluster) -> None:
+    """The other peers stay connected and the chain continues."""
+    for node in target.running:
+        with connect_as_rogue(target, node, MALFORMED_PEER) as (send, received):
+            assert next(received)[0] == HELLO_TAG
             with contextlib.suppress(ConnectionError, ssl.SSLError, TimeoutError):
                 for _ in range(20):
-                    for lie in lies(besieged.chain_id):
-                        send(encode_frame(lie))
-            farewell = list(heard)
-            assert not farewell or farewell[-1][0] in range(1, 50)
-        peer = node.peers()[LIAR]
+                    for payload in invalid_messages(target.chain_id):
+                        send(encode_frame(payload))
+            messages = list(received)
+            assert not messages or messages[-1][0] in range(1, 50)
+        peer = node.peers()[MALFORMED_PEER]
         assert not peer["connected"]
         assert peer["banned_seconds"] > 0
-        besieged.finalize_one(node)
-    besieged.assert_equal_chains()
-    for node in besieged.running:
+        target.finalize_one(node)
+    target.assert_equal_chains()
+    for node in target.running:
         others = [peer for name, peer in node.peers().items() if name not in ROGUES]
         assert all(peer["connected"] and not peer["banned_seconds"] for peer in others)
 
 
-def test_frame_that_is_too_long_is_refused_before_it_comes(besieged: Cluster) -> None:
-    """A length of 2^32-1 ends the connection at once; nothing is reserved for it."""
-    node = besieged.validators[1]
+def test_oversized_frame_is_rejected_by_its_length_prefix(target: Cluster) -> None:
+    """A length of 2**32 - 1 closes the connection, and no memory is reserved for the frame."""
+    node = target.validators[1]
     memory = psutil.Process(node.pid).memory_info().rss
-    with rogue_on(besieged, node, BOASTER) as (send, heard):
+    with connect_as_rogue(target, node, OVERSIZED_PEER) as (send, received):
         send(b"\xff\xff\xff\xff" + b"x" * 1000)
-        messages = list(heard)
+        messages = list(received)
     assert messages[-1][:2] == [GOODBYE_TAG, "frame_too_large"]
     assert psutil.Process(node.pid).memory_info().rss - memory < 64 * 1024 * 1024
-    besieged.finalize_one(node)
+    target.finalize_one(node)
 
 
 def flood_with_requests(cluster: Cluster, node: Node) -> bool:
     """Send many chain requests on a new connection; return whether a response arrived."""
     request = encode_frame(msgpack.packb([GET_CHAIN_TAG, 1, 1, 64]))
-    with rogue_on(cluster, node, GLUTTON) as (send, heard):
-        send(request * GLUTTON_REQUESTS)
-        return any(message[0] == CHAIN_ANSWER_TAG for message in heard)
+    with connect_as_rogue(cluster, node, FLOODING_PEER) as (send, received):
+        send(request * FLOOD_REQUESTS)
+        return any(message[0] == CHAIN_RESPONSE_TAG for message in received)
 
 
-def test_who_connects_again_still_owes(besieged: Cluster) -> None:
+def test_reconnecting_does_not_reset_the_rate_limit(target: Cluster) -> None:
     """All connections of a peer draw on one token bucket, and transfers finalize meanwhile."""
-    node = besieged.validators[2]
+    node = target.validators[2]
     limits = Limits()
 
     def reconnect_repeatedly() -> float:
         started_s = time.monotonic()
-        for _ in range(GLUTTON_CONNECTIONS):
+        for _ in range(FLOOD_CONNECTIONS):
             # The node rejects a connection while it still considers the previous one open.
-            wait_until("a request is served", partial(flood_with_requests, besieged, node))
+            wait_until("a request is served", partial(flood_with_requests, target, node))
         return time.monotonic() - started_s
 
     with ThreadPoolExecutor() as pool:
         flood = pool.submit(reconnect_repeatedly)
         while not flood.done():
-            besieged.finalize_one(node)
+            target.finalize_one(node)
     # A slow machine only increases the tokens available, so it cannot fail this assertion.
     available = limits.messages_burst + limits.messages_per_s * flood.result()
-    assert GLUTTON_CONNECTIONS * limits.connection_cost <= available
+    assert FLOOD_CONNECTIONS * limits.connection_cost <= available
 
 
-def test_no_private_key_is_seen_from_outside(besieged: Cluster) -> None:
-    """Not in any answer, metric, log, argument or variable, after all the errors above."""
-    identifier = besieged.finalize_one(besieged.nodes[0])
-    places = {
+def test_no_private_key_is_exposed(target: Cluster) -> None:
+    """Search responses, metrics, logs, arguments and environment after the attacks above."""
+    identifier = target.finalize_one(target.nodes[0])
+    path_values = {
         "{id}": identifier,
         "{block}": "latest",
         "{height}": "1",
-        "{address}": besieged.address("alice"),
+        "{address}": target.address("alice"),
     }
-    for node in besieged.running:
+    for node in target.running:
         paths = [
             path
             for path, methods in node.api.get("/openapi.json")["paths"].items()
@@ -240,21 +247,21 @@ def test_no_private_key_is_seen_from_outside(besieged: Cluster) -> None:
         ]
         assert "/metrics" in paths
         for path in paths:
-            for name, value in places.items():
+            for name, value in path_values.items():
                 path = path.replace(name, value)
-            # Every answer passes the search, see `Api`; errors are answers too.
+            # `Node.api` searches every response body for keys, including error responses.
             with contextlib.suppress(NoResponse):
                 assert node.api.request("GET", path).status < 500, path
         for name in ("cmdline", "environ"):
             data = Path(f"/proc/{node.pid}/{name}").read_bytes()
-            besieged.secrets.check(data, f"{name} of {node.name}")
-        besieged.secrets.check(node.entry.log_path.read_bytes(), f"log of {node.name}")
+            target.key_leaks.check(data, f"{name} of {node.name}")
+        target.key_leaks.check(node.entry.log_path.read_bytes(), f"log of {node.name}")
 
 
-def test_the_search_for_keys_finds_them(besieged: Cluster) -> None:
-    """A canary that never sings shows nothing: the search sees each key in its own file."""
-    for path in sorted(besieged.network.directory.rglob("*.pem")):
+def test_leak_detector_finds_each_key_in_its_own_file(target: Cluster) -> None:
+    """This shows that the previous test can fail."""
+    for path in sorted(target.network.directory.rglob("*.pem")):
         with pytest.raises(AssertionError, match="private key of"):
-            besieged.secrets.check(path.read_bytes(), "its own file")
+            target.key_leaks.check(path.read_bytes(), "its own file")
     with pytest.raises(AssertionError, match="private key of"):
-        besieged.secrets.check(besieged.network.accounts[0].private_key.encode(), "hex")
+        target.key_leaks.check(target.network.accounts[0].private_key.encode(), "hex")

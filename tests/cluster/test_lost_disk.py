@@ -1,4 +1,4 @@
-"""A validator whose database is gone or older than its votes: silent until it is safe to vote."""
+"""A validator whose database is lost or outdated does not vote until that is safe again."""
 
 from __future__ import annotations
 
@@ -18,20 +18,21 @@ from tests.unit.mbi.commands import mbi, mbi_json
 
 @pytest.fixture(scope="module")
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """A network of its own, whose chain is short: nodes go through all of it again and again."""
+    """A separate network, whose chain stays short because these tests resync it repeatedly."""
     with Cluster.build(tmp_path_factory.mktemp("disks") / "net") as cluster:
         cluster.start()
         yield cluster
 
 
 def is_voting_allowed(node: Node) -> bool:
-    """Tell whether the node has left quarantine."""
+    """Return whether the node is out of quarantine."""
     return not node.consensus()["quarantined"]
 
 
 def test_wiped_validator_syncs_from_genesis_and_votes_again(cluster: Cluster) -> None:
-    """Under load, refused until it rejoins; then, verified from genesis to head."""
-    node, witness = cluster.validators[1], cluster.validators[0]
+    """Under load, the node cannot start until ``mbi node rejoin`` has been run."""
+    witness = cluster.validators[0]
+    node = cluster.validators[1]
     with Load(cluster).running() as load:
         load.wait_more(RATE)
         node.kill()
@@ -48,14 +49,14 @@ def test_wiped_validator_syncs_from_genesis_and_votes_again(cluster: Cluster) ->
         mbi(f"node rejoin --home {node.home}")
         node.start()
         cluster.wait_caught_up(node)
-        wait_until("out of quarantine", lambda: is_voting_allowed(node))
+        wait_until("the quarantine has ended", lambda: is_voting_allowed(node))
         witness.wait_vote_of(node)
     assert cluster.assert_equal_chains() > 0
     cluster.assert_on_every_node(load.finalized)
 
 
 def test_every_validator_rejoins_in_turn_on_an_idle_network(cluster: Cluster) -> None:
-    """Whoever is ready votes, so the next one may go; nobody sends anything meanwhile."""
+    """A ready validator can vote, so the next can be wiped even without any transactions."""
     cluster.finalize_one(cluster.nodes[0])
     for node in cluster.validators:
         node.terminate()
@@ -65,113 +66,113 @@ def test_every_validator_rejoins_in_turn_on_an_idle_network(cluster: Cluster) ->
     cluster.assert_equal_chains()
 
 
-def test_wiped_validator_does_not_vote_before_a_quorum_has_answered(cluster: Cluster) -> None:
-    """With two others up its vote would make a quorum; it stays silent until a third answers.
+def test_wiped_validator_does_not_vote_before_a_quorum_has_responded(cluster: Cluster) -> None:
+    """The wiped validator would complete a quorum, but waits for the stopped validator.
 
-    It may have voted with the one that is away, which it cannot remember.
+    Only the stopped validator may have seen a vote that the wiped validator has forgotten.
     """
     wiped, *others = cluster.validators
-    away = others.pop()
-    cluster.finalize_one(away)
-    for node in (wiped, away):
+    stopped = others.pop()
+    cluster.finalize_one(stopped)
+    for node in (wiped, stopped):
         node.kill()
     wiped.rejoin()
-    wiped.wait_for("/v1/consensus", missing=[away.name])
+    wiped.wait_for("/v1/consensus", missing=[stopped.name])
 
-    identifier = cluster.submit_in_vain(others[0])
+    identifier = cluster.submit_expecting_pending(others[0])
     assert not is_voting_allowed(wiped)
     assert wiped.why_not_ready("voting")
 
-    away.start()
+    stopped.start()
     cluster.wait_final(identifier)
-    wait_until("out of quarantine", lambda: is_voting_allowed(wiped))
+    wait_until("the quarantine has ended", lambda: is_voting_allowed(wiped))
     cluster.assert_equal_chains()
 
 
-def cut_log(data: Path, _: Path) -> None:
-    """Lose the second half of what the database wrote since its start."""
+def truncate_log(data: Path, _: Path) -> None:
+    """Truncate the database's write-ahead log to half its size."""
     log = max(data.glob("*.log"))
     os.truncate(log, log.stat().st_size // 2)
 
 
-def lose_log(data: Path, _: Path) -> None:
-    """Lose the file that holds everything since the start; the library does not miss it."""
+def delete_log(data: Path, _: Path) -> None:
+    """Delete the write-ahead log. LevelDB opens the database without noticing."""
     max(data.glob("*.log")).unlink()
 
 
-def restore(data: Path, copy: Path) -> None:
-    """Put back a copy that was made since the start, with fewer votes."""
+def restore_backup(data: Path, copy: Path) -> None:
+    """Replace the database with an earlier copy that has fewer votes."""
     shutil.rmtree(data)
     shutil.copytree(copy, data)
 
 
-@pytest.mark.parametrize("lose", [cut_log, lose_log, restore])
-def test_validator_whose_votes_are_lost_is_silent(
-    cluster: Cluster, tmp_path: Path, lose: Callable[[Path, Path], None]
+@pytest.mark.parametrize("lose_votes", [truncate_log, delete_log, restore_backup])
+def test_validator_that_lost_votes_is_quarantined(
+    cluster: Cluster, tmp_path: Path, lose_votes: Callable[[Path, Path], None]
 ) -> None:
-    """An older state opens without an error; the marker knows of votes that it lacks.
+    """The outdated database opens without error, but the signer marker reveals the loss.
 
-    One other validator is down, so that no quorum can end the quarantine while we look.
+    A second validator is stopped so that no quorum can end the quarantine before it is observed.
     """
-    loser, away, *others = cluster.validators
-    data = loser.home / "data"
-    cluster.finalize_one(loser)
-    with paused(loser):
+    damaged, stopped, *others = cluster.validators
+    data = damaged.home / "data"
+    cluster.finalize_one(damaged)
+    with paused(damaged):
         shutil.copytree(data, tmp_path / "copy")
     for _ in range(3):
-        cluster.finalize_one(loser)
-    for node in (loser, away):
+        cluster.finalize_one(damaged)
+    for node in (damaged, stopped):
         node.kill()
-    lose(data, tmp_path / "copy")
+    lose_votes(data, tmp_path / "copy")
 
-    loser.start()
-    wait_until("it answers", loser.api.height)
-    assert not is_voting_allowed(loser)
-    said = next(line for line in loser.log().splitlines() if '"quarantined"' in line)
-    assert "older than its marker" in said
-    cluster.submit_in_vain(others[0])
+    damaged.start()
+    wait_until("the node responds", damaged.api.height)
+    assert not is_voting_allowed(damaged)
+    log_line = next(line for line in damaged.log().splitlines() if '"quarantined"' in line)
+    assert "older than its marker" in log_line
+    cluster.submit_expecting_pending(others[0])
 
-    away.start()
-    wait_until("out of quarantine", lambda: is_voting_allowed(loser))
+    stopped.start()
+    wait_until("the quarantine has ended", lambda: is_voting_allowed(damaged))
     assert cluster.assert_equal_chains() > 0
 
 
-def test_validator_that_is_killed_again_and_again_goes_on_voting(cluster: Cluster) -> None:
-    """With one other down every block needs its vote; no kill is taken for a loss."""
-    killed, away, *_ = cluster.validators
-    away.kill()
+def test_repeatedly_killed_validator_keeps_voting(cluster: Cluster) -> None:
+    """A crash is not mistaken for data loss. With a second node down, every vote is needed."""
+    killed, stopped, *_ = cluster.validators
+    stopped.kill()
     for _ in range(5):
         cluster.finalize_one(killed)
         killed.api.submit(cluster.transfer()[1])
         killed.kill()
         killed.start()
-        wait_until("it answers", killed.api.height)
+        wait_until("the restarted node responds", killed.api.height)
         assert is_voting_allowed(killed)
         assert '"quarantined"' not in killed.log()
 
 
-def test_home_restored_whole_from_a_copy_stops_voting(cluster: Cluster, tmp_path: Path) -> None:
-    """Database and marker fit together; the certificates of the others tell of lost votes.
+def test_validator_restored_from_a_full_backup_halts(cluster: Cluster, tmp_path: Path) -> None:
+    """The database and marker agree, but the peers' certificates reveal the forgotten votes.
 
-    With one other down, each of them needed the vote of this validator.
+    A second validator is stopped, so every certificate contains a vote of the restored validator.
     """
-    loser, away, *_ = cluster.validators
-    away.kill()
-    cluster.finalize_one(loser)
-    with paused(loser):
-        shutil.copytree(loser.home, tmp_path / "copy")
+    damaged, stopped, *_ = cluster.validators
+    stopped.kill()
+    cluster.finalize_one(damaged)
+    with paused(damaged):
+        shutil.copytree(damaged.home, tmp_path / "copy")
     for _ in range(3):
-        cluster.finalize_one(loser)
-    loser.kill()
-    shutil.rmtree(loser.home)
-    shutil.copytree(tmp_path / "copy", loser.home)
+        cluster.finalize_one(damaged)
+    damaged.kill()
+    shutil.rmtree(damaged.home)
+    shutil.copytree(tmp_path / "copy", damaged.home)
 
-    loser.start()
-    reason = wait_until("halted", lambda: loser.consensus()["halted"])
+    damaged.start()
+    reason = wait_until("the node has halted", lambda: damaged.consensus()["halted"])
     assert "restored from an old copy" in reason
 
-    loser.kill()
-    loser.rejoin()
-    cluster.start([away])
-    loser.wait_ready()
+    damaged.kill()
+    damaged.rejoin()
+    cluster.start([stopped])
+    damaged.wait_ready()
     assert cluster.assert_equal_chains() > 0

@@ -1,4 +1,4 @@
-"""Ready means that a transaction sent now becomes final; whoever asks hears why it would not."""
+"""Readiness: a ready node can finalize a new transaction, and an unready node explains why."""
 
 from __future__ import annotations
 
@@ -22,41 +22,46 @@ HOUR_S: Final = 3600
 
 @pytest.fixture
 def clock(tmp_path: Path) -> WallClock:
-    """Return the clock of the machine that the nodes run on."""
+    """The wall clock that the nodes share."""
     return WallClock(tmp_path / "clock")
 
 
 @pytest.fixture
-def small(tmp_path: Path, clock: WallClock) -> Iterator[Cluster]:
-    """Two validators on a machine whose clock can be set."""
+def pair(tmp_path: Path, clock: WallClock) -> Iterator[Cluster]:
+    """Two running validators that use the adjustable clock."""
     with Cluster.build(tmp_path / "net", validators=2, observers=0) as cluster:
         cluster.start(**clock.environment)
         yield cluster
 
 
-def test_clock_that_went_back_is_said_everywhere(small: Cluster, clock: WallClock) -> None:
-    """Blocks cannot go back in time, so nothing becomes final until the clock has caught up."""
-    node = small.nodes[0]
-    small.finalize_one(node)
+def test_clock_set_back_is_reported_by_api_commands_and_log(
+    pair: Cluster, clock: WallClock
+) -> None:
+    """Block time cannot decrease, so no block is finalized until the clock has caught up."""
+    node = pair.nodes[0]
+    pair.finalize_one(node)
     clock.shift(-HOUR_S)
-    small.nodes[1].api.submit(small.transfer()[1])
+    pair.nodes[1].api.submit(pair.transfer()[1])
 
-    words = "ahead of this machine's clock"
-    detail = wait_until("not ready", lambda: node.why_not_ready("clock"))
-    assert words in detail
+    expected = "ahead of this machine's clock"
+    detail = wait_until("the clock check fails", lambda: node.why_not_ready("clock"))
+    assert expected in detail
     for command in ("node status", "doctor"):
-        assert words in mbi(f"{command} --node {node.entry.http}", None).out
-    wait_until("a warning", lambda: words in node.log())
+        assert expected in mbi(f"{command} --node {node.entry.http}", None).out
+    wait_until("a warning is logged", lambda: expected in node.log())
 
 
-def test_whoever_waits_on_a_halted_network_hears_why(small: Cluster, tmp_path: Path) -> None:
-    """Not after half a minute of silence: the command says it while it goes on waiting."""
-    left, stopped = small.nodes
+def test_waiting_command_explains_why_the_network_is_halted(pair: Cluster, tmp_path: Path) -> None:
+    """The command prints the reason while it is still waiting."""
+    remaining, stopped = pair.nodes
     stopped.terminate()
-    wait_until("the reason", lambda: stopped.name in (left.api.status()["reason"] or ""))
+    wait_until(
+        "the status names the stopped node",
+        lambda: stopped.name in (remaining.api.status()["reason"] or ""),
+    )
     payment = tmp_path / "payment.json"
-    payment.write_text(json.dumps({"tx": small.transfer()[1].hex()}))
-    options = ("--wait", "--timeout", str(DEADLINE_S), "--node", left.entry.http)
+    payment.write_text(json.dumps({"tx": pair.transfer()[1].hex()}))
+    options = ("--wait", "--timeout", str(DEADLINE_S), "--node", remaining.entry.http)
     with subprocess.Popen(
         [*MBI, "tx", "submit", str(payment), *options],
         stderr=subprocess.PIPE,
@@ -64,18 +69,20 @@ def test_whoever_waits_on_a_halted_network_hears_why(small: Cluster, tmp_path: P
         env=child_environment(exit_with_parent=True),
     ) as command:
         assert command.stderr is not None
-        said = next(line for line in command.stderr if "not final yet" in line)
+        notice = next(line for line in command.stderr if "not final yet" in line)
         assert command.poll() is None
-        assert f"missing: {stopped.name}" in said
+        assert f"missing: {stopped.name}" in notice
         stopped.start()
         assert command.wait(DEADLINE_S) == 0
 
 
-def test_connected_validator_that_may_not_vote_is_no_help(small: Cluster) -> None:
-    """One that lost its disk is silent until a quorum of others has answered it: here, for ever."""
-    left, silent = small.nodes
-    silent.terminate()
-    silent.rejoin()
-    wait_until("connected", lambda: left.connected() == {silent.name})
-    words = f"connected, but not voting: {silent.name}"
-    wait_until(words, lambda: words in left.why_not_ready("quorum"))
+def test_quarantined_validator_does_not_count_toward_readiness(pair: Cluster) -> None:
+    """The quarantine ends when a quorum of other validators responds, which cannot happen here."""
+    remaining, quarantined = pair.nodes
+    quarantined.terminate()
+    quarantined.rejoin()
+    wait_until("the nodes are connected", lambda: remaining.connected() == {quarantined.name})
+    expected = f"connected, but not voting: {quarantined.name}"
+    wait_until(
+        "the quorum check names the node", lambda: expected in remaining.why_not_ready("quorum")
+    )

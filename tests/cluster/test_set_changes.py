@@ -1,4 +1,4 @@
-"""Validator sets that change in a running network: join, leave, rotate, and what is refused."""
+"""Validator set changes on a running network: joining, leaving and key rotation."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from tests.cluster.waiting import wait_until
 
 SEED: Final = "set changes"
 RATE: Final = 100
-FIRST: Final = ("com-1", "com-2", "gov-1", "gov-2")
+GENESIS_VALIDATORS: Final = ("com-1", "com-2", "gov-1", "gov-2")
 JOINERS: Final = (("obs-1", "gov-1"), ("obs-2", "com-1"), ("obs-3", "gov-2"))
-"""Observers, and the organisation for which each becomes a validator."""
+"""The observers that become validators, each with its organisation."""
 
 
 @pytest.fixture(scope="module")
@@ -32,17 +32,17 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture
 def membership(network: Cluster) -> Iterator[Membership]:
-    """The validators of the network, with every node up; afterwards the first set is back."""
+    """A helper for set changes. The genesis validators are the only members after the test."""
     network.repair()
     yield Membership(network)
     network.repair()
-    Membership(network).shrink_to(FIRST)
+    Membership(network).shrink_to(GENESIS_VALIDATORS)
 
 
 def test_the_set_grows_to_seven_and_shrinks_back_under_load(
     network: Cluster, membership: Membership
 ) -> None:
-    """Six epochs, each with another set, without a pause."""
+    """The network passes through six epochs and loses no finalized transaction."""
     before = epoch(network.nodes[0])
     with Load(network, RATE).running() as load:
         membership.grow_to(JOINERS)
@@ -50,7 +50,7 @@ def test_the_set_grows_to_seven_and_shrinks_back_under_load(
         joined = network.node("obs-1")
         assert joined.consensus()["validator"] == joined.name
         assert joined.api.status()["role"] == "validator"
-        membership.shrink_to(FIRST)
+        membership.shrink_to(GENESIS_VALIDATORS)
         load.wait_more(RATE)
     assert {epoch(node) for node in network.nodes} == {before + 6}
     assert joined.api.status()["role"] == "observer"
@@ -59,7 +59,7 @@ def test_the_set_grows_to_seven_and_shrinks_back_under_load(
 
 
 def test_every_key_is_rotated_without_a_restart(network: Cluster, membership: Membership) -> None:
-    """One validator after the other votes with another key from one epoch to the next."""
+    """Each validator in turn votes with a new key from the next epoch on."""
     old = {member["consensus_key"] for member in members(network.nodes[0]).values()}
     with Load(network, RATE).running() as load:
         for number, node in enumerate(network.validators, epoch(network.nodes[0]) + 1):
@@ -76,12 +76,13 @@ def test_every_key_is_rotated_without_a_restart(network: Cluster, membership: Me
     network.assert_equal_chains()
 
 
-def test_who_is_down_may_be_removed_but_not_who_is_needed(
+def test_removal_requires_a_quorum_of_the_next_set(
     network: Cluster, membership: Membership
 ) -> None:
-    """With two of seven down, a removal that leaves too few to decide is refused, and why.
+    """With two of seven validators down, removing a running one leaves no quorum and fails.
 
-    Removing those that are down is not; started again they follow, over epochs they have missed.
+    Removing the stopped validators succeeds. When restarted, they catch up across the epochs that
+    they missed and become observers.
     """
     membership.grow_to(JOINERS)
     down = [network.node("obs-1"), network.node("obs-2")]
@@ -90,39 +91,40 @@ def test_who_is_down_may_be_removed_but_not_who_is_needed(
     with Load(network, RATE).running() as load:
         witness = network.running[0]
         change = membership.signed(membership.with_members(without=["gov-1"]))
-        refused = Client(witness.entry.http).simulate(network.wallet().sign([change]).wire)
-        assert refused["code"] == "quorum_missing"
-        assert all(node.name in refused["detail"] for node in down), refused["detail"]
+        simulated = Client(witness.entry.http).simulate(network.wallet().sign([change]).wire)
+        assert simulated["code"] == "quorum_missing"
+        assert all(node.name in simulated["detail"] for node in down), simulated["detail"]
         assert membership.send(change)["code"] == "quorum_missing"
 
-        present = [name for name in members(witness) if name not in ("obs-1", "obs-2")]
-        membership.shrink_to(present)
+        remaining = [name for name in members(witness) if name not in ("obs-1", "obs-2")]
+        membership.shrink_to(remaining)
         load.wait_more(RATE)
     for node in down:
         node.start()
     for node in down:
         network.wait_caught_up(node)
-    wait_members(down, present)
+    wait_members(down, remaining)
     assert [node.api.status()["role"] for node in down] == ["observer", "observer"]
     assert [epoch(node) for node in down] == [epoch(witness)] * 2
     network.assert_equal_chains()
 
 
-def test_a_validator_killed_around_boundaries_comes_back(
+def test_validator_killed_around_epoch_boundaries_recovers(
     network: Cluster, membership: Membership
 ) -> None:
-    """Killed before a boundary block, which it misses, and when an epoch has just begun."""
-    victim, joiner = network.node("com-2"), network.node("obs-1")
-    began = epoch(victim)
+    """The validator is killed once just after a change is finalized, and once in a new epoch."""
+    victim = network.node("com-2")
+    joiner = network.node("obs-1")
+    first_epoch = epoch(victim)
     with Load(network, RATE).running() as load:
         membership.admit(joiner, "gov-1")
         restart(victim)
-        wait_members(network.nodes, (*FIRST, joiner.name))
-        membership.dismiss(joiner.name)
-        wait_members([joiner], FIRST)
+        wait_members(network.nodes, (*GENESIS_VALIDATORS, joiner.name))
+        membership.remove(joiner.name)
+        wait_members([joiner], GENESIS_VALIDATORS)
         restart(victim)
         for node in network.nodes:
-            node.wait_for("/v1/consensus", epoch=began + 2)
+            node.wait_for("/v1/consensus", epoch=first_epoch + 2)
         network.wait_caught_up(victim)
         assert victim.api.status()["role"] == "validator"
     network.assert_equal_chains()
@@ -135,19 +137,17 @@ def restart(node: Node) -> None:
     node.start()
 
 
-def test_a_peer_off_the_list_is_dropped_without_a_restart(
-    network: Cluster, membership: Membership
-) -> None:
-    """Gone within 5 s of SIGHUP, refused afterwards, back when it is back on the list.
+def test_sighup_applies_changes_to_the_peer_list(network: Cluster, membership: Membership) -> None:
+    """An unlisted observer is disconnected, and reconnects once it is listed again.
 
-    A member of the set stays connected although it is on no list: the chain has admitted it.
+    An unlisted validator stays connected, because the validator set admits it.
     """
     node = network.node("gov-1")
     everyone = {other.name for other in network.others(node)}
     before = node.keep_peers(everyone - {"obs-3", "com-2"})
     node.signal(signal.SIGHUP)
     wait_until("obs-3 is dropped", lambda: "obs-3" not in node.connected())
-    wait_until("nobody else is", lambda: node.connected() == everyone - {"obs-3"})
+    wait_until("all other peers are connected", lambda: node.connected() == everyone - {"obs-3"})
     node.config.write_text(before)
     node.signal(signal.SIGHUP)
-    wait_until("obs-3 is back", lambda: node.connected() == everyone)
+    wait_until("obs-3 has reconnected", lambda: node.connected() == everyone)

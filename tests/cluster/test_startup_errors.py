@@ -1,4 +1,4 @@
-"""A node that must not start says why in one line that names what to change."""
+"""A node that cannot start safely exits with one line that names the problem."""
 
 from __future__ import annotations
 
@@ -14,40 +14,43 @@ from tests.cluster.programs import NODE, run
 from tests.unit.mbi.commands import mbi, mbi_json
 
 WEAK: Final = "01" + 31 * "00"
+"""A small-order Ed25519 point, which is not an acceptable public key."""
 CASES: Final = {
     r"sed -i '/^\[http\]/a prot = 1' config.toml": "config_invalid: .*field `prot` - at `http`",
     "sed -i 's/^port = /&-/' config.toml": "config_invalid: .*>= 0.*http.port",
     'p=$(tail -4 config.toml); echo "$p" >> config.toml': "config_invalid: .*same node_id",
     "export MBI_HTTP__PROT=1": "config_invalid: .*MBI_HTTP__PROT.*`prot` - at `http`",
     "rm keys/ca.crt": "identity_unusable: .*ca.crt",
-    'cp "$STRANGER"/keys/ca.crt keys': "identity_unusable: .*ca.crt",
+    'cp "$FOREIGN"/keys/ca.crt keys': "identity_unusable: .*ca.crt",
     "rm keys/node.pem": "identity_unusable: .*node.pem",
     'cp "$SIBLING"/keys/node.* keys': "home_invalid: .*node.pem",
-    'cp -r "$STRANGER"/genesis.json "$STRANGER"/keys .': "wrong_chain: ",
+    'cp -r "$FOREIGN"/genesis.json "$FOREIGN"/keys .': "wrong_chain: ",
     "rm genesis.json": "home_invalid: .*genesis.json",
     rf"sed -Ei '/consensus_key/s/\w{{64}}/{WEAK}/' genesis.json": "home_invalid: .*consensus_key",
-    'cp "$STRANGER"/keys/validator.pem keys': "home_invalid: .*validator.pem",
+    'cp "$FOREIGN"/keys/validator.pem keys': "home_invalid: .*validator.pem",
     "chmod 644 keys/validator.pem": "key_file_permissions: .*validator.pem",
     "truncate -s 60 keys/validator.pem": "key_file_damaged: .*validator.pem",
     "rm -r data": "store_missing: .*mbi node rejoin",
     "rm data/CURRENT": "store_missing: .*CURRENT",
 }
-"""What an operator does in a home, and the last line of the node that is started then."""
+"""A shell command that damages a home, and the pattern of the node's last line of output."""
 
 
 @pytest.fixture(scope="module")
 def homes(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """Homes of two validators of one network, and of one of another; no process runs on them."""
-    (own, sibling), (stranger, _) = (
+    """The homes of two validators of one network and a validator of another. None is running."""
+    (own, sibling), (foreign, _) = (
         Cluster.build(tmp_path_factory.mktemp(name) / "net", validators=2, observers=0).nodes
         for name in ("first", "second")
     )
-    return {"OWN": str(own.home), "SIBLING": str(sibling.home), "STRANGER": str(stranger.home)}
+    return {"OWN": str(own.home), "SIBLING": str(sibling.home), "FOREIGN": str(foreign.home)}
 
 
 @pytest.mark.parametrize("mistake", CASES)
-def test_unusable_home_is_refused(mistake: str, homes: dict[str, str], tmp_path: Path) -> None:
-    """Exit code 2, a stable code first, and the name of what is wrong."""
+def test_node_does_not_start_on_an_unusable_home(
+    mistake: str, homes: dict[str, str], tmp_path: Path
+) -> None:
+    """It exits with code 2, and its message starts with a stable error code."""
     script = f'cp -a "$OWN"/. .; {mistake}; exec "$@" --home .'
     done = run("sh", "-ec", script, "sh", *NODE, directory=tmp_path, settings=homes)
     assert done.returncode == 2, done.stderr
@@ -57,7 +60,7 @@ def test_unusable_home_is_refused(mistake: str, homes: dict[str, str], tmp_path:
 
 @pytest.fixture(scope="module")
 def stopped(tmp_path_factory: pytest.TempPathFactory) -> Node:
-    """Return a stopped node with some blocks."""
+    """A stopped node whose chain contains five transactions."""
     directory = tmp_path_factory.mktemp("audited") / "net"
     with Cluster.build(directory, validators=1, observers=0) as cluster:
         cluster.start()
@@ -67,11 +70,13 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Node:
 
 
 @pytest.mark.parametrize("suffix", [".log", ".ldb", "MANIFEST"])
-def test_flipped_bit_is_noticed(stopped: Node, tmp_path: Path, suffix: str) -> None:
-    """One bit in any file of the database: no start, no clean audit, and what to do is said."""
+def test_flipped_bit_in_a_database_file_is_detected(
+    stopped: Node, tmp_path: Path, suffix: str
+) -> None:
+    """The node does not start, the message says how to recover, and the audit fails."""
     home = Path(shutil.copytree(stopped.home, tmp_path / "home"))
     if suffix == ".ldb":
-        # A start moves what is in the log into a table.
+        # Opening the database moves the contents of the write-ahead log into a table file.
         assert mbi_json(f"audit verify {home}")["transactions"] == 5
     files = [path for path in (home / "data").iterdir() if suffix in path.name]
     path = max(files, key=lambda file: file.stat().st_size)

@@ -1,1 +1,1 @@
-"""The compose file on a real engine: run with `make compose-test`, never by `make test`."""
+"""Tests that need a Docker engine. They run with ``make compose-test``, not ``make test``."""

@@ -1,7 +1,7 @@
-"""One network of the project's compose file under a project name of its own.
+"""Controls a Docker Compose network of the project under a unique project name.
 
-Speaks to the engine by its command line only, as a user does, and to the nodes over HTTP: to the
-observer through the published port, to the others from inside their containers.
+Docker is driven through its command line, as a user would drive it. The observer is queried through
+its published HTTP port, and the validators from inside their containers.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ NODES: Final = (*VALIDATORS, OBSERVER)
 COMMAND_TIMEOUT_S: Final = 300.0
 BUILD_TIMEOUT_S: Final = 900.0
 
-ASK: Final = """
+HTTP_GET_PROGRAM: Final = """
 import http.client, sys
 connection = http.client.HTTPConnection("127.0.0.1", 26101, timeout=60)
 connection.request("GET", sys.argv[1])
-answer = connection.getresponse()
-print(answer.status, answer.read().decode())
+response = connection.getresponse()
+print(response.status, response.read().decode())
 """
-"""Run inside a container: nothing outside can reach a validator."""
+"""Prints an HTTP response. It runs inside a container, since validators publish no ports."""
 
 
 def run(
@@ -41,7 +41,15 @@ def run(
     stdin: str = "",
     **environment: str,
 ) -> str:
-    """Run a command and return what it prints; fail with its errors."""
+    """Run a command, assert that it succeeds, and return its standard output.
+
+    Args:
+        *words: The program and its arguments.
+        timeout_s: Seconds after which the command counts as hung.
+        directory: The working directory.
+        stdin: The text for its standard input.
+        **environment: Extra environment variables.
+    """
     done = subprocess.run(
         words,
         cwd=directory,
@@ -56,8 +64,8 @@ def run(
     return done.stdout
 
 
-def answers(*words: str) -> bool:
-    """Tell whether a command is there and succeeds."""
+def succeeds(*words: str) -> bool:
+    """Return whether a command exists and exits with code 0."""
     try:
         return (
             subprocess.run(
@@ -70,34 +78,37 @@ def answers(*words: str) -> bool:
 
 
 def missing_tools() -> str:
-    """Say what these tests lack; empty if they can run."""
-    if not answers("docker", "info"):
-        return "no Docker engine answers `docker info`: install and start one, then try again"
+    """Return a message that names the missing tool, or an empty string if none is missing."""
+    if not succeeds("docker", "info"):
+        return "no Docker engine responds to `docker info`: install and start one, then try again"
     if not compose_command():
         return "neither `docker-compose` nor `docker compose` works: install Compose"
     return ""
 
 
 def compose_command() -> tuple[str, ...]:
-    """Return the words that call Compose here, version 2 first; empty if there is none."""
+    """Return the command for Compose, preferring version 2; empty if neither is installed."""
     for words in (("docker", "compose"), ("docker-compose",)):
-        if answers(*words, "version"):
+        if succeeds(*words, "version"):
             return words
     return ()
 
 
 class ComposeNetwork:
-    """The services of a compose file; ``name`` keeps them apart from other networks."""
+    """The services of a compose file, isolated from other networks by a project name."""
 
     def __init__(self, name: str, *, directory: Path = ROOT, **variables: str) -> None:
-        """Describe a network of the ``docker-compose.yml`` in ``directory``; nothing runs yet.
+        """Describe a network without starting it.
 
-        ``variables`` are those of the compose file.
+        Args:
+            name: The Compose project name.
+            directory: The directory that contains ``docker-compose.yml``.
+            **variables: Values for the variables of the compose file.
         """
         self.name = name
         self.nodes = NODES
         self.port = str(free_port(1))
-        """Where the observer's HTTP interface is published."""
+        """The host port on which the observer's HTTP API is published."""
         self.directory = directory
         self.variables = {"MBI_HTTP_PORT": self.port, "MBI_IMAGE": IMAGE, **variables}
         self._compose = (*compose_command(), "-p", name)
@@ -113,11 +124,11 @@ class ComposeNetwork:
         )
 
     def build(self) -> None:
-        """Build the image; MBI_BUILD_NETWORK and BASE count as they do for users."""
+        """Build the image, honoring the ``MBI_BUILD_NETWORK`` and ``BASE`` variables."""
         self.compose("build", timeout_s=BUILD_TIMEOUT_S)
 
     def up(self) -> None:
-        """Make what is missing and start what is stopped."""
+        """Create any missing containers and start those that are stopped."""
         self.compose("up", "-d")
 
     def down(self) -> None:
@@ -131,7 +142,7 @@ class ComposeNetwork:
         return run("docker", "ps", "-aq", "--filter", label, "--filter", of_service).strip()
 
     def is_complete(self) -> bool:
-        """Tell whether every node runs, and the observer is ready and misses no validator."""
+        """Return whether all nodes run and the observer is ready and sees every validator."""
         label = f"label=com.docker.compose.project={self.name}"
         running = run("docker", "ps", "-q", "--filter", label).split()
         return (
@@ -141,27 +152,27 @@ class ComposeNetwork:
         )
 
     def all_ready(self) -> bool:
-        """Tell whether every node says that it is ready."""
+        """Return whether every node reports that it is ready."""
         return all(self.is_ready(service) for service in self.nodes)
 
     def inspect(self, service: str) -> Any:
-        """Return what the engine says about a service's container."""
+        """Return the output of ``docker inspect`` for a service's container."""
         return json.loads(run("docker", "inspect", self.container(service)))[0]
 
     def python(self, service: str, program: str, *words: str, user: str | None = None) -> str:
-        """Run a program in a container; as the container's own user unless another is given."""
+        """Run Python source code in a container, by default as the container's own user."""
         options = () if user is None else ("--user", user)
         container = self.container(service)
         return run("docker", "exec", *options, container, "python", "-c", program, *words)
 
-    def ask(self, service: str, path: str) -> Response:
+    def get_inside(self, service: str, path: str) -> Response:
         """Get a path of a node's HTTP API from inside its container."""
-        status, _, body = self.python(service, ASK, path).partition(" ")
+        status, _, body = self.python(service, HTTP_GET_PROGRAM, path).partition(" ")
         return Response(int(status), "application/json", body.encode())
 
     def is_ready(self, service: str) -> bool:
-        """Tell whether a node says that it is ready."""
-        return self.ask(service, "/readyz").status == 200
+        """Return whether a node reports that it is ready."""
+        return self.get_inside(service, "/readyz").status == 200
 
     def get(self, path: str) -> Response:
         """Get a path of the observer's HTTP API through the published port."""
@@ -173,9 +184,9 @@ class ComposeNetwork:
         command = ("run", "--rm", "-T", "--entrypoint", "cat", "mbi", "/network/network.json")
         return json.loads(self.compose(*command))
 
-    def remains(self) -> list[str]:
-        """Return every container, volume and network of this project that the engine has."""
+    def resources(self) -> list[str]:
+        """Return the ids of all containers, volumes and networks of this project."""
         label = f"label=com.docker.compose.project={self.name}"
         listings = (("ps", "-aq"), ("volume", "ls", "-q"), ("network", "ls", "-q"))
         found = [run("docker", *words, "--filter", label).split() for words in listings]
-        return [one for ids in found for one in ids]
+        return [identifier for ids in found for identifier in ids]

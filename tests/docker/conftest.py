@@ -1,4 +1,4 @@
-"""One network for all tests of a run; without an engine they fail and say what is missing."""
+"""Fixtures that share one Compose network. Without Docker the tests fail with a reason."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from tests.docker.compose import ComposeNetwork, missing_tools
 
 @pytest.fixture(scope="session")
 def image() -> None:
-    """Build the image of the nodes."""
-    if lacking := missing_tools():
-        pytest.fail(lacking, pytrace=False)
+    """Build the node image."""
+    problem = missing_tools()
+    if problem:
+        pytest.fail(problem, pytrace=False)
     ComposeNetwork("mbi-build").build()
 
 
@@ -26,7 +27,7 @@ def shared_network(image: None) -> Iterator[ComposeNetwork]:
     network = ComposeNetwork(f"mbi-test-{os.getpid()}")
     try:
         network.up()
-        wait_until("ready", lambda: network.get("/readyz").status == 200)
+        wait_until("the observer is ready", lambda: network.get("/readyz").status == 200)
         yield network
     finally:
         network.down()
@@ -34,20 +35,20 @@ def shared_network(image: None) -> Iterator[ComposeNetwork]:
 
 @pytest.fixture
 def network(shared_network: ComposeNetwork) -> ComposeNetwork:
-    """Return the network with every node running and in reach of the others."""
+    """The shared network, with every node running and connected."""
     try:
         complete = shared_network.is_complete()
     except OSError:
         complete = False
     if not complete:
         shared_network.up()
-        wait_until("complete", shared_network.is_complete)
+        wait_until("all nodes are connected", shared_network.is_complete)
     return shared_network
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, Any]:
-    """Add what the nodes said to the report of a failed test."""
+    """Add the nodes' last log lines to the report of a failed test."""
     report = yield
     used = getattr(item, "funcargs", {}).get("network")
     if report.failed and isinstance(used, ComposeNetwork):

@@ -1,4 +1,4 @@
-"""What the compose file promises about its containers holds while they run."""
+"""The hardening that the compose file declares is in effect in the running containers."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ for file in pathlib.Path("/proc").glob("[0-9]*/status"):
     try:
         fields = dict(line.split(":", 1) for line in file.read_text().splitlines() if ":" in line)
     except (FileNotFoundError, ProcessLookupError):
-        continue  # a health check that has just ended
-    if "runc:[" not in fields["Name"]:  # the engine, about to become one
+        continue  # A health check process has just exited.
+    if "runc:[" not in fields["Name"]:  # Skip runc while it starts a health check.
         found.append({name: fields[name].split() for name in wanted})
 print(json.dumps(found))
 """
@@ -58,7 +58,7 @@ print(json.dumps([str(p) for home in homes for p in home.rglob("*") if not p.is_
 
 
 def processes(network: ComposeNetwork, service: str) -> list[dict[str, Any]]:
-    """Return what the kernel says about every process in a container."""
+    """Return the user ids and capabilities of every process in a container."""
     found: list[dict[str, Any]] = json.loads(network.python(service, PROCESSES))
     return found
 
@@ -70,19 +70,19 @@ def keys(network: ComposeNetwork, service: str) -> dict[str, str]:
 
 
 def secret_texts(network: ComposeNetwork) -> list[str]:
-    """Return every private key of the network in the forms in which it could leak."""
+    """Return every private key of the network in each encoding in which it could leak."""
     found = [account["private_key"] for account in network.network_file()["accounts"]]
     for service in NODES:
         for name, content in keys(network, service).items():
             if name.endswith(".pem"):
                 body = "".join(content.splitlines()[1:-1])
-                # The seed is the end of the PKCS#8 structure.
+                # The seed is the last 32 bytes of the PKCS#8 structure.
                 found += [body, base64.b64decode(body)[-32:].hex()]
     return found
 
 
 def search_layers(archive: Path, needle: bytes) -> tuple[list[str], list[str]]:
-    """Return the names of all files in all layers of a saved image, and those with the needle."""
+    """Return the names of all files in a saved image, and of those that contain ``needle``."""
     names: list[str] = []
     found: list[str] = []
     with tarfile.open(archive) as saved:
@@ -104,7 +104,7 @@ def search_layers(archive: Path, needle: bytes) -> tuple[list[str], list[str]]:
 
 @pytest.mark.parametrize("service", NODES)
 def test_no_process_is_root_or_has_a_capability(network: ComposeNetwork, service: str) -> None:
-    """Not even the bounding set is left, and nothing can gain privileges."""
+    """The capability bounding set is empty too, and no process can gain privileges."""
     found = processes(network, service)
     assert len(found) >= 2
     for process in found:
@@ -116,7 +116,7 @@ def test_no_process_is_root_or_has_a_capability(network: ComposeNetwork, service
 
 @pytest.mark.parametrize("service", NODES)
 def test_root_file_system_cannot_be_written(network: ComposeNetwork, service: str) -> None:
-    """Not by root either; only the home and /tmp are writable."""
+    """This also applies to root. Only the home and ``/tmp`` are writable."""
     for path in ("/probe", "/opt/mbi/probe", "/usr/probe"):
         assert int(network.python(service, WRITE, path, user="0")) == errno.EROFS, path
     assert int(network.python(service, WRITE, "/network/probe")) == errno.EROFS
@@ -124,7 +124,7 @@ def test_root_file_system_cannot_be_written(network: ComposeNetwork, service: st
 
 
 def test_each_volume_holds_the_keys_of_its_own_node_only(network: ComposeNetwork) -> None:
-    """Whoever takes one volume gets one node."""
+    """A stolen volume compromises only one node."""
     found = {service: keys(network, service) for service in NODES}
     common = {"ca.crt", "node.crt", "node.pem"}
     for service in VALIDATORS:
@@ -134,8 +134,7 @@ def test_each_volume_holds_the_keys_of_its_own_node_only(network: ComposeNetwork
     assert len(set(private)) == len(private) == 2 * len(VALIDATORS) + 1
 
 
-def test_no_secret_is_in_the_image_or_shown_by_the_engine(network: ComposeNetwork) -> None:
-    """Neither layers nor environment nor logs carry a key."""
+def test_no_private_key_appears_in_docker_metadata_or_logs(network: ComposeNetwork) -> None:
     shown = [run("docker", "history", "--no-trunc", IMAGE), run("docker", "inspect", IMAGE)]
     shown += [json.dumps(network.inspect(service)) for service in SERVICES]
     shown.append(network.compose("logs", "--no-color"))
@@ -144,14 +143,13 @@ def test_no_secret_is_in_the_image_or_shown_by_the_engine(network: ComposeNetwor
     assert [secret for secret in secrets if any(secret in text for text in shown)] == []
 
 
-def test_keys_beside_the_code_do_not_get_into_any_layer(image: None, tmp_path: Path) -> None:
-    """A key in the directory of the build, wherever it lies, stays out of the image."""
+def test_key_files_in_the_build_context_stay_out_of_the_image(image: None, tmp_path: Path) -> None:
     clone = tmp_path / "clone"
     run("git", "clone", "--quiet", "--no-hardlinks", str(ROOT), str(clone))
     canary = os.urandom(16).hex()
-    for place in ("demo/nodes/gov-1/keys/validator.pem", ".env", "mbi/node.pem", "node/.env"):
-        (clone / place).parent.mkdir(parents=True, exist_ok=True)
-        (clone / place).write_text(canary)
+    for path in ("demo/nodes/gov-1/keys/validator.pem", ".env", "mbi/node.pem", "node/.env"):
+        (clone / path).parent.mkdir(parents=True, exist_ok=True)
+        (clone / path).write_text(canary)
     network = ComposeNetwork("mbi-canary", directory=clone)
     network.variables["MBI_IMAGE"] = CANARY_IMAGE
     network.build()
@@ -165,15 +163,14 @@ def test_keys_beside_the_code_do_not_get_into_any_layer(image: None, tmp_path: P
     assert found == []
 
 
-def test_image_holds_no_home_and_no_compiler(image: None) -> None:
-    """What is not there can neither leak nor be used."""
+def test_image_contains_no_node_data_and_no_compiler(image: None) -> None:
     plain = ("docker", "run", "--rm", "--network", "none", "--entrypoint")
     assert json.loads(run(*plain, "python", IMAGE, "-c", FILES)) == []
     tools = "import shutil; print([t for t in ('gcc', 'g++', 'cc', 'make') if shutil.which(t)])"
     assert run(*plain, "python", IMAGE, "-c", tools).strip() == "[]"
 
 
-def test_image_says_what_it_is(image: None) -> None:
+def test_image_has_oci_labels_with_the_package_version(image: None) -> None:
     labels = json.loads(run("docker", "inspect", IMAGE))[0]["Config"]["Labels"]
     prefix = "org.opencontainers.image."
     wanted = {"title", "description", "version", "revision", "licenses"}

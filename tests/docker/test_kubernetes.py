@@ -1,7 +1,7 @@
-"""The commands of the Kubernetes manifests, in containers that see volumes as a pod sees them.
+"""Runs the commands of the Kubernetes manifests in containers with pod-like volumes.
 
-There is no cluster here. What kubelet does is done by hand: volumes belong to root and the group
-of the pod, secrets can be read by the group, and one volume lies inside another.
+No Kubernetes cluster is needed, because the tests imitate kubelet: volumes belong to root and the
+pod's group, secrets are group-readable, and one volume is mounted inside another.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import pytest
 import yaml
 
 from tests.cluster.waiting import wait_until
-from tests.docker.compose import ASK, IMAGE, ROOT, run
+from tests.docker.compose import HTTP_GET_PROGRAM, IMAGE, ROOT, run
 
 pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.timeout(1200)]
 
@@ -30,7 +30,7 @@ chmod -R u=rX,g=rX,o= /network /own
 chmod 2775 /home
 chmod 2777 /keys
 """
-"""What kubelet makes of a ConfigMap, a Secret, a claim and an emptyDir with ``fsGroup: 10001``."""
+"""Imitates how kubelet mounts a ConfigMap, Secret, claim and emptyDir with ``fsGroup: 10001``."""
 
 MODES: Final = """
 import json, pathlib
@@ -42,7 +42,7 @@ print(json.dumps([key.stat().st_mode & 0o777 for key in keys]))
 def manifest(file: str, kind: str) -> Any:
     """Return the pod that a manifest describes."""
     documents = yaml.safe_load_all((FOLDER / file).read_text())
-    (found,) = (one for one in documents if one["kind"] == kind)
+    (found,) = (document for document in documents if document["kind"] == kind)
     return found["spec"]["template"]["spec"]
 
 
@@ -55,26 +55,27 @@ class Volumes:
         }
 
     def mount(self, name: str, path: str, *, read_only: bool = False) -> tuple[str, str]:
-        """Return the option that mounts one of them."""
+        """Return the ``docker run`` option that mounts a volume."""
         return "-v", f"{self.names[name]}:{path}{':ro' if read_only else ''}"
 
     def prepare(self) -> None:
-        """Make a network of one validator, which needs nobody else, and hand it over as kubelet."""
-        one = ("localnet", "init", "/network", "--containers", "--validators", "1")
+        """Create a network of one validator and set the volumes' permissions as kubelet would."""
+        init = ("localnet", "init", "/network", "--containers", "--validators", "1")
         made = self.mount("made", "/network")
-        run("docker", "run", "--rm", "--network", "none", *made, IMAGE, *one, "--observers", "0")
+        run("docker", "run", "--rm", "--network", "none", *made, IMAGE, *init, "--observers", "0")
         mounts = [word for name in self.names for word in self.mount(name, f"/{name}")]
         root = ("--user", "0", "--network", "none", "--entrypoint", "sh")
         run("docker", "run", "--rm", *root, *mounts, IMAGE, "-euc", PREPARE)
 
     def remove(self) -> None:
-        """Remove them."""
+        """Remove all volumes."""
         run("docker", "volume", "rm", "--force", *self.names.values())
 
 
 def options(pod: Any, container: Any, volumes: Volumes) -> list[str]:
-    """Say to the engine what the manifest says to Kubernetes."""
-    security, confined = pod["securityContext"], container["securityContext"]
+    """Translate a container's security and volume settings into ``docker run`` options."""
+    security = pod["securityContext"]
+    confined = container["securityContext"]
     words = ["--network", "none", "--user", f"{security['runAsUser']}:{security['runAsGroup']}"]
     words += ["--group-add", str(security["fsGroup"])]
     words += [f"--cap-drop={name}" for name in confined["capabilities"]["drop"]]
@@ -94,13 +95,13 @@ def options(pod: Any, container: Any, volumes: Volumes) -> list[str]:
 
 
 def arguments(container: Any) -> list[str]:
-    """Return what follows the entry point."""
+    """Return the arguments that follow the container's entry point."""
     return [*container.get("command", [])[1:], *container["args"]]
 
 
 @pytest.fixture
 def volumes(image: None) -> Iterator[Volumes]:
-    """The volumes as a pod finds them."""
+    """The volumes in the state in which a new pod finds them."""
     volumes = Volumes(f"mbi-pod-{os.getpid()}")
     try:
         volumes.prepare()
@@ -110,8 +111,9 @@ def volumes(image: None) -> Iterator[Volumes]:
 
 
 def test_a_pod_becomes_ready_after_the_job(volumes: Volumes) -> None:
-    """The keys that a pod sees are too open, what the node reads is not."""
-    job, pod = manifest("init.yaml", "Job"), manifest("node.yaml", "StatefulSet")
+    """Mounted secrets are group-readable, but the node's copies of its keys are private."""
+    job = manifest("init.yaml", "Job")
+    pod = manifest("node.yaml", "StatefulSet")
     once = ("docker", "run", "--rm")
     for part, container in ((job, job["containers"][0]), (pod, pod["initContainers"][0])):
         run(*once, *options(part, container, volumes), IMAGE, *arguments(container))
@@ -122,11 +124,11 @@ def test_a_pod_becomes_ready_after_the_job(volumes: Volumes) -> None:
 
         def is_ready() -> bool:
             path = node["readinessProbe"]["httpGet"]["path"]
-            said = run("docker", "exec", container_id, "python", "-c", ASK, path)
-            assert said.startswith("200 "), said
+            output = run("docker", "exec", container_id, "python", "-c", HTTP_GET_PROGRAM, path)
+            assert output.startswith("200 "), output
             return True
 
-        wait_until("ready", is_ready)
+        wait_until("the node is ready", is_ready)
         modes = run("docker", "exec", container_id, "python", "-c", MODES)
         assert set(json.loads(modes)) == {0o600}
     finally:
@@ -134,9 +136,10 @@ def test_a_pod_becomes_ready_after_the_job(volumes: Volumes) -> None:
 
 
 def test_a_pod_that_lost_its_volume_does_not_start_as_a_new_node(volumes: Volumes) -> None:
-    """A validator that has forgotten its votes must not vote: the database is not made anew."""
+    """A validator that has forgotten its votes must not vote, so no new database is created."""
     pod = manifest("node.yaml", "StatefulSet")
-    (prepare,), (node,) = pod["initContainers"], pod["containers"]
+    (prepare,) = pod["initContainers"]
+    (node,) = pod["containers"]
     words = options(pod, prepare, volumes)
     run("docker", "run", "--rm", *words, IMAGE, *arguments(prepare))
     with pytest.raises(AssertionError, match="store_missing"):

@@ -1,4 +1,4 @@
-"""The profiles of the compose file: a real Prometheus on the nodes, and the load generator."""
+"""The optional Compose profiles: monitoring with a real Prometheus, and the load generator."""
 
 from __future__ import annotations
 
@@ -26,63 +26,65 @@ RUN apt-get update && apt-get install -y --no-install-recommends prometheus \
 USER 65534:65534
 ENTRYPOINT ["/usr/bin/prometheus"]
 """
-"""Debian's Prometheus in the place of the image that the compose file names: no registry needed."""
+"""An image with Debian's Prometheus, used instead of pulling the official target."""
 
 
 @pytest.fixture(scope="module")
-def watched(image: None) -> Iterator[ComposeNetwork]:
-    """The network with Prometheus, published on a port of its own."""
+def monitored(image: None) -> Iterator[ComposeNetwork]:
+    """A network with Prometheus, which is published on a free port."""
     host = os.environ.get("MBI_BUILD_NETWORK", "default")
     words = ("docker", "build", "--quiet", "--network", host, "--tag", PROMETHEUS, "-")
     run(*words, stdin=DOCKERFILE, timeout_s=BUILD_TIMEOUT_S)
     port = str(free_port(1))
     network = ComposeNetwork(
-        f"mbi-watched-{os.getpid()}", PROMETHEUS_IMAGE=PROMETHEUS, PROMETHEUS_PORT=port
+        f"mbi-monitored-{os.getpid()}", PROMETHEUS_IMAGE=PROMETHEUS, PROMETHEUS_PORT=port
     )
     try:
         network.compose("up", "-d", *NODES, "prometheus")
-        wait_until("ready", lambda: network.get("/readyz").status == 200)
+        wait_until("the observer is ready", lambda: network.get("/readyz").status == 200)
         yield network
     finally:
         network.compose("--profile", "monitoring", "--profile", "bench", "down", "-v")
-    assert network.remains() == []
+    assert network.resources() == []
 
 
 def prometheus(network: ComposeNetwork, path: str, **query: str) -> Any:
-    """Ask Prometheus through its published port."""
-    where = f"http://127.0.0.1:{network.variables['PROMETHEUS_PORT']}/api/v1/{path}"
+    """Query the Prometheus API through its published port."""
+    url = f"http://127.0.0.1:{network.variables['PROMETHEUS_PORT']}/api/v1/{path}"
     with urllib.request.urlopen(
-        f"{where}?{urllib.parse.urlencode(query)}", timeout=DEADLINE_S
-    ) as answer:
-        return json.load(answer)["data"]
+        f"{url}?{urllib.parse.urlencode(query)}", timeout=DEADLINE_S
+    ) as response:
+        return json.load(response)["data"]
 
 
-def test_every_node_is_scraped_under_its_name(watched: ComposeNetwork) -> None:
+def test_every_node_is_scraped_under_its_name(monitored: ComposeNetwork) -> None:
     def nodes_up() -> bool:
-        targets = prometheus(watched, "targets")["activeTargets"]
-        found = {(one["labels"]["instance"], one["health"]) for one in targets}
-        assert found == {(name, "up") for name in NODES}, [one["lastError"] for one in targets]
+        targets = prometheus(monitored, "targets")["activeTargets"]
+        found = {(target["labels"]["instance"], target["health"]) for target in targets}
+        assert found == {(name, "up") for name in NODES}, [
+            target["lastError"] for target in targets
+        ]
         return True
 
-    wait_until("all up", nodes_up)
+    wait_until("all nodes are scraped", nodes_up)
 
 
-def test_the_rules_of_the_project_are_loaded(watched: ComposeNetwork) -> None:
-    groups = prometheus(watched, "rules")["groups"]
+def test_the_rules_of_the_project_are_loaded(monitored: ComposeNetwork) -> None:
+    groups = prometheus(monitored, "rules")["groups"]
     loaded = {rule["name"]: rule["health"] for group in groups for rule in group["rules"]}
     assert loaded.keys() == {rule["alert"] for rule in alerts()}
     assert "err" not in loaded.values()
 
 
-@pytest.mark.parametrize("place", expressions())
-def test_expression_is_answered(watched: ComposeNetwork, place: str) -> None:
-    """Syntax, functions and labels of every rule and panel, on real series."""
-    assert "result" in prometheus(watched, "query", query=expressions()[place])
+@pytest.mark.parametrize("source", expressions())
+def test_prometheus_accepts_the_expression(monitored: ComposeNetwork, source: str) -> None:
+    """Every expression of the alerts and the dashboard is evaluated on real series."""
+    assert "result" in prometheus(monitored, "query", query=expressions()[source])
 
 
-def test_prometheus_is_hardened(watched: ComposeNetwork) -> None:
-    """What watches the nodes is no way to them."""
-    found = watched.inspect("prometheus")
+def test_prometheus_is_hardened(monitored: ComposeNetwork) -> None:
+    """Prometheus can reach the nodes, so it must be confined as they are."""
+    found = monitored.inspect("prometheus")
     host = found["HostConfig"]
     assert found["Config"]["User"] == "65534:65534"
     assert host["ReadonlyRootfs"] is True
@@ -92,12 +94,12 @@ def test_prometheus_is_hardened(watched: ComposeNetwork) -> None:
     assert binds
     assert not any(mount["RW"] for mount in binds)
     published = found["NetworkSettings"]["Ports"]["9090/tcp"]
-    assert {place["HostIp"] for place in published} == {"127.0.0.1"}
+    assert {binding["HostIp"] for binding in published} == {"127.0.0.1"}
 
 
-def test_load_generator_measures_the_network(watched: ComposeNetwork) -> None:
-    """Its run ends with a check of all nodes and balances; it would fail otherwise."""
+def test_load_generator_measures_the_network(monitored: ComposeNetwork) -> None:
+    """The run ends with an integrity check of all nodes and balances."""
     options = ("--rate", "50", "--duration", "5", "--accounts", "20", "--json")
-    result = json.loads(watched.compose("run", "--rm", "-T", "bench", *options))
+    result = json.loads(monitored.compose("run", "--rm", "-T", "bench", *options))
     assert result["integrity"]["verdict"] == "passed"
     assert result["transactions"]["finalized"] > 0

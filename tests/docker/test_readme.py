@@ -1,4 +1,4 @@
-"""The commands of the README, as they stand there, in a fresh clone."""
+"""Runs the README's Docker Compose commands verbatim in a fresh clone."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from tests.docker.transactions import wait_final
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
 
 PORT: Final = "26101"
-"""In the README; the test moves it as the README says, because it may be in use."""
+"""The port that the README uses. The test overrides it, because it may be in use."""
 
 
 def blocks() -> list[str]:
-    """Return the blocks of commands of the section, and of the page that goes on from it."""
+    """Return the shell blocks of the README's Compose section and of the operating guide."""
     text = (ROOT / "README.md").read_text()
     section = text[text.index("## Docker Compose") : text.index("## Benchmark")]
     return re.findall(
@@ -31,14 +31,14 @@ def blocks() -> list[str]:
 
 
 class Shell:
-    """Runs commands of the README in a clone, in a project of its own."""
+    """Runs README commands in a clone, under a separate Compose project name."""
 
     def __init__(self, directory: Path, network: ComposeNetwork) -> None:
         self.directory = directory
         self.network = network
 
     def __call__(self, command: str) -> str:
-        """Run a command and return what it prints."""
+        """Run a command and return its output."""
         words = " ".join(compose_command())
         text = command.replace("docker-compose", words).replace(
             f":{PORT}/", f":{self.network.port}/"
@@ -50,7 +50,7 @@ class Shell:
 
 @pytest.fixture
 def shell(image: None, tmp_path: Path) -> Iterator[Shell]:
-    """Clone what is committed; the build finds its layers in the engine's cache."""
+    """A shell in a clone of the committed files. The build reuses Docker's cached layers."""
     clone = tmp_path / "clone"
     run("git", "clone", "--quiet", "--no-hardlinks", str(ROOT), str(clone))
     network = ComposeNetwork(f"mbi-readme-{os.getpid()}", directory=clone)
@@ -61,17 +61,17 @@ def shell(image: None, tmp_path: Path) -> Iterator[Shell]:
 
 
 def identifier_of(text: str) -> str:
-    """Return the transaction id in what a command printed."""
+    """Return the transaction id in a command's output."""
     found = re.search(r"\b[0-9a-f]{64}\b", text)
     assert found is not None, text
     return found[0]
 
 
-def test_commands_of_the_readme_do_what_it_says(shell: Shell) -> None:
-    """From a fresh clone: starts, goes on without one, halts without two, resumes, disappears."""
+def test_readme_commands_work_as_described(shell: Shell) -> None:
+    """The network survives one stopped validator, halts with two, resumes, and is removed."""
     commands = [line.split(" #")[0].strip() for line in blocks()[0].splitlines()]
     assert len(commands) == 10
-    up, ready, send, stop_one, again, stop_two, who, start, resumed, down = commands
+    up, ready, send, stop_one, again, stop_two, show_missing, start, resumed, down = commands
     network = shell.network
     shell(up)
     assert json.loads(shell(ready))["ready"] is True
@@ -82,10 +82,10 @@ def test_commands_of_the_readme_do_what_it_says(shell: Shell) -> None:
     wait_final(network, identifier_of(shell(again)), "gov-1", "gov-2", "com-2")
 
     shell(stop_two)
-    wait_until("halted", lambda: network.get("/readyz").status == 503)
-    said = shell(who)
-    assert "com-1" in said
-    assert "com-2" in said
+    wait_until("the network has halted", lambda: network.get("/readyz").status == 503)
+    output = shell(show_missing)
+    assert "com-1" in output
+    assert "com-2" in output
 
     shell(start)
     assert json.loads(shell(resumed))["ready"] is True
@@ -95,6 +95,6 @@ def test_commands_of_the_readme_do_what_it_says(shell: Shell) -> None:
 
     wait_final(network, posted["id"], *network.nodes)
 
-    assert len(network.remains()) > len(network.nodes)
+    assert len(network.resources()) > len(network.nodes)
     shell(down)
-    assert network.remains() == []
+    assert network.resources() == []

@@ -13,10 +13,11 @@ import (
 	"github.com/cometbft/cometbft/crypto/ed25519"
 )
 
-// A payment is: sender's key 32 | receiver's key 32 | amount 8 | nonce 8 | signature 64.
+// A payment has this layout, with sizes in bytes:
+// sender's key (32), receiver's key (32), amount (8), nonce (8), signature (64).
 type payment []byte
 
-const paymentSize, refused = 144, 1
+const paymentSize, codeRejected = 144, 1
 
 func (p payment) sender() [32]byte   { return [32]byte(p[:32]) }
 func (p payment) receiver() [32]byte { return [32]byte(p[32:64]) }
@@ -24,19 +25,19 @@ func (p payment) amount() uint64     { return binary.BigEndian.Uint64(p[64:72]) 
 
 type account struct{ balance, sent uint64 }
 
-// A bank is the least that makes CometBFT a ledger: no state tree, receipts, events or proofs.
+// A bank is a minimal ledger application for CometBFT, without a state tree, receipts, events or proofs.
 type bank struct {
 	abci.BaseApplication
 	db   dbm.DB
 	hash []byte
 
 	verifiedLock sync.Mutex
-	verified     map[[32]byte]bool // so that no signature is checked twice
+	verified     map[[32]byte]bool // avoids verifying a signature twice
 
 	stateLock sync.RWMutex
 	accounts  map[[32]byte]*account
 	changed   map[[32]byte]*account
-	executed  map[[32]byte]bool // against replay
+	executed  map[[32]byte]bool // prevents replays
 	height    uint64
 }
 
@@ -72,13 +73,13 @@ func (b *bank) CheckTx(_ context.Context, r *abci.RequestCheckTx) (*abci.Respons
 	payable := len(r.Tx) == paymentSize && b.payable(r.Tx, id)
 	b.stateLock.RUnlock()
 	if !payable {
-		return &abci.ResponseCheckTx{Code: refused}, nil
+		return &abci.ResponseCheckTx{Code: codeRejected}, nil
 	}
-	if *wholeBlocks { // A best case only: one forged payment would spoil every proposal.
+	if *wholeBlocks { // This is unsafe and only shows the best case: one forgery would invalidate every proposal.
 		return &abci.ResponseCheckTx{}, nil
 	}
 	if !ed25519.PubKey(r.Tx[:32]).VerifySignature(r.Tx[:80], r.Tx[80:]) {
-		return &abci.ResponseCheckTx{Code: refused}, nil
+		return &abci.ResponseCheckTx{Code: codeRejected}, nil
 	}
 	b.verifiedLock.Lock()
 	defer b.verifiedLock.Unlock()
@@ -86,7 +87,7 @@ func (b *bank) CheckTx(_ context.Context, r *abci.RequestCheckTx) (*abci.Respons
 	return &abci.ResponseCheckTx{}, nil
 }
 
-// verify checks as one batch the signatures that are not yet known to be good.
+// verify reports whether all signatures are valid. It checks the unverified ones as one batch.
 func (b *bank) verify(txs [][]byte) bool {
 	verifier := ed25519.NewBatchVerifier()
 	var fresh [][32]byte
@@ -104,7 +105,7 @@ func (b *bank) verify(txs [][]byte) bool {
 		fresh = append(fresh, id)
 	}
 	if good, _ := verifier.Verify(); !good {
-		return len(fresh) == 0 // The library calls an empty batch bad.
+		return len(fresh) == 0 // The library reports an empty batch as invalid.
 	}
 	b.verifiedLock.Lock()
 	defer b.verifiedLock.Unlock()
@@ -129,7 +130,7 @@ func (b *bank) execute(tx payment) (code uint32) {
 	delete(b.verified, id)
 	b.verifiedLock.Unlock()
 	if !b.payable(tx, id) {
-		return refused
+		return codeRejected
 	}
 	sender, receiver := b.accounts[tx.sender()], b.accounts[tx.receiver()]
 	if receiver == nil {
@@ -154,7 +155,7 @@ func (b *bank) FinalizeBlock(
 	b.stateLock.Lock()
 	defer b.stateLock.Unlock()
 	results := make([]*abci.ExecTxResult, len(r.Txs))
-	digest := sha256.New() // A chain of payments and results stands in for a state root.
+	digest := sha256.New() // A hash chain over payments and results replaces a state root.
 	digest.Write(b.hash)
 	for i, tx := range r.Txs {
 		results[i] = &abci.ExecTxResult{Code: b.execute(tx)}

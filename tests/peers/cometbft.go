@@ -35,7 +35,7 @@ func newComet() (c comet) {
 	return c
 }
 
-// cometConfig lifts the limits and shortens the waits that are meant for the open internet.
+// cometConfig raises the limits and shortens the timeouts, whose defaults suit the public internet.
 func cometConfig(node int) *config.Config {
 	c := config.DefaultConfig().SetRoot(fmt.Sprint("node", node))
 	c.RPC.ListenAddress = fmt.Sprint("tcp://127.0.0.1:", rpcPort(node))
@@ -55,7 +55,7 @@ func cometConfig(node int) *config.Config {
 	c.Consensus.TimeoutCommit = 50 * time.Millisecond
 	c.Consensus.PeerGossipSleepDuration = 10 * time.Millisecond
 	c.Consensus.CreateEmptyBlocks = false
-	c.TxIndex.Indexer = "kv" // The default: our node finds a transaction by its hash, too.
+	c.TxIndex.Indexer = "kv" // Keep the default, because the MBI node also indexes transactions.
 	return c
 }
 
@@ -100,7 +100,7 @@ func serveComet(node int, addresses []string) {
 	server := must(cometnode.NewNode(c,
 		privval.LoadFilePV(c.PrivValidatorKeyFile(), c.PrivValidatorStateFile()),
 		must(p2p.LoadNodeKey(c.NodeKeyFile())),
-		proxy.NewConnSyncLocalClientCreator(app), // The pool does not wait for consensus.
+		proxy.NewConnSyncLocalClientCreator(app), // Mempool calls do not wait for consensus calls.
 		cometnode.DefaultGenesisDocProviderFunc(c),
 		config.DefaultDBProvider,
 		cometnode.DefaultMetricsProvider(c.Instrumentation),

@@ -16,10 +16,10 @@ import (
 const (
 	chainID     = 31337
 	transferGas = 21_000
-	blockGas    = 50_000 * transferGas // never the limit
+	blockGas    = 50_000 * transferGas // high enough never to limit a block
 )
 
-// ethereum is what geth and anvil have in common.
+// ethereum holds the accounts and RPC calls that geth and anvil share.
 type ethereum struct {
 	keys     []*ecdsa.PrivateKey
 	accounts []common.Address
@@ -52,7 +52,7 @@ func (ethereum) block(node, height int) (block, bool) {
 }
 
 func (e ethereum) writeGenesis() {
-	// One second is Clique's shortest period. The rules end before London: no fee can rise.
+	// One second is Clique's shortest period. Forks stop before London, so fees cannot rise.
 	rules := object{"chainId": chainID, "clique": object{"period": 1, "epoch": 30_000}}
 	forks := "homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul berlin"
 	for _, fork := range strings.Fields(forks) {
@@ -80,8 +80,8 @@ func (e ethereum) writeGenesis() {
 
 type geth struct{ ethereum }
 
-// The pool holds whatever is in flight, and keeps no journal on the disk.
-// Prefetching executes blocks twice, which pays only with idle cores and a slow disk.
+// The transaction pool is large enough for all transfers in flight and keeps no journal on disk.
+// Prefetching executes blocks twice, which helps only with idle cores and a slow disk.
 const gethFlags = `--networkid %d --syncmode full --nodiscover --nat none --ipcdisable
 	--port %d --authrpc.port 0 --http --http.port %d --http.api eth,admin,miner
 	--miner.gaslimit %d --miner.etherbase %s
@@ -101,7 +101,7 @@ func (g geth) start() (pids []int) {
 		pids = append(pids, spawn("%s %s", program, flags).Process.Pid)
 
 		var info struct{ Enode string }
-		await("geth", func() bool { return call(node, &info, "admin_nodeInfo") })
+		await("geth to start", func() bool { return call(node, &info, "admin_nodeInfo") })
 		for earlier := range node {
 			call(earlier, new(bool), "admin_addPeer", info.Enode)
 		}
@@ -110,7 +110,7 @@ func (g geth) start() (pids []int) {
 			return call(node, &peers, "admin_peers") && len(peers) == node
 		})
 	}
-	// Only now: signers that cannot hear each other would each begin a chain.
+	// Start sealing only after all nodes are connected, or each signer would start its own chain.
 	for node := range *validators {
 		call(node, new(any), "miner_start")
 	}

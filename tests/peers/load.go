@@ -12,17 +12,17 @@ import (
 	"time"
 )
 
-// A load is a closed loop: a request goes out when blocks have made room for it.
+// A load is a closed-loop generator: it sends a request whenever few enough transfers are in flight.
 type load struct {
 	ledger
-	bodies    [][]byte       // the requests, signed and encoded before the clock runs
-	requestOf map[string]int // by the id of a transfer
+	bodies    [][]byte       // the requests, signed and encoded before the measurement
+	requestOf map[string]int // request index by transfer id
 	began     time.Time
-	sentAt    []float64 // by request
+	sentAt    []float64 // send time in seconds, by request index
 	inFlight  atomic.Int64
 	allSent   atomic.Bool
-	chain     []block // as the first node has it, from height 1
-	replaced  int
+	chain     []block // the first node's chain, from height 1
+	replaced  int     // blocks removed by reorganizations
 }
 
 func measure(name string, subject ledger) {
@@ -42,9 +42,9 @@ func measure(name string, subject ledger) {
 		l.follow()
 		time.Sleep(10 * time.Millisecond)
 	}
-	await("transfers that are in no block, or nodes that disagree", func() bool {
+	await("all nodes to agree on a chain with every transfer", func() bool {
 		l.follow()
-		// CometBFT commits to the state one block later, so an empty one must follow.
+		// CometBFT commits to the state one block later, so an empty block must follow.
 		return l.inFlight.Load() == 0 && len(l.head().transfers) == 0 && l.agreed()
 	})
 	l.report(name, cpuSeconds(pids)-cpuBefore)
@@ -96,14 +96,14 @@ func (l *load) send() {
 func submit(node int, body []byte) {
 	response := must(post(node, body))
 	defer response.Body.Close()
-	// Searched, not decoded: the generator shares its cores with the nodes.
-	answer := must(io.ReadAll(response.Body))
-	if _, reason, refused := bytes.Cut(answer, []byte(`"error":`)); refused {
-		log.Fatalf("node %d refused a transfer: %.200s", node, reason)
+	// Search the response instead of decoding it, because the generator shares its CPUs with the nodes.
+	reply := must(io.ReadAll(response.Body))
+	if _, reason, rejected := bytes.Cut(reply, []byte(`"error":`)); rejected {
+		log.Fatalf("node %d rejected a transfer: %.200s", node, reason)
 	}
 }
 
-// follow reads the new blocks. Clique takes blocks back; their transfers are in flight again.
+// follow reads the new blocks. If Clique replaces a block, its transfers are in flight again.
 func (l *load) follow() {
 	for {
 		next, ok := l.block(0, len(l.chain)+1)
@@ -131,7 +131,8 @@ func (l *load) agreed() bool {
 	return true
 }
 
-// report uses the steady window of mbi/bench/result.py, so that the figures compare.
+// report prints the results. It uses the same steady-state window as mbi/bench/result.py,
+// so the numbers are comparable.
 func (l *load) report(name string, cpu float64) {
 	warmUp := min(5, *duration/5)
 	steady := 0

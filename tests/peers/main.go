@@ -1,4 +1,5 @@
-// Peers starts another ledger in the current directory and measures it. See ./run for its use.
+// Command peers benchmarks another ledger (CometBFT, geth or anvil) for comparison with the MBI node.
+// It starts the ledger's nodes in the current directory. See ./run for usage.
 package main
 
 import (
@@ -17,12 +18,12 @@ import (
 )
 
 const (
-	senders  = 1000
-	patience = time.Minute
+	senders     = 1000
+	waitTimeout = time.Minute
 )
 
 var (
-	validators  = flag.Int("validators", 4, "nodes")
+	validators  = flag.Int("validators", 4, "number of nodes")
 	closed      = flag.Int("closed", 4000, "transfers in flight")
 	batch       = flag.Int("batch", 250, "transfers in a request")
 	duration    = flag.Float64("duration", 12, "seconds of load")
@@ -30,12 +31,12 @@ var (
 	firstPort   = flag.Int("port", 31000, "the first port")
 	wholeBlocks = flag.Bool("whole-blocks", false, "CometBFT checks a block as one batch")
 
-	client = http.Client{Timeout: patience, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
+	client = http.Client{Timeout: waitTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 )
 
 type object = map[string]any
 
-// A ledger is all that the load generator knows of what it measures.
+// A ledger is the load generator's interface to the system under test.
 type ledger interface {
 	start() (pids []int)
 	transfer(from, to, nonce int) (id string, post object)
@@ -75,10 +76,10 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func await(what string, happened func() bool) {
+func await(description string, happened func() bool) {
 	for began := time.Now(); !happened(); time.Sleep(10 * time.Millisecond) {
-		if time.Since(began) > patience {
-			log.Fatal("waited in vain for ", what)
+		if time.Since(began) > waitTimeout {
+			log.Fatal("timed out waiting for ", description)
 		}
 	}
 }
@@ -86,7 +87,7 @@ func await(what string, happened func() bool) {
 func rpcPort(node int) int { return *firstPort + 2*node }
 func p2pPort(node int) int { return rpcPort(node) + 1 }
 
-// spawn starts a process that the kernel ends with this one, however this one ends.
+// spawn starts a child process that the kernel kills when this process exits for any reason.
 func spawn(format string, values ...any) *exec.Cmd {
 	words := strings.Fields(fmt.Sprintf(format, values...))
 	command := exec.Command(words[0], words[1:]...)
@@ -115,17 +116,18 @@ func post(node int, body []byte) (*http.Response, error) {
 	return client.Post(url, "application/json", bytes.NewReader(body))
 }
 
-// call tells whether there was a result: a node may be starting, or lack a block as yet.
+// call makes a JSON-RPC call and reports whether it returned a result.
+// There is none if the node is still starting or does not have the requested block yet.
 func call[T any](node int, result *T, method string, params ...any) bool {
 	response, err := post(node, must(json.Marshal(request(method, params...))))
 	if err != nil {
 		return false
 	}
 	defer response.Body.Close()
-	var answer struct{ Result *T }
-	check(json.NewDecoder(response.Body).Decode(&answer))
-	if answer.Result != nil {
-		*result = *answer.Result
+	var reply struct{ Result *T }
+	check(json.NewDecoder(response.Body).Decode(&reply))
+	if reply.Result != nil {
+		*result = *reply.Result
 	}
-	return answer.Result != nil
+	return reply.Result != nil
 }

@@ -1,1 +1,1 @@
-"""The files under deploy/ and the top-level compose file keep their word."""
+"""Static checks of the files under ``deploy/`` and of ``docker-compose.yml``."""

@@ -1,4 +1,4 @@
-"""The compose file, and what the rules and the board ask Prometheus for."""
+"""Loads the compose file, the alert rules and the Grafana dashboard for tests."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 ROOT: Final = Path(__file__).parent.parent.parent.parent
 COMPOSE: Final = yaml.safe_load((ROOT / "docker-compose.yml").read_text())
 MONITORING: Final = ROOT / "deploy" / "monitoring"
-BOARD: Final = MONITORING / "grafana" / "boards" / "mbi.json"
+DASHBOARD: Final = MONITORING / "grafana" / "boards" / "mbi.json"
 METRIC: Final = re.compile(r"\bmbi_[a-z0-9_]+")
 
 SUFFIXES: Final = {
@@ -21,40 +21,40 @@ SUFFIXES: Final = {
     "histogram": ("_bucket", "_sum", "_count"),
     "gauge": ("",),
 }
-"""Names of the series of a family, by its type."""
+"""The suffixes of a metric family's series, by metric type."""
 
 
 def alerts() -> list[dict[str, Any]]:
-    """Return the rules."""
+    """Return the alert rules."""
     document = yaml.safe_load((MONITORING / "rules.yml").read_text())
     return [rule for group in document["groups"] for rule in group["rules"]]
 
 
-def board() -> Any:
-    """Return the Grafana board."""
-    return json.loads(BOARD.read_text())
+def dashboard() -> Any:
+    """Return the Grafana dashboard."""
+    return json.loads(DASHBOARD.read_text())
 
 
 def expressions() -> dict[str, str]:
-    """Return every expression of rules and board, by where it is."""
+    """Return every PromQL expression of the alerts and the dashboard, keyed by its source."""
     found = {f"rule {rule['alert']}": rule["expr"] for rule in alerts()}
-    for panel in board()["panels"]:
+    for panel in dashboard()["panels"]:
         for target in panel.get("targets", ()):
             found[f"panel {panel['title']} {target['refId']}"] = target["expr"]
-    for annotation in board()["annotations"]["list"]:
+    for annotation in dashboard()["annotations"]["list"]:
         found[f"annotation {annotation['name']}"] = annotation["expr"]
     return found
 
 
 def metrics_used() -> set[str]:
-    """Return the name of every series that rules and board ask for."""
+    """Return the name of every series that the alerts and the dashboard query."""
     return {name for text in expressions().values() for name in METRIC.findall(text)}
 
 
 def metrics_exposed(page: str) -> set[str]:
-    """Return the names of the series that a `/metrics` page has or announces.
+    """Return the names of the series that a ``/metrics`` page contains or declares.
 
-    A family whose labels are not known yet is announced with its type and has no series.
+    A metric family with no label values yet is declared by its type line but has no samples.
     """
     return {
         family.name + suffix

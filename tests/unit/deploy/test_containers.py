@@ -1,4 +1,4 @@
-"""The compose file: what holds for one service holds for all."""
+"""Security properties that must hold for every service of the compose file."""
 
 from __future__ import annotations
 
@@ -16,8 +16,9 @@ IMAGE: Final = re.compile(r"\$\{[A-Z_]+:-[a-z/-]+:v?\d+\.\d+\.\d+\}")
 
 @pytest.mark.parametrize("name", SERVICES)
 def test_every_service_is_hardened(name: str) -> None:
-    """Those of the profiles, too."""
-    service, wanted = SERVICES[name], COMPOSE["x-hardened"]
+    """This includes the services of optional profiles."""
+    service = SERVICES[name]
+    wanted = COMPOSE["x-hardened"]
     for key in wanted.keys() - {"image", "pull_policy"}:
         assert service[key] == wanted[key], key
     assert IMAGE.fullmatch(service["image"]), service["image"]
@@ -29,7 +30,7 @@ def test_every_service_is_hardened(name: str) -> None:
 
 @pytest.mark.parametrize("name", SERVICES)
 def test_every_port_is_published_on_loopback(name: str) -> None:
-    """And validators publish none."""
+    """Validators publish no ports at all."""
     ports = SERVICES[name].get("ports", [])
     assert all(port.startswith("127.0.0.1:") for port in ports)
     assert bool(ports) == (name in {"obs-1", "prometheus", "grafana"})
@@ -37,7 +38,7 @@ def test_every_port_is_published_on_loopback(name: str) -> None:
 
 @pytest.mark.parametrize("name", SERVICES)
 def test_host_files_are_mounted_read_only(name: str) -> None:
-    """The socket of the engine least of all."""
+    """Only the monitoring configuration is mounted, and in particular not the Docker socket."""
     for volume in SERVICES[name].get("volumes", ()):
         if volume.startswith((".", "/")):
             assert volume.startswith("./deploy/monitoring"), volume
@@ -46,17 +47,17 @@ def test_host_files_are_mounted_read_only(name: str) -> None:
 
 @pytest.mark.parametrize("name", SERVICES)
 def test_no_service_is_given_a_secret_by_environment(name: str) -> None:
-    """`docker inspect` shows the environment to whoever may ask the engine."""
+    """``docker inspect`` shows the environment to every user with access to Docker."""
     for key in SERVICES[name].get("environment", {}):
         assert not re.search("PASS|SECRET|TOKEN|SEED|PRIVATE", key), key
 
 
-def test_validators_are_on_the_closed_network_only() -> None:
+def test_validators_are_on_the_internal_network_only() -> None:
     assert COMPOSE["networks"] == {"nodes": {"internal": True}, "edge": {}}
     for name in NODES[:-1]:
         assert SERVICES[name]["networks"] == ["nodes"]
 
 
-def test_load_generator_offers_to_every_validator() -> None:
+def test_load_generator_sends_to_every_validator() -> None:
     urls = [word for word in SERVICES["bench"]["entrypoint"] if word.startswith("http")]
     assert urls == [f"http://{name}:26101" for name in NODES if name != "obs-1"]

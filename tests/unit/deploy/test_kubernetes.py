@@ -1,4 +1,4 @@
-"""The Kubernetes manifests: valid for Kubernetes' own schemas, and confined like containers."""
+"""The Kubernetes manifests match the schemas and are as confined as the Compose services."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ DOCUMENTS: Final = [
     for document in yaml.safe_load_all(file.read_text())
 ]
 VERSIONS: Final = ("1.30.0", "1.37.0")
-"""The oldest release that the manifests are for, and the newest whose schemas are here."""
+"""The oldest supported Kubernetes release, and the newest with bundled schemas."""
 
 
-def names(document: Any) -> str:
-    """Return kind and name."""
+def qualified_name(document: Any) -> str:
+    """Return ``kind/name`` of a manifest."""
     return f"{document['kind']}/{document['metadata']['name']}"
 
 
 def find(kind: str, name: str) -> Any:
-    """Return one manifest."""
-    (found,) = (one for one in DOCUMENTS if names(one) == f"{kind}/{name}")
+    """Return the manifest with this kind and name."""
+    (found,) = (document for document in DOCUMENTS if qualified_name(document) == f"{kind}/{name}")
     return found
 
 
@@ -40,12 +40,12 @@ JOB_POD: Final = find("Job", "init-mbi-node-0")["spec"]["template"]["spec"]
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-@pytest.mark.parametrize("document", DOCUMENTS, ids=names)
+@pytest.mark.parametrize("document", DOCUMENTS, ids=qualified_name)
 def test_manifest_fits_the_schema_of_kubernetes(document: Any, version: str) -> None:
     kubernetes_validate.validate(document, version, strict=True)
 
 
-def test_an_unknown_field_is_noticed() -> None:
+def test_schema_validation_rejects_an_unknown_field() -> None:
     broken = copy.deepcopy(STATEFUL_SET)
     broken["spec"]["template"]["spec"]["containers"][0]["readinesProbe"] = {}
     with pytest.raises(kubernetes_validate.ValidationError, match="readinesProbe"):
@@ -54,7 +54,7 @@ def test_an_unknown_field_is_noticed() -> None:
 
 @pytest.mark.parametrize("pod", [POD, JOB_POD], ids=["node", "init"])
 def test_pod_is_confined_like_the_containers_of_compose(pod: Any) -> None:
-    """User, root file system, capabilities and memory are those of the compose file."""
+    """The user, read-only root file system and capabilities match the compose file."""
     assert COMPOSE["x-hardened"]["cap_drop"] == ["ALL"]
     context = pod["securityContext"]
     user = re.search(r"^USER (\d+):(\d+)$", (ROOT / "Dockerfile").read_text(), re.MULTILINE)
@@ -75,15 +75,15 @@ def test_pod_is_confined_like_the_containers_of_compose(pod: Any) -> None:
     assert not any("hostPath" in volume for volume in pod["volumes"])
 
 
-def test_node_has_the_memory_and_the_time_to_stop_of_compose() -> None:
+def test_memory_limit_and_grace_period_match_the_compose_file() -> None:
     (node,) = POD["containers"]
     assert node["resources"]["limits"]["memory"] == "2Gi"
     assert COMPOSE["x-hardened"]["mem_limit"] == "2g"
     assert f"{POD['terminationGracePeriodSeconds']}s" == COMPOSE["x-node"]["stop_grace_period"]
 
 
-def test_only_traffic_waits_for_a_quorum() -> None:
-    """A node without a quorum gets no requests, but is neither restarted nor cut off."""
+def test_only_client_traffic_depends_on_readiness() -> None:
+    """A node without a quorum gets no requests, but it stays up and reachable by its peers."""
     (node,) = POD["containers"]
     assert node["readinessProbe"]["httpGet"]["path"] == "/readyz"
     assert node["livenessProbe"]["httpGet"]["path"] == "/healthz"
@@ -110,8 +110,8 @@ def test_selectors_find_the_pods() -> None:
     assert find("PodDisruptionBudget", "mbi-node")["spec"]["maxUnavailable"] == 1
 
 
-def test_http_is_for_labelled_clients_only() -> None:
-    """Whatever carries no label reaches neither the interface nor the metrics."""
+def test_http_is_open_to_labeled_clients_only() -> None:
+    """Pods without the label can reach neither the API nor the metrics."""
     policy = find("NetworkPolicy", "mbi-node")["spec"]
     assert policy["policyTypes"] == ["Ingress", "Egress"]
     (to_http,) = (rule for rule in policy["ingress"] if rule["ports"][0]["port"] == "http")
@@ -121,8 +121,8 @@ def test_http_is_for_labelled_clients_only() -> None:
     assert all(rule.get("to") for rule in policy["egress"])
 
 
-def test_secrets_are_named_and_never_written_down() -> None:
-    """No manifest carries a key; each node sees its own part only."""
+def test_manifests_reference_secrets_without_containing_them() -> None:
+    """No manifest contains a key, and each node can read only its own secret."""
     assert {document["kind"] for document in DOCUMENTS}.isdisjoint({"Secret", "ConfigMap"})
     own = next(volume for volume in POD["volumes"] if volume["name"] == "own")
     for source in own["projected"]["sources"]:
@@ -136,8 +136,8 @@ def test_secrets_are_named_and_never_written_down() -> None:
     assert "own" not in {mount["name"] for mount in POD["containers"][0]["volumeMounts"]}
 
 
-def test_database_is_made_by_the_job_only() -> None:
-    """A node that lost its disk must not come back as a new one that has forgotten its votes."""
+def test_only_the_init_job_creates_the_database() -> None:
+    """A node that lost its disk must not restart as a new node that has forgotten its votes."""
     assert "mbi node init" in JOB_POD["containers"][0]["args"][0]
     assert not any("init --home" in str(c) for c in (*POD["initContainers"], *POD["containers"]))
     (template,) = STATEFUL_SET["spec"]["volumeClaimTemplates"]

@@ -1,4 +1,4 @@
-"""Rules and board ask for what nodes expose; each alert has a text on what to do."""
+"""The alerts and the dashboard use only exposed metrics, and each alert has a runbook entry."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.unit.deploy.monitoring import (
     MONITORING,
     ROOT,
     alerts,
-    board,
+    dashboard,
     expressions,
     metrics_exposed,
     metrics_used,
@@ -22,16 +22,16 @@ from tests.unit.deploy.monitoring import (
 from tests.world.node import metrics_page
 
 NAMES = [rule["alert"] for rule in alerts()]
-PANELS = [panel for panel in board()["panels"] if panel["type"] != "row"]
+PANELS = [panel for panel in dashboard()["panels"] if panel["type"] != "row"]
 
 
-def test_every_metric_that_rules_and_board_name_is_exposed() -> None:
+def test_every_metric_used_by_alerts_and_dashboard_is_exposed() -> None:
     used = metrics_used()
     assert len(used) > 25
     assert used - metrics_exposed(metrics_page()) == set()
 
 
-def test_a_metric_that_nobody_exposes_is_noticed() -> None:
+def test_exposed_names_include_the_suffix_of_the_metric_type() -> None:
     exposed = metrics_exposed(metrics_page())
     assert "mbi_chain_blocks_total" in exposed
     assert "mbi_chain_blocks" not in exposed
@@ -40,7 +40,7 @@ def test_a_metric_that_nobody_exposes_is_noticed() -> None:
 
 
 @pytest.mark.parametrize("rule", alerts(), ids=NAMES)
-def test_alert_leads_to_what_to_do(rule: dict[str, Any]) -> None:
+def test_alert_links_to_its_runbook_entry(rule: dict[str, Any]) -> None:
     page = (ROOT / "docs" / "operating.md").read_text()
     assert rule["alert"] in re.findall(r"^### (\w+)$", page, re.MULTILINE)
     assert rule["annotations"]["runbook"] == f"docs/operating.md#{rule['alert'].lower()}"
@@ -60,20 +60,20 @@ def test_every_node_of_the_compose_network_is_scraped() -> None:
 
 def test_panels_do_not_overlap() -> None:
     taken: set[tuple[int, int]] = set()
-    for panel in board()["panels"]:
-        place = panel["gridPos"]
+    for panel in dashboard()["panels"]:
+        position = panel["gridPos"]
         cells = {
             (x, y)
-            for x in range(place["x"], place["x"] + place["w"])
-            for y in range(place["y"], place["y"] + place["h"])
+            for x in range(position["x"], position["x"] + position["w"])
+            for y in range(position["y"], position["y"] + position["h"])
         }
-        assert place["x"] + place["w"] <= 24, panel["title"]
+        assert position["x"] + position["w"] <= 24, panel["title"]
         assert not cells & taken, panel["title"]
         taken |= cells
-    assert len({panel["id"] for panel in board()["panels"]}) == len(board()["panels"])
+    assert len({panel["id"] for panel in dashboard()["panels"]}) == len(dashboard()["panels"])
 
 
-def test_board_reads_from_the_provisioned_source() -> None:
+def test_dashboard_uses_the_provisioned_data_source() -> None:
     path = MONITORING / "grafana" / "provisioning" / "datasources" / "prometheus.yml"
     (source,) = yaml.safe_load(path.read_text())["datasources"]
     panels = [*PANELS, *(target for panel in PANELS for target in panel["targets"])]
@@ -84,7 +84,7 @@ def test_board_reads_from_the_provisioned_source() -> None:
     assert any(port.endswith(f":{address[2]}") for port in published)
 
 
-def test_grafana_finds_the_board_where_it_is_mounted() -> None:
+def test_grafana_finds_the_dashboard_where_it_is_mounted() -> None:
     path = MONITORING / "grafana" / "provisioning" / "dashboards" / "mbi.yml"
     (provider,) = yaml.safe_load(path.read_text())["providers"]
     grafana = COMPOSE["services"]["grafana"]
@@ -96,6 +96,6 @@ def test_grafana_finds_the_board_where_it_is_mounted() -> None:
     assert home == f"{provider['options']['path']}/mbi.json"
 
 
-def test_no_two_expressions_share_a_place() -> None:
+def test_every_expression_has_a_unique_key() -> None:
     targets = sum(len(panel["targets"]) for panel in PANELS)
-    assert len(expressions()) == len(NAMES) + targets + len(board()["annotations"]["list"])
+    assert len(expressions()) == len(NAMES) + targets + len(dashboard()["annotations"]["list"])

@@ -2,6 +2,6 @@ apiVersion: 1
 providers:
   - name: mbi
     type: file
-    # Where docker-compose.yml mounts the boards.
+    # docker-compose.yml mounts the dashboards at this path.
     options: {path: /etc/grafana/boards}
     allowUiUpdates: false
