@@ -49,9 +49,7 @@ def cli() -> None:
 
     \b
     Getting started:
-      mbi dev                     start a local network
-      mbi account new mary        create an account with test funds
-      mbi tx send --from mary --to bob --asset issuer/MYR --amount 10 --wait
+      mbi dev                     start a local network and show how to use it
       mbi bench run --rate 500    measure throughput and latency
       mbi doctor                  check this machine for problems
 

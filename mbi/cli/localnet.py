@@ -57,7 +57,7 @@ NETWORK_OPTIONS: Final = (
         ["--observers"], default=1, help="Number of nodes that follow the chain without voting."
     ),
     click.Option(
-        ["--port"], default=PORT_DEFAULT, help="First port. Each node is assigned the next ten."
+        ["--port"], default=PORT_DEFAULT, help="Port of the first node. Nodes are ten ports apart."
     ),
     click.Option(
         ["--seed"],
@@ -479,5 +479,5 @@ def _print_banner(output: Output, network: LocalNetwork) -> None:
     output.text(f"  {command_line('tx', 'send')} {payment}")
     output.text(f"  {command_line('account', 'new', 'mary')}")
     output.text("")
-    output.text("Press Ctrl-C to stop the network. To see it in the block explorer:")
+    output.text("Press Ctrl-C to stop the network. Each node also serves a block explorer.")
     output.text(f"Open {network.nodes[0].http}", "bold green")
