@@ -98,8 +98,8 @@ class Activity:
         """Whether the SEAL timer has expired and a seal block is still needed (d)."""
         self._sealed_height = head.executed_height
         """The height whose state root is in the highest finalized header."""
-        # An empty head does not show whether its ancestors still need a seal block, so we assume
-        # that they do not. A node that wrongly assumed the opposite would stay active on its own.
+        # An empty head does not show whether its ancestors still need a seal block. This node
+        # assumes not, because a node that wrongly expects one would stay active on its own.
         # If a seal block is needed, the other validators produce it. If they have all restarted,
         # the next beacon block serves as the seal block.
         self._last_change_height = head.height if _changes_state(head) else Height(0)

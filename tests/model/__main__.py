@@ -1,6 +1,6 @@
 """Explore the model of the voting rules: `python -m tests.model [--fast] [--traces]`.
 
-The exit code is 1 if any exploration does not show what is expected of it.
+The exit code is 1 if any exploration has an unexpected result.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from tests.model.campaign import jobs
 
 
 def main(argv: list[str] | None = None) -> int:
-    """Run the command; return its exit code."""
+    """Run the command and return its exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.model", description=__doc__)
-    parser.add_argument("--fast", action="store_true", help="what belongs to the test suite")
+    parser.add_argument("--fast", action="store_true", help="run only the test suite's subset")
     parser.add_argument("--traces", action="store_true", help="print expected counterexamples")
     arguments = parser.parse_args(argv)
     failed = states = count = 0

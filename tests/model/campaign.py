@@ -1,4 +1,4 @@
-"""What is explored, and what each exploration is expected to show."""
+"""The list of explorations, and the result that is expected of each."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from tests.model.interleavings import by_views, close
+from tests.model.interleavings import explore_views, explore_votes
 from tests.model.liveness import check_liveness
-from tests.model.properties import check, culprits, unexplained
+from tests.model.properties import check, count_forks, culprits
 from tests.model.rules import RULES, Committee, Kind, Rules
 
 VIEWS = 3
-"""Per epoch."""
+"""The number of views that are explored in each epoch."""
 
 ONE_TRAITOR = (
     Committee(2, 2, 1, 0),
@@ -22,7 +22,7 @@ ONE_TRAITOR = (
     Committee(3, 2, 1, 0),
     Committee(3, 2, 0, 1),
 )
-"""Every place of one traitor in the small sets."""
+"""Small committees with one traitor, in either chamber."""
 
 WHOLE_CHAMBER = (
     Committee(3, 1, 3, 0),
@@ -30,9 +30,9 @@ WHOLE_CHAMBER = (
     Committee(3, 3, 3, 0),
     Committee(4, 3, 4, 0),
 )
-"""A chamber that is dishonest as a whole, beside an honest chamber of odd size."""
+"""Committees in which one whole chamber is Byzantine and the other is honest and of odd size."""
 
-BEYOND = (
+TOO_MANY_TRAITORS = (
     Committee(2, 2, 2, 0),
     Committee(2, 2, 1, 1),
     Committee(3, 1, 1, 1),
@@ -40,38 +40,38 @@ BEYOND = (
     Committee(3, 2, 3, 0),
     Committee(3, 3, 3, 1),
 )
-"""More traitors than safety is claimed for: an even chamber beside a whole dishonest one, as (2,2)
-has, or so many that two quorums need share nobody honest."""
+"""Committees with more traitors than the protocol tolerates. Either a whole chamber is Byzantine
+and the honest chamber has an even size, or two quorums can overlap in traitors alone."""
 
 CHANGES = tuple((old, new) for old in ONE_TRAITOR for new in ONE_TRAITOR if old[:2] != new[:2])
-"""One set change, with a traitor in the old set and one in the new."""
+"""Pairs of committees for one validator set change, with one traitor in each."""
 
 
 @dataclass(frozen=True)
 class Mutant:
-    """One left-out rule: the model must find what it is for."""
+    """The protocol with one rule removed. The model must find the resulting violation."""
 
     name: str
     rules: Rules
     breaks: str = "agreement"
-    """Property for which a counterexample is expected; "liveness" is not one of safety."""
+    """The property that must be violated: a name in ``properties.SAFETY``, or "liveness"."""
     committees: tuple[Committee, ...] = ONE_TRAITOR[:1]
 
 
 MUTANTS = (
     Mutant(
-        "chambers bind FINALIZE only",
+        "chamber rule for FINALIZE only",
         Rules(chambers_bind=frozenset({Kind.FINALIZE})),
         committees=WHOLE_CHAMBER[:1],
     ),
     Mutant(
-        "chambers bind NOTARIZE and FINALIZE only",
+        "chamber rule for NOTARIZE and FINALIZE only",
         Rules(chambers_bind=frozenset({Kind.NOTARIZE, Kind.FINALIZE})),
         committees=WHOLE_CHAMBER[:1],
     ),
     Mutant("no chambers", Rules(chambers_bind=frozenset()), committees=WHOLE_CHAMBER[:1]),
     Mutant(
-        "two thirds instead of more",
+        "exactly two thirds are a quorum",
         Rules(is_strictly_above_two_thirds=False),
         committees=(Committee(2, 1, 0, 1),),
     ),
@@ -109,115 +109,120 @@ MUTANTS = (
 
 
 class Finding(NamedTuple):
-    """One exploration."""
+    """The result of one exploration."""
 
     name: str
     states: int
     problem: str | None
-    """Why it is not what is expected; None if it is."""
+    """A description of the unexpected result, or None if the result is as expected."""
     trace: str = ""
-    """Counterexample that was expected."""
+    """The counterexample, if one was found."""
 
 
-def safe(committees: tuple[Committee, ...], views: int) -> Finding:
-    """No property is broken, and everything that should happen does."""
+def run_safety_check(committees: tuple[Committee, ...], views: int) -> Finding:
+    """Check that all safety properties hold and that every kind of certificate is reachable."""
     name = "safe: " + " then ".join(map(str, committees)) + f", {views} views"
     result = check(RULES, committees, views)
     if result.broken:
         broken, trace = next(iter(result.broken.items()))
         return Finding(name, result.states, f"{broken} is broken", trace)
     expected = [
-        f"epoch {epoch} view {view}: {what}"
+        f"epoch {epoch} view {view}: {label}"
         for epoch in range(len(committees))
         for view in range(1, views + 1)
-        for what in ("NOTARIZE", "NULLIFY", "FINALIZE", "boundary final")
+        for label in ("NOTARIZE", "NULLIFY", "FINALIZE", "boundary final")
     ]
-    missing = [what for what in expected if not result.reached[what]]
+    missing = [label for label in expected if not result.reached[label]]
     return Finding(name, result.states, f"never reached: {missing}" if missing else None)
 
 
-def live(committee: Committee, views: int) -> Finding:
-    """The honest can finalise from every state, exactly if they are a quorum."""
+def run_liveness_check(committee: Committee, views: int) -> Finding:
+    """Check that the protocol is live exactly if the honest validators form a quorum."""
     result = check_liveness(RULES, committee, views)
     is_expected = committee.is_quorum(RULES, Kind.NULLIFY, *committee.honest)
     problem = None
-    if is_expected != (result.dead is None):
-        problem = result.dead or "the honest are no quorum, but it is live"
+    if is_expected != (result.deadlock is None):
+        problem = (
+            result.deadlock
+            or "the protocol is live although the honest validators are not a quorum"
+        )
     word = "live" if is_expected else "halts without the traitor"
     return Finding(f"{word}: {committee}, {views} views", result.states, problem)
 
 
-def accountable(committee: Committee, views: int) -> Finding:
-    """Forks happen, and each gives enough culprits and accuses nobody honest."""
+def run_accountability_check(committee: Committee, views: int) -> Finding:
+    """Check that forks occur, and that each exposes enough traitors and no honest validator."""
     name = f"accountable: {committee}, {views} views"
     found = culprits(RULES, committee)
-    conflicts, missing = unexplained(RULES, (committee,), views)
+    conflicts, missing = count_forks(RULES, (committee,), views)
     problem = None
     if found is None or not conflicts:
-        problem = "expected forks, there are none"
+        problem = "expected forks, but found none"
     elif missing:
-        problem = f"{missing} of {conflicts} forks have no contradicting certificates of one view"
-    elif found.fewest < committee.least_overlap or found.accused:
+        problem = f"{missing} of {conflicts} forks have no contradictory certificates of one view"
+    elif found.fewest < committee.least_overlap or found.honest:
         problem = f"{found}, expected {committee.least_overlap} culprits and no honest one"
     return Finding(name, conflicts, problem)
 
 
-def mutated(mutant: Mutant, views: int) -> Finding:
-    """The left-out rule is missed."""
+def run_mutant(mutant: Mutant, views: int) -> Finding:
+    """Check that removing the mutant's rule violates the expected property."""
     name = f"mutant: {mutant.name}, {mutant.committees[0]}"
     if mutant.breaks == "liveness":
-        dead = check_liveness(mutant.rules, mutant.committees[0], views)
-        trace, states = dead.dead, dead.states
+        liveness = check_liveness(mutant.rules, mutant.committees[0], views)
+        trace = liveness.deadlock
+        states = liveness.states
     else:
         result = check(mutant.rules, mutant.committees, views, (mutant.breaks,), stop=True)
-        trace, states = result.broken.get(mutant.breaks), result.states
+        trace = result.broken.get(mutant.breaks)
+        states = result.states
     if trace is None:
         return Finding(name, states, f"{mutant.breaks} is not broken")
     return Finding(f"{name}: {mutant.breaks} broken", states, None, trace)
 
 
-def cross_checked(
+def run_cross_check(
     mutant: Mutant | None, committee: Committee, views: int, variants: int, *, boundaries: bool
 ) -> Finding:
-    """Single votes in every order reach exactly what whole views in order reach."""
+    """Check that exploring individual votes gives the same histories as exploring whole views."""
     rules = RULES if mutant is None else mutant.rules
-    closure = close(rules, committee, views, variants, boundaries=boundaries)
-    shortcut = by_views(rules, committee, views, variants, boundaries=boundaries)
+    by_votes = explore_votes(rules, committee, views, variants, boundaries=boundaries)
+    by_views = explore_views(rules, committee, views, variants, boundaries=boundaries)
     problem = None
-    if closure.histories != shortcut:
-        problem = f"{len(closure.histories)} histories, expected {len(shortcut)}"
-    what = "" if mutant is None else f" ({mutant.name})"
+    if by_votes.histories != by_views:
+        problem = f"{len(by_votes.histories)} histories, expected {len(by_views)}"
+    label = "" if mutant is None else f" ({mutant.name})"
     return Finding(
-        f"every order of votes: {committee}, {views} views, {variants} variants{what}",
-        closure.states,
+        f"every order of votes: {committee}, {views} views, {variants} variants{label}",
+        by_votes.states,
         problem,
     )
 
 
 def jobs(*, full: bool) -> Iterator[Finding]:
-    """Explore everything, or in the fast configuration what takes seconds."""
+    """Run all explorations if ``full`` is set, or else a subset that takes a few seconds."""
     for committee in (*ONE_TRAITOR, *WHOLE_CHAMBER):
-        yield safe((committee,), VIEWS)
+        yield run_safety_check((committee,), VIEWS)
     for pair in CHANGES if full else CHANGES[5:7]:
-        yield safe(pair, VIEWS if full else 2)
+        yield run_safety_check(pair, VIEWS if full else 2)
     if full:
         for committee in ONE_TRAITOR:
-            yield safe((committee,), VIEWS + 1)
-        yield safe((ONE_TRAITOR[0], ONE_TRAITOR[4], ONE_TRAITOR[2]), 2)
+            yield run_safety_check((committee,), VIEWS + 1)
+        yield run_safety_check((ONE_TRAITOR[0], ONE_TRAITOR[4], ONE_TRAITOR[2]), 2)
     for committee in ONE_TRAITOR:
-        yield live(committee, VIEWS if full else 2)
-    for committee in BEYOND:
-        yield accountable(committee, VIEWS if full else 2)
+        yield run_liveness_check(committee, VIEWS if full else 2)
+    for committee in TOO_MANY_TRAITORS:
+        yield run_accountability_check(committee, VIEWS if full else 2)
     for mutant in MUTANTS:
-        yield mutated(mutant, VIEWS)
+        yield run_mutant(mutant, VIEWS)
     small = ONE_TRAITOR[0]
-    unguarded = next(m for m in MUTANTS if m.name == "FINALIZE after NULLIFY")
-    unanchored = next(m for m in MUTANTS if m.name == "A3 left out")
-    yield cross_checked(None, small, 1, 2, boundaries=True)
-    yield cross_checked(unguarded, small, 1, 2, boundaries=True)
-    yield cross_checked(None, ONE_TRAITOR[2], 2, 1, boundaries=False)
+    without_guard = next(m for m in MUTANTS if m.name == "FINALIZE after NULLIFY")
+    without_a3 = next(m for m in MUTANTS if m.name == "A3 left out")
+    yield run_cross_check(None, small, 1, 2, boundaries=True)
+    yield run_cross_check(without_guard, small, 1, 2, boundaries=True)
+    yield run_cross_check(None, ONE_TRAITOR[2], 2, 1, boundaries=False)
     if full:
-        yield cross_checked(None, ONE_TRAITOR[5], 2, 1, boundaries=False)
-        yield cross_checked(unguarded, small, 2, 1, boundaries=False)
-        yield cross_checked(unanchored, small, 2, 1, boundaries=False)
-        yield cross_checked(None, small, 2, 1, boundaries=True)
+        yield run_cross_check(None, ONE_TRAITOR[5], 2, 1, boundaries=False)
+        yield run_cross_check(without_guard, small, 2, 1, boundaries=False)
+        yield run_cross_check(without_a3, small, 2, 1, boundaries=False)
+        yield run_cross_check(None, small, 2, 1, boundaries=True)

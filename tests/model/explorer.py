@@ -1,9 +1,9 @@
-"""Explores every outcome of every view: one step of the search is a whole view.
+"""A breadth-first search over the outcomes of views, in which one step is a whole view.
 
-Votes are a set that only grows, and what permits a vote is the voter's own record of that view, the
-certificates of lower views and the notarization of that view. So every run can be sorted by view
-without disabling a vote, and the later views depend on the earlier ones by their certificates only.
-``tests/model/interleavings.py`` explores single votes in every order, to check this argument.
+Votes are never withdrawn. Whether a vote is permitted depends only on the voter's earlier votes in
+that view, the notarization of that view and the certificates of lower views. The votes of any run
+can therefore be reordered by view, and a view affects later views only through its certificates.
+``interleavings`` checks this argument by exploring individual votes in every order.
 """
 
 from __future__ import annotations
@@ -30,23 +30,23 @@ from tests.model.rules import (
     records,
 )
 
-IN_PLAY_MAX: Final = 2
-"""Values per view that get votes. Votes for a value that is never certified can be left out of a
-run without disabling anything, and the first violation needs two certified values of one view."""
+CANDIDATES_MAX: Final = 2
+"""Maximum number of values that receive votes in one view. The package docstring explains why two
+are enough."""
 
 Profile = tuple[tuple[Record, ...], tuple[Record, ...]]
-"""The records of the honest members of each chamber in one view, in no order."""
+"""The votes of the honest validators in one view: for each chamber, one record per validator."""
 
 
-class Indexed(NamedTuple):
-    """An :class:`Outcome` by places of the values in play."""
+class IndexedOutcome(NamedTuple):
+    """An :class:`Outcome` that refers to values by their index among the view's candidates."""
 
     notarized: frozenset[int]
     finalized: frozenset[int]
     is_nullified: bool
 
-    def of(self, values: tuple[Value, ...]) -> Outcome:
-        """Return the outcome for these values."""
+    def resolve(self, values: tuple[Value, ...]) -> Outcome:
+        """Return the outcome with each index replaced by its value."""
         return Outcome(
             frozenset(values[i] for i in self.notarized),
             frozenset(values[i] for i in self.finalized),
@@ -73,53 +73,64 @@ def voters(profile: Profile, kind: Kind, choice: int) -> tuple[int, int]:
 
 
 def certificates(
-    rules: Rules, committee: Committee, profile: Profile, in_play: int, *, with_traitors: bool
-) -> Indexed:
-    """Return what can be certified with these votes."""
+    rules: Rules,
+    committee: Committee,
+    profile: Profile,
+    candidate_count: int,
+    *,
+    with_traitors: bool,
+) -> IndexedOutcome:
+    """Return the certificates that can be formed from these votes."""
 
     def certified(kind: Kind, choice: int) -> bool:
         cast = voters(profile, kind, choice)
         return committee.certifies(rules, kind, cast, with_traitors=with_traitors)
 
-    return Indexed(
-        frozenset(i for i in range(in_play) if certified(Kind.NOTARIZE, i)),
-        frozenset(i for i in range(in_play) if certified(Kind.FINALIZE, i)),
+    return IndexedOutcome(
+        frozenset(i for i in range(candidate_count) if certified(Kind.NOTARIZE, i)),
+        frozenset(i for i in range(candidate_count) if certified(Kind.FINALIZE, i)),
         certified(Kind.NULLIFY, 0),
     )
 
 
-def profiles(rules: Rules, committee: Committee, in_play: int) -> Iterator[tuple[Profile, Indexed]]:
-    """Yield all that honest validators can have voted in a view, and what is certified by it."""
-    options = records(rules, in_play)
+def profiles(
+    rules: Rules, committee: Committee, candidate_count: int
+) -> Iterator[tuple[Profile, IndexedOutcome]]:
+    """Yield every possible combination of honest votes in a view, with its certificates."""
+    options = records(rules, candidate_count)
     government, commercial = (
         combinations_with_replacement(options, count) for count in committee.honest
     )
     for profile in product(government, commercial):
-        outcome = certificates(rules, committee, profile, in_play, with_traitors=True)
+        outcome = certificates(rules, committee, profile, candidate_count, with_traitors=True)
         finalize = {c for chamber in profile for r in chamber for k, c in r if k is Kind.FINALIZE}
         if finalize <= outcome.notarized or not rules.finalize_needs_notarization:
             yield profile, outcome
 
 
 @cache
-def outcomes(rules: Rules, committee: Committee, in_play: int) -> dict[Indexed, Profile]:
-    """Return every outcome of a view, each with votes that lead to it (accusing ones if any)."""
-    found: dict[Indexed, Profile] = {}
-    for profile, outcome in profiles(rules, committee, in_play):
-        if outcome not in found or is_accused(profile) > is_accused(found[outcome]):
+def outcomes(
+    rules: Rules, committee: Committee, candidate_count: int
+) -> dict[IndexedOutcome, Profile]:
+    """Map each possible outcome of a view to votes that cause it, preferring conflicting votes."""
+    found: dict[IndexedOutcome, Profile] = {}
+    for profile, outcome in profiles(rules, committee, candidate_count):
+        if outcome not in found or has_honest_conflict(profile) > has_honest_conflict(
+            found[outcome]
+        ):
             found[outcome] = profile
     return found
 
 
-def is_accused(profile: Profile) -> bool:
-    """Tell whether an honest validator signed a conflicting pair."""
+def has_honest_conflict(profile: Profile) -> bool:
+    """Return whether an honest validator has signed two conflicting votes."""
     return any(is_conflicting(record) for chamber in profile for record in chamber)
 
 
-def in_play(values: list[Value]) -> Iterator[tuple[Value, ...]]:
-    """Yield the choices of values that get votes, up to the names of variants."""
+def candidate_sets(values: list[Value]) -> Iterator[tuple[Value, ...]]:
+    """Yield each set of values that may receive votes, omitting those that only swap variants."""
     yield ()
-    for count in range(1, IN_PLAY_MAX + 1):
+    for count in range(1, CANDIDATES_MAX + 1):
         for chosen in combinations(values, count):
             if all(
                 v.block.variant == 0
@@ -132,62 +143,66 @@ def in_play(values: list[Value]) -> Iterator[tuple[Value, ...]]:
 
 @dataclass
 class Exploration:
-    """What was reached."""
+    """The parameters of a search, and the states that it has reached so far."""
 
     rules: Rules
     committees: tuple[Committee, ...]
-    """One per epoch."""
+    """The committee of each epoch."""
     views: int
-    """Of each epoch."""
+    """The maximum number of views in each epoch."""
     runs: dict[Run, tuple[Run, tuple[Value, ...], Profile] | None] = field(default_factory=dict)
-    """Every state, with how it was reached first."""
-    accused: Run | None = None
-    """A run in which an honest validator signed a conflicting pair."""
+    """Each reached run, with the previous run, candidates and votes that first led to it."""
+    honest_conflict: Run | None = None
+    """A run in which an honest validator signed two conflicting votes, if one was found."""
 
 
 def explore(
     rules: Rules, committees: tuple[Committee, ...], views: int
 ) -> Iterator[tuple[Exploration, Run]]:
-    """Yield every reachable run once, with the exploration so far, to closure."""
-    done = Exploration(rules, committees, views)
+    """Yield every reachable run exactly once, together with the state of the search."""
+    search = Exploration(rules, committees, views)
     start: Run = (Epoch(GENESIS, ()),)
-    done.runs[start] = None
+    search.runs[start] = None
     frontier = [start]
     while frontier:
-        grown: list[Run] = []
+        next_frontier: list[Run] = []
         for run in frontier:
-            yield done, run
-            for following, cause in _successors(done, run):
-                if done.accused is None and is_accused(cause[2]):
-                    done.accused = following
-                    done.runs.pop(following, None)  # for the trace to show these votes
-                if following not in done.runs:
-                    done.runs[following] = cause
-                    grown.append(following)
-        frontier = grown
+            yield search, run
+            for successor, cause in _successors(search, run):
+                if search.honest_conflict is None and has_honest_conflict(cause[2]):
+                    search.honest_conflict = successor
+                    search.runs.pop(successor, None)  # The trace must show these votes.
+                if successor not in search.runs:
+                    search.runs[successor] = cause
+                    next_frontier.append(successor)
+        frontier = next_frontier
 
 
 def _successors(
-    done: Exploration, run: Run
+    search: Exploration, run: Run
 ) -> Iterator[tuple[Run, tuple[Run, tuple[Value, ...], Profile]]]:
-    rules, number = done.rules, len(run) - 1
-    epoch, committee = run[-1], done.committees[number]
+    rules = search.rules
+    number = len(run) - 1
+    epoch = run[-1]
+    committee = search.committees[number]
     is_stuck = bool(epoch.history) and epoch.history[-1].is_open
-    if len(epoch.history) < done.views and not is_stuck:
-        for chosen in in_play(acceptable(rules, number, epoch.base, epoch.history)):
+    if len(epoch.history) < search.views and not is_stuck:
+        for chosen in candidate_sets(acceptable(rules, number, epoch.base, epoch.history)):
             for indexed, profile in outcomes(rules, committee, len(chosen)).items():
-                outcome = indexed.of(chosen)
-                if _is_renamed(outcome, chosen):
+                outcome = indexed.resolve(chosen)
+                if _is_symmetric_duplicate(outcome, chosen):
                     continue
-                following = (*run[:-1], Epoch(epoch.base, (*epoch.history, outcome)))
-                yield following, (run, chosen, profile)
-    elif number + 1 < len(done.committees):
-        for base in sorted(opened_by(rules, epoch), key=lambda block: (block.height, str(block))):
+                successor = (*run[:-1], Epoch(epoch.base, (*epoch.history, outcome)))
+                yield successor, (run, chosen, profile)
+    elif number + 1 < len(search.committees):
+        for base in sorted(
+            next_epoch_bases(rules, epoch), key=lambda block: (block.height, str(block))
+        ):
             yield (*run, Epoch(base, ())), (run, (), ((), ()))
 
 
-def _is_renamed(outcome: Outcome, chosen: tuple[Value, ...]) -> bool:
-    """Tell whether exchanging the names of two variants gives an outcome that is explored too."""
+def _is_symmetric_duplicate(outcome: Outcome, chosen: tuple[Value, ...]) -> bool:
+    """Return whether swapping two variants gives an equivalent outcome that is also explored."""
     return any(
         value.block.variant == 1
         and (first := Value(value.parent_view, value.block._replace(variant=0))) in chosen
@@ -196,7 +211,7 @@ def _is_renamed(outcome: Outcome, chosen: tuple[Value, ...]) -> bool:
     )
 
 
-def opened_by(rules: Rules, epoch: Epoch) -> frozenset[Block]:
+def next_epoch_bases(rules: Rules, epoch: Epoch) -> frozenset[Block]:
     """Return the boundary blocks on which the next epoch may be opened."""
     return frozenset(
         value.block
@@ -206,21 +221,23 @@ def opened_by(rules: Rules, epoch: Epoch) -> frozenset[Block]:
     )
 
 
-def trace(done: Exploration, run: Run) -> str:
-    """Return how a run comes about, view by view, for people."""
-    cause, number, epoch = done.runs[run], len(run) - 1, run[-1]
-    opening = f"epoch {number}: {done.committees[number]}, base {epoch.base}"
+def trace(search: Exploration, run: Run) -> str:
+    """Return a readable, view-by-view description of a run."""
+    cause = search.runs[run]
+    number = len(run) - 1
+    epoch = run[-1]
+    opening = f"epoch {number}: {search.committees[number]}, base {epoch.base}"
     if cause is None:
         return opening
     before, values, profile = cause
     if len(before) < len(run):
-        return f"{trace(done, before)}\n{opening}"
+        return f"{trace(search, before)}\n{opening}"
 
     def name(kind: Kind, choice: int) -> str:
         return kind.value if kind is Kind.NULLIFY else f"{kind.value} {values[choice].block}"
 
     outcome = epoch.history[-1]
-    lines = [trace(done, before), f"  view {len(epoch.history)}"]
+    lines = [trace(search, before), f"  view {len(epoch.history)}"]
     lines += [
         f"    proposed: {value.block} on {value.block.parent}, parent view {value.parent_view}"
         for value in values

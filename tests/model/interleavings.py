@@ -1,7 +1,8 @@
-"""Explores single votes in every order: slow, and free of the explorer's argument.
+"""A slow search over individual votes in every order, which cross-checks ``explorer``.
 
-Used on small bounds to check that the explorer, which takes a whole view in one step, reaches the
-same outcomes. A state is the set of all votes; any number of values per view may get votes.
+The explorer handles a whole view in one step and limits the number of values per view. This search
+does neither: a state is the set of all votes cast so far. For small parameters, both searches must
+reach the same outcomes.
 """
 
 from __future__ import annotations
@@ -24,22 +25,23 @@ from tests.model.rules import (
     permits,
 )
 
-Cast = tuple[Kind, Value | None]
-Ballot = tuple[frozenset[Cast], ...]
+CastVote = tuple[Kind, Value | None]
+Ballot = tuple[frozenset[CastVote], ...]
 """The votes of one validator, by view."""
 State = tuple[tuple[Ballot, ...], tuple[Ballot, ...]]
-"""The ballots of the honest members of each chamber, sorted: members are interchangeable."""
+"""The ballots of each chamber's honest validators. They are sorted, because the validators of one
+chamber are interchangeable."""
 
 
-class Closure(NamedTuple):
-    """Everything that single votes reach."""
+class Reachable(NamedTuple):
+    """The number of states that individual votes can reach, and the histories of those states."""
 
     states: int
     histories: frozenset[History]
 
 
 def _outcome(rules: Rules, committee: Committee, state: State, view: int) -> Outcome:
-    counts: dict[Cast, list[int]] = {}
+    counts: dict[CastVote, list[int]] = {}
     for chamber, ballots in enumerate(state):
         for ballot in ballots:
             for vote in ballot[view - 1]:
@@ -73,16 +75,16 @@ def history(rules: Rules, committee: Committee, state: State, views: int) -> His
 
 
 @cache
-def _permitted(rules: Rules, record: frozenset[Cast], kind: Kind, value: Value | None) -> bool:
-    """Ask the guard, which knows values by numbers."""
-    places = {value: 0}
+def _permitted(rules: Rules, record: frozenset[CastVote], kind: Kind, value: Value | None) -> bool:
+    """Call ``permits``, translating the values to the indices that it expects."""
+    indices = {value: 0}
     for _, each in record:
-        places.setdefault(each, len(places))
-    numbered = frozenset((k, 0 if k is Kind.NULLIFY else places[v]) for k, v in record)
+        indices.setdefault(each, len(indices))
+    numbered = frozenset((k, 0 if k is Kind.NULLIFY else indices[v]) for k, v in record)
     return permits(rules, numbered, (kind, 0))
 
 
-def _casts(
+def _successors(
     rules: Rules, state: State, reached: History, variants: int, *, boundaries: bool
 ) -> Iterator[State]:
     for view in range(1, len(reached) + 1):
@@ -93,18 +95,18 @@ def _casts(
         ]
         notarized = reached[view - 1].notarized
         final = notarized if rules.finalize_needs_notarization else values
-        votes: list[Cast] = [(Kind.NULLIFY, None)]
+        votes: list[CastVote] = [(Kind.NULLIFY, None)]
         votes += [(Kind.NOTARIZE, value) for value in values]
         votes += [(Kind.FINALIZE, value) for value in final]
         for chamber in (0, 1):
-            for place, ballot in enumerate(state[chamber]):
-                if place and ballot == state[chamber][place - 1]:
-                    continue  # as its neighbour
+            for index, ballot in enumerate(state[chamber]):
+                if index and ballot == state[chamber][index - 1]:
+                    continue  # The previous validator has the same ballot.
                 record = ballot[view - 1]
                 for vote in votes:
                     if vote not in record and _permitted(rules, record, *vote):
                         grown = (*ballot[: view - 1], record | {vote}, *ballot[view:])
-                        yield _replace(state, chamber, place, grown)
+                        yield _replace(state, chamber, index, grown)
 
 
 @cache
@@ -112,20 +114,20 @@ def _key(ballot: Ballot) -> str:
     return str([sorted(map(str, record)) for record in ballot])
 
 
-def _replace(state: State, chamber: int, place: int, ballot: Ballot) -> State:
+def _replace(state: State, chamber: int, index: int, ballot: Ballot) -> State:
     ballots = list(state[chamber])
-    ballots[place] = ballot
+    ballots[index] = ballot
     ballots.sort(key=_key)
     changed = tuple(ballots)
     return (changed, state[1]) if chamber == 0 else (state[0], changed)
 
 
-def close(
+def explore_votes(
     rules: Rules, committee: Committee, views: int, variants: int, *, boundaries: bool
-) -> Closure:
-    """Explore every order of single votes to closure."""
-    nothing: Ballot = (frozenset(),) * views
-    start: State = ((nothing,) * committee.honest[0], (nothing,) * committee.honest[1])
+) -> Reachable:
+    """Explore every order of individual votes."""
+    empty_ballot: Ballot = (frozenset(),) * views
+    start: State = ((empty_ballot,) * committee.honest[0], (empty_ballot,) * committee.honest[1])
     seen = {start}
     frontier = [start]
     histories: set[History] = set()
@@ -133,19 +135,19 @@ def close(
         state = frontier.pop()
         reached = history(rules, committee, state, views)
         histories.add(reached)
-        for following in _casts(rules, state, reached, variants, boundaries=boundaries):
-            if following not in seen:
-                seen.add(following)
-                frontier.append(following)
-    return Closure(len(seen), frozenset(histories))
+        for successor in _successors(rules, state, reached, variants, boundaries=boundaries):
+            if successor not in seen:
+                seen.add(successor)
+                frontier.append(successor)
+    return Reachable(len(seen), frozenset(histories))
 
 
-def by_views(
+def explore_views(
     rules: Rules, committee: Committee, views: int, variants: int, *, boundaries: bool
 ) -> frozenset[History]:
-    """Return the complete histories that the explorer reaches, to compare with :func:`close`.
+    """Return the explorer's complete histories, for comparison with :func:`explore_votes`.
 
-    The explorer leaves out what differs by the names of variants only; they are put back here.
+    The explorer omits histories that differ only by swapped variants. They are added back here.
     """
     found = set()
     for _, run in explore(rules, (committee,), views):
@@ -158,13 +160,13 @@ def by_views(
     if variants == 1:
         return frozenset(found)
     if views > 1:
-        raise ValueError("the names of variants are put back for one view only")
+        raise ValueError("swapped variants can be restored for only one view")
     swaps = list(product((0, 1), repeat=2))
-    return frozenset((_renamed(history[0], swap),) for history in found for swap in swaps)
+    return frozenset((_swap_variants(history[0], swap),) for history in found for swap in swaps)
 
 
-def _renamed(outcome: Outcome, swap: tuple[int, ...]) -> Outcome:
-    """Exchange the two variants of plain blocks, and of boundary blocks, where ``swap`` has a 1."""
+def _swap_variants(outcome: Outcome, swap: tuple[int, ...]) -> Outcome:
+    """Swap the variants of ordinary blocks if ``swap[0]``, of boundary blocks if ``swap[1]``."""
 
     def rename(values: frozenset[Value]) -> frozenset[Value]:
         return frozenset(

@@ -1,4 +1,4 @@
-"""What must hold in every state of the model, and what must be reachable."""
+"""The safety properties of every state, the outcomes that must be reachable, and accountability."""
 
 from __future__ import annotations
 
@@ -11,16 +11,23 @@ from tests.model.explorer import Exploration, Profile, Run, explore, profiles, t
 from tests.model.rules import Block, Committee, Kind, Rules, Vote, is_conflicting
 
 SAFETY = ("agreement", "L1", "L2", "L3", "I5", "I3")
-"""One block per height; one value per view; no NULLIFY with FINALIZE; descent; FINALIZE has its
-NOTARIZE; no honest validator signs a conflicting pair."""
+"""The safety properties. L1-L3 are the lemmas of protocol section 8.14.
+
+* agreement: At most one block is finalized at each height.
+* L1: At most one value is certified in a view.
+* L2: No view is both nullified and finalized.
+* L3: A block that is notarized after a finalization descends from the finalized block.
+* I5: A finalized value is also notarized.
+* I3: No honest validator signs two conflicting votes.
+"""
 
 
 class Result(NamedTuple):
-    """Outcome of one exploration."""
+    """The result of one exploration."""
 
     states: int
     broken: dict[str, str]
-    """Property to the trace of the first state that breaks it."""
+    """For each violated property, the trace of the first run that violates it."""
     reached: Counter[str]
 
 
@@ -33,7 +40,7 @@ def lineage(block: Block) -> Iterator[Block]:
 
 
 def agrees(run: Run) -> bool:
-    """Tell whether all final blocks of all epochs, bases included, are one chain."""
+    """Return whether the finalized blocks and base blocks of all epochs lie on one chain."""
     tips = [v.block for epoch in run for outcome in epoch.history for v in outcome.finalized]
     tips += [epoch.base for epoch in run]
     by_height: dict[int, Block] = {}
@@ -59,13 +66,14 @@ def broken_by_last_view(run: Run) -> Iterator[str]:
         yield "L3"
 
 
-def note_reached(run: Run, reached: Counter[str]) -> None:
-    """Count what happened: a model in which nothing happens proves nothing."""
+def record_reached(run: Run, reached: Counter[str]) -> None:
+    """Count the certificates of the last view, to show that safety does not hold vacuously."""
     epoch = run[-1]
     view = len(epoch.history)
     if not view:
         return
-    last, place = epoch.history[-1], f"epoch {len(run) - 1} view {view}"
+    last = epoch.history[-1]
+    label = f"epoch {len(run) - 1} view {view}"
     for kind, happened in (
         ("NOTARIZE", last.notarized),
         ("NULLIFY", last.is_nullified),
@@ -73,7 +81,7 @@ def note_reached(run: Run, reached: Counter[str]) -> None:
         ("boundary final", any(value.block.is_boundary for value in last.finalized)),
     ):
         if happened:
-            reached[f"{place}: {kind}"] += 1
+            reached[f"{label}: {kind}"] += 1
 
 
 def check(
@@ -84,48 +92,48 @@ def check(
     *,
     stop: bool = False,
 ) -> Result:
-    """Explore to closure, or until one of the properties is broken if ``stop``."""
+    """Explore all runs and check the properties. With ``stop``, end at the first violation."""
     broken: dict[str, str] = {}
     reached: Counter[str] = Counter()
-    done: Exploration | None = None
-    for done, run in explore(rules, committees, views):
-        note_reached(run, reached)
+    search: Exploration | None = None
+    for search, run in explore(rules, committees, views):
+        record_reached(run, reached)
         found = [] if agrees(run) else ["agreement"]
         found += broken_by_last_view(run)
         for name in found:
             if name in properties and name not in broken:
-                broken[name] = trace(done, run)
-        if "I3" in properties and "I3" not in broken and done.accused is not None:
-            broken["I3"] = trace(done, done.accused)
+                broken[name] = trace(search, run)
+        if "I3" in properties and "I3" not in broken and search.honest_conflict is not None:
+            broken["I3"] = trace(search, search.honest_conflict)
         if broken and stop:
             break
-    return Result(0 if done is None else len(done.runs), broken, reached)
+    return Result(0 if search is None else len(search.runs), broken, reached)
 
 
-# --- accountability -------------------------------------------------------------------------------
+# --- Accountability -------------------------------------------------------------------------------
 
 
 class Culprits(NamedTuple):
-    """Who signed both of two contradicting certificates, over all such pairs."""
+    """The number of validators that signed both of two contradictory certificates."""
 
     fewest: int
-    accused: int
-    """Honest members among them, at most."""
+    """The minimum over all such pairs of certificates."""
+    honest: int
+    """The maximum number of honest validators among them, over all such pairs."""
 
 
 def culprits(rules: Rules, committee: Committee) -> Culprits | None:
-    """Return how many are proven guilty by contradicting certificates of one view.
+    """Count the validators that two contradictory certificates of one view prove faulty.
 
-    Two certificates of one view contradict each other if they are of two values, or a nullification
-    and a finalization. Every conflict of finalizations leads to such a view (that it
-    does is checked by :func:`unexplained`). None if no view can have any.
+    Return None if the committee cannot produce contradictory certificates. :func:`count_forks`
+    checks that every fork includes a view with such certificates.
     """
     overlaps: set[int] = set()
-    accused = 0
+    honest = 0
     traitors = committee.government_traitors, committee.commercial_traitors
 
     def quorums(profile: Profile, vote: Vote) -> list[tuple[int, ...]]:
-        """Return how many of each chamber a certificate of this vote may have as signers."""
+        """Return the possible numbers of signers per chamber for a certificate of this vote."""
         counts = (range(voters(profile, *vote)[c] + traitors[c] + 1) for c in (0, 1))
         return [each for each in product(*counts) if committee.is_quorum(rules, vote[0], *each)]
 
@@ -136,16 +144,16 @@ def culprits(rules: Rules, committee: Committee) -> Culprits | None:
         for a, b in product(made, made):
             if not is_conflicting(frozenset((a, b))):
                 continue
-            accused = max(accused, sum(a in r and b in r for chamber in profile for r in chamber))
-            # Two quorums out of so many signers of a chamber share what does not fit side by side.
+            honest = max(honest, sum(a in r and b in r for chamber in profile for r in chamber))
+            # If two quorums take x and y of a chamber's n signers, they share at least x + y - n.
             either = [sum(a in r or b in r for r in profile[c]) + traitors[c] for c in (0, 1)]
             for one, other in product(quorums(profile, a), quorums(profile, b)):
                 overlaps.add(sum(max(0, one[c] + other[c] - either[c]) for c in (0, 1)))
-    return Culprits(min(overlaps), accused) if overlaps else None
+    return Culprits(min(overlaps), honest) if overlaps else None
 
 
-def unexplained(rules: Rules, committees: tuple[Committee, ...], views: int) -> tuple[int, int]:
-    """Return how many runs have conflicting finalizations, and in how many no view shows why."""
+def count_forks(rules: Rules, committees: tuple[Committee, ...], views: int) -> tuple[int, int]:
+    """Return the number of runs with a fork, and how many lack contradictory certificates."""
     conflicts = missing = 0
     for _, run in explore(rules, committees, views):
         if agrees(run):

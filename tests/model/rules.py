@@ -1,7 +1,7 @@
-"""The voting rules of ``docs/protocol.md``, as small as they can be said.
+"""A minimal statement of the voting rules in section 8 of ``docs/protocol.md``.
 
-Independent of ``consensus/`` on purpose: the model checks the protocol, not its implementation.
-Every rule is a field of :class:`Rules`, so that the model can be run without it.
+This module deliberately does not use ``consensus/``, because the model checks the protocol and not
+its implementation. Each rule is a field of :class:`Rules`, so that it can be switched off.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 
 class Kind(Enum):
-    """The three statements."""
+    """The three kinds of vote."""
 
     NOTARIZE = "NOTARIZE"
     NULLIFY = "NULLIFY"
@@ -22,41 +22,41 @@ class Kind(Enum):
 
 
 class Block(NamedTuple):
-    """A block; two with the same parent, view and kind differ in their variant."""
+    """A block. ``variant`` distinguishes blocks that are otherwise identical."""
 
     parent: Block | None
-    """None only for genesis."""
+    """The parent block, or None for genesis."""
     epoch: int
     view: int
-    """In which it was first proposed."""
+    """The view in which the block was first proposed."""
     variant: int
     is_boundary: bool
 
     @property
     def height(self) -> int:
-        """Number of ancestors."""
+        """The number of ancestors."""
         return 0 if self.parent is None else self.parent.height + 1
 
     def __str__(self) -> str:
         if self.parent is None:
             return "genesis"
-        sort = "B" if self.is_boundary else "b"
-        return f"{sort}{self.epoch}.{self.view}{'abcdefgh'[self.variant]}"
+        prefix = "B" if self.is_boundary else "b"
+        return f"{prefix}{self.epoch}.{self.view}{'abcdefgh'[self.variant]}"
 
 
 GENESIS = Block(None, 0, 0, 0, is_boundary=True)
-"""Base of the first epoch; every base is a boundary block."""
+"""The base block of epoch 0. The model treats every base block as a boundary block."""
 
 
 class Value(NamedTuple):
-    """What NOTARIZE and FINALIZE are about."""
+    """The subject of a NOTARIZE or FINALIZE vote."""
 
     parent_view: int
     block: Block
 
 
 class Outcome(NamedTuple):
-    """Every certificate that can exist in one view."""
+    """The certificates that can be formed from the votes of one view."""
 
     notarized: frozenset[Value] = frozenset()
     finalized: frozenset[Value] = frozenset()
@@ -64,12 +64,12 @@ class Outcome(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        """Whether there is no certificate, so that nobody can enter the next view."""
+        """Whether the view has no certificate, so that no validator can enter the next view."""
         return not (self.notarized or self.finalized or self.is_nullified)
 
     @property
     def certified(self) -> frozenset[Value]:
-        """What a child may be built on (A2)."""
+        """The values on which a later block may be built (A2)."""
         return self.notarized | self.finalized
 
 
@@ -79,11 +79,11 @@ History = tuple[Outcome, ...]
 
 @dataclass(frozen=True)
 class Rules:
-    """The protocol; a field that is False is a rule that was left out."""
+    """The rules of the protocol. Setting a field to False removes that rule."""
 
     is_strictly_above_two_thirds: bool = True
     chambers_bind: frozenset[Kind] = frozenset(Kind)
-    """Kinds of certificate that need half of each chamber."""
+    """The kinds of certificate that need half of each chamber."""
     nullified_bars_finalize: bool = True
     finalized_bars_nullify: bool = True
     one_notarize_per_view: bool = True
@@ -93,9 +93,9 @@ class Rules:
     a2_parent_is_certified: bool = True
     a3_every_view_between_is_nullified: bool = True
     boundary_is_proposed_again: bool = True
-    """Instead of being extended in its own epoch."""
+    """If False, a boundary block may have a child in its own epoch."""
     epoch_opens_at_finalize: bool = True
-    """Instead of at the notarization of the boundary block."""
+    """If False, the notarization of the boundary block is enough to open the next epoch."""
 
 
 RULES = Rules()
@@ -107,14 +107,14 @@ def in_order(values: Iterable[Value]) -> list[Value]:
 
 
 Vote = tuple[Kind, int]
-"""Kind, and which of the values in play (0 for NULLIFY)."""
+"""A vote's kind, and the index of its value among the view's candidates (0 for NULLIFY)."""
 
 Record = frozenset[Vote]
 """All votes of one validator in one view."""
 
 
 class Committee(NamedTuple):
-    """How many members each chamber has, and how many of them are traitors."""
+    """The size of each chamber, and the number of traitors in each."""
 
     government: int
     commercial: int
@@ -123,7 +123,7 @@ class Committee(NamedTuple):
 
     @property
     def honest(self) -> tuple[int, int]:
-        """Honest members of each chamber."""
+        """The number of honest government and commercial validators."""
         return (
             self.government - self.government_traitors,
             self.commercial - self.commercial_traitors,
@@ -131,30 +131,35 @@ class Committee(NamedTuple):
 
     @property
     def size(self) -> int:
-        """All members."""
+        """The number of validators."""
         return self.government + self.commercial
 
     @property
     def least_overlap(self) -> int:
-        """Members that two quorums share at least, by their number alone: 2q - n."""
+        """The minimum number of validators that two quorums share, ignoring chambers: 2q - n."""
         return 2 * (2 * self.size // 3 + 1) - self.size
 
     def is_quorum(self, rules: Rules, kind: Kind, government: int, commercial: int) -> bool:
-        """Tell whether so many voters of each chamber make a certificate."""
-        total, size = government + commercial, self.size
-        enough = 3 * total > 2 * size
+        """Return whether these numbers of voters from each chamber form a quorum."""
+        total = government + commercial
+        size = self.size
+        has_two_thirds = 3 * total > 2 * size
         if not rules.is_strictly_above_two_thirds:
-            enough = 3 * total >= 2 * size
-        halves = 2 * government >= self.government and 2 * commercial >= self.commercial
-        return enough and (halves or kind not in rules.chambers_bind)
+            has_two_thirds = 3 * total >= 2 * size
+        has_half_of_each_chamber = (
+            2 * government >= self.government and 2 * commercial >= self.commercial
+        )
+        return has_two_thirds and (has_half_of_each_chamber or kind not in rules.chambers_bind)
 
     def certifies(
         self, rules: Rules, kind: Kind, voters: tuple[int, int], *, with_traitors: bool = True
     ) -> bool:
-        """Tell whether these honest voters, with the traitors' help or without, are a quorum."""
-        helpers = (self.government_traitors, self.commercial_traitors)
-        more = helpers if with_traitors else (0, 0)
-        return self.is_quorum(rules, kind, voters[0] + more[0], voters[1] + more[1])
+        """Return whether these honest voters form a quorum, by default with all traitors."""
+        government, commercial = voters
+        if with_traitors:
+            government += self.government_traitors
+            commercial += self.commercial_traitors
+        return self.is_quorum(rules, kind, government, commercial)
 
     def __str__(self) -> str:
         traitors = self.government_traitors, self.commercial_traitors
@@ -162,7 +167,7 @@ class Committee(NamedTuple):
 
 
 def permits(rules: Rules, record: Record, vote: Vote) -> bool:
-    """The signing guard: tell whether an honest validator with this record may add a vote."""
+    """Return whether the signing guard lets an honest validator add a vote to its record."""
     kind, choice = vote
     has_nullified = (Kind.NULLIFY, 0) in record
     finalized = {c for k, c in record if k is Kind.FINALIZE}
@@ -180,7 +185,7 @@ def permits(rules: Rules, record: Record, vote: Vote) -> bool:
 
 
 def is_conflicting(record: Record) -> bool:
-    """Tell whether a record holds two votes that are evidence against their voter (EV1)."""
+    """Return whether a record contains two conflicting votes (EV1)."""
     values = {choice for kind, choice in record if kind is not Kind.NULLIFY}
     kinds = {kind for kind, _ in record}
     return len(values) > 1 or {Kind.NULLIFY, Kind.FINALIZE} <= kinds
@@ -188,7 +193,7 @@ def is_conflicting(record: Record) -> bool:
 
 @cache
 def records(rules: Rules, values: int) -> tuple[Record, ...]:
-    """Return every record that the guard lets an honest validator reach, values in play given."""
+    """Return every record that an honest validator can reach with this many candidate values."""
     votes = [(Kind.NULLIFY, 0)]
     votes += [(kind, v) for kind in (Kind.NOTARIZE, Kind.FINALIZE) for v in range(values)]
     found: dict[Record, None] = {frozenset(): None}
@@ -205,14 +210,14 @@ def records(rules: Rules, values: int) -> tuple[Record, ...]:
 
 
 def parents(rules: Rules, epoch: int, base: Block, history: History) -> list[tuple[int, Block]]:
-    """Return what a block of the next view may stand on: A1, A2, A3. View and block."""
+    """Return the view and block of each parent that A1-A3 allow in the next view."""
     found: list[tuple[int, Block]] = []
     for parent_view in range(len(history), 0, -1):
         outcome = history[parent_view - 1]
         found += [(parent_view, value.block) for value in in_order(outcome.certified)]
         if not rules.a2_parent_is_certified:
-            rumours = [Block(base, epoch, parent_view, variant, False) for variant in (0, 1)]
-            found += [(parent_view, b) for b in rumours if (parent_view, b) not in found]
+            uncertified = [Block(base, epoch, parent_view, variant, False) for variant in (0, 1)]
+            found += [(parent_view, b) for b in uncertified if (parent_view, b) not in found]
         if not outcome.is_nullified and rules.a3_every_view_between_is_nullified:
             return found
     return [*found, (0, base)]
@@ -221,7 +226,7 @@ def parents(rules: Rules, epoch: int, base: Block, history: History) -> list[tup
 def acceptable(
     rules: Rules, epoch: int, base: Block, history: History, variants: int = 2
 ) -> list[Value]:
-    """Return the values that a validator accepts in the next view; variants of each sort."""
+    """Return the values that are acceptable in the next view, with ``variants`` per new block."""
     view = len(history) + 1
     found = []
     for parent_view, parent in parents(rules, epoch, base, history):

@@ -1,1 +1,1 @@
-"""Scenarios of the consensus engine as texts: what happens, and what the engine does about it."""
+"""Transcripts: text files that list inputs to the consensus engine and the expected effects."""

@@ -1,6 +1,6 @@
-"""Plays every scenario and compares what the engine does with what the text says.
+"""Runs every transcript and compares the engine's effects with the effects in the file.
 
-With UPDATE_TRANSCRIPTS=1 in the environment the texts are rewritten: read the difference.
+Set UPDATE_TRANSCRIPTS=1 to rewrite the files with the actual effects, and then review the diff.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ import pytest
 
 from tests.transcripts.script import play
 
-SCENARIOS = sorted(Path(__file__).parent.glob("*.txt"))
+TRANSCRIPTS = sorted(Path(__file__).parent.glob("*.txt"))
 
 
-@pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_scenario(path: Path) -> None:
+@pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
+def test_engine_produces_the_effects_in_the_transcript(path: Path) -> None:
     text = path.read_text()
     played = play(text)
     if os.environ.get("UPDATE_TRANSCRIPTS"):
@@ -24,17 +24,17 @@ def test_scenario(path: Path) -> None:
     assert played == text
 
 
-def test_there_are_scenarios() -> None:
-    assert len(SCENARIOS) >= 8
+def test_transcript_files_are_found() -> None:
+    assert len(TRANSCRIPTS) >= 8
 
 
-def test_a_scenario_that_tells_something_else_fails() -> None:
+def test_a_transcript_with_wrong_effects_does_not_match() -> None:
     heading = "network of 2 government and 2 commercial validators, this node is D\n"
-    text = heading + "* transactions wait\n    finalise b1\n"
+    text = heading + "* transactions are waiting\n    finalize b1\n"
     assert play(text) != text
 
 
-def test_an_unknown_line_is_refused() -> None:
+def test_an_unknown_input_is_rejected() -> None:
     heading = "network of 2 government and 2 commercial validators, this node is D\n"
-    with pytest.raises(ValueError, match="no scenario knows the line 'it rains'"):
+    with pytest.raises(ValueError, match="unknown transcript input 'it rains'"):
         play(heading + "* it rains\n")

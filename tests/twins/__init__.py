@@ -1,6 +1,9 @@
-"""Enumerated Twins scenarios (Bano et al., OPODIS 2021) on the engine of production, without I/O.
+"""Twins tests (Bano et al., OPODIS 2021) for the production consensus engine, without I/O.
 
-One validator runs twice with one key. In every round the enumeration chooses who hears whom and who
-leads. Engines are deterministic, so what scenarios have in common is run once.
-``scenarios`` says what is enumerated, ``world`` and ``campaign`` what is checked.
+A Byzantine validator is modeled by running two unmodified instances, the *twins*, with one key. A
+scenario chooses a network partition and a leader for every round. The engine is deterministic, so
+the rounds that several scenarios have in common are run only once.
+
+``scenarios`` enumerates the scenarios, ``world`` runs the instances, and ``campaign`` runs ranges
+of scenarios. Labels such as I1 name invariants of the simulator (``tests/simulation/checker.py``).
 """

@@ -1,6 +1,7 @@
-"""Play twins scenarios: `python -m tests.twins --scenarios 0..100000 --jobs 2`.
+"""Run Twins scenarios: `python -m tests.twins --scenarios 0..100000 --jobs 2`.
 
-A range of one scenario also heals it. The exit code is 1 if an invariant is broken.
+If the range contains a single scenario, it is also checked for liveness after the partitions heal.
+The exit code is 1 if an invariant is violated.
 """
 
 from __future__ import annotations
@@ -11,25 +12,27 @@ import sys
 import time
 from concurrent.futures import ProcessPoolExecutor
 
-from tests.twins.campaign import Summary, pieces, play
+from tests.twins.campaign import Summary, play, split_range
 from tests.twins.scenarios import Enumeration
 
 PROGRESS_SECONDS = 10.0
-"""Time between two lines of progress."""
+"""Minimum interval between two progress lines."""
 
 
 def main() -> int:
-    """Run the command; return its exit code."""
+    """Run the command and return its exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.twins", description=__doc__)
-    parser.add_argument("--scenarios", default="0..20000", help="range a..b, without b")
-    parser.add_argument("--jobs", type=int, default=1, help="processes")
+    parser.add_argument(
+        "--scenarios", default="0..20000", help="scenario numbers a..b, excluding b"
+    )
+    parser.add_argument("--jobs", type=int, default=1, help="number of worker processes")
     arguments = parser.parse_args()
     first, _, last = arguments.scenarios.partition("..")
     numbers = range(int(first), int(last))
     started = reported = time.monotonic()
     summary = play(numbers, heal_every=1) if len(numbers) == 1 else Summary()
     with ProcessPoolExecutor(arguments.jobs) as pool:
-        for part in pool.map(play, pieces(numbers) if len(numbers) > 1 else ()):
+        for part in pool.map(play, split_range(numbers) if len(numbers) > 1 else ()):
             summary.add(part)
             print(*part.violations, sep="\n", end="", file=sys.stderr, flush=True)
             if time.monotonic() - reported > PROGRESS_SECONDS:

@@ -1,4 +1,4 @@
-"""Plays ranges of scenarios; the history that consecutive ones have in common is played once."""
+"""Runs ranges of scenarios. Consecutive scenarios share their history, which is run only once."""
 
 from __future__ import annotations
 
@@ -11,35 +11,37 @@ from typing import Final
 from ledger.errors import InvariantViolation
 from ledger.values import Digest
 from tests.twins.scenarios import ROUNDS, Enumeration, Scenario
-from tests.twins.world import Frozen, Group, Violation, World, check_agreement, play_group
+from tests.twins.world import Group, Snapshot, Violation, World, check_agreement, play_group
 
 HEAL_EVERY: Final = 307
-"""Every so many scenarios are healed and must finalise; a prime, so that all last rounds come."""
+"""Every n-th scenario is healed and checked for liveness. The number is prime, so that all variants
+of the last round are eventually checked."""
 
 HEALED_ROUNDS_EXTRA: Final = 3
-"""A healed network finalises within one turn of every leader and this."""
+"""A healed network must finalize a block within one round per validator plus this many rounds."""
 
-COLLECT_AFTER: Final = 50_000
-"""Objects between two garbage collections: engines are made by the thousand and thrown away whole,
-which the default of 700 makes a third slower."""
+GC_THRESHOLD: Final = 50_000
+"""The garbage collector's threshold. The campaign creates and discards thousands of engines, and is
+a third slower with the default of 700."""
 
-PIECES_PER_CYCLE: Final = 8
-"""How finely a range is cut: progress is reported after each piece."""
+WORK_UNITS_PER_CYCLE: Final = 8
+"""Number of work units for the worker processes in each cycle of the enumeration."""
 
 
 @dataclass
 class Summary:
-    """What a range of scenarios showed."""
+    """The results of a range of scenarios."""
 
     scenarios: int = 0
     healed_rounds: Counter[int] = field(default_factory=Counter)
-    """Rounds until every honest validator of a healed network had finalised a new block."""
+    """Histogram of the rounds that a healed network needed until every honest validator had
+    finalized a new block."""
     heights: Counter[int] = field(default_factory=Counter)
-    """Highest finalised height of the honest at the end of the partitions."""
+    """Histogram of the highest height that an honest validator finalized during the partitions."""
     violations: list[str] = field(default_factory=list)
 
     def add(self, other: Summary) -> None:
-        """Add the figures of another range."""
+        """Add the results of another range."""
         self.scenarios += other.scenarios
         self.healed_rounds += other.healed_rounds
         self.heights += other.heights
@@ -47,65 +49,67 @@ class Summary:
 
 
 class Branches:
-    """A network after all rounds but the last, which can go on in every way."""
+    """A snapshot of a network before its last round, from which every last round can be run."""
 
     def __init__(self, scenario: Scenario) -> None:
-        """Play the history of a scenario.
+        """Run all rounds of a scenario except the last.
 
         Raises:
-            Violation: it breaks an invariant.
+            Violation: An invariant is violated in those rounds.
         """
         self.world = World(scenario.config, scenario.leaders)
-        for views in range(1, ROUNDS):
-            groups, timeout = scenario.partitions[views - 1], scenario.timeouts[views - 1]
-            self.world.play_round(views, groups, timeout=timeout)
-        self._nodes = [Frozen(node) for node in self.world.nodes]
-        self._ends: dict[tuple[int, Group, bool], list[list[Digest]]] = {}
+        for round_number in range(1, ROUNDS):
+            groups = scenario.partitions[round_number - 1]
+            timeout = scenario.timeouts[round_number - 1]
+            self.world.play_round(round_number, groups, timeout=timeout)
+        self._nodes = [Snapshot(node) for node in self.world.nodes]
+        self._group_results: dict[tuple[int, Group, bool], list[list[Digest]]] = {}
 
     def heights(self, scenario: Scenario) -> list[int]:
-        """Play the last round; return what each honest validator has finalised.
+        """Run the last round, and return the finalized height of each honest validator.
 
-        What a group does in it depends on nobody else, so it is played once.
+        A group's result does not depend on the other groups, so it is computed once and cached.
         """
         chains: dict[int, list[Digest]] = {}
         for group in scenario.partitions[-1]:
             key = (scenario.leaders[-1], group, scenario.timeouts[-1])
-            if key not in self._ends:
+            if key not in self._group_results:
                 self.world.schedule[ROUNDS + 1] = scenario.leaders[-1]
-                nodes = [self._nodes[place].thaw() for place in group]
+                nodes = [self._nodes[index].restore() for index in group]
                 play_group(nodes, ROUNDS, timeout=scenario.timeouts[-1])
-                self._ends[key] = [node.final for node in nodes]
-            chains |= zip(group, self._ends[key], strict=True)
-        honest = [chains[place] for place in self.world.honest]
+                self._group_results[key] = [node.final for node in nodes]
+            chains |= zip(group, self._group_results[key], strict=True)
+        honest = [chains[index] for index in self.world.honest]
         check_agreement(honest)
         return list(map(len, honest))
 
     def heal(self, scenario: Scenario) -> int:
-        """Connect everyone; return the rounds until every honest validator finalised a block.
+        """Heal the partitions, and count the rounds until every honest validator finalizes a block.
 
         Raises:
-            Violation: it takes too long.
+            Violation: The network does not finalize a block in time.
         """
-        world, honest = self.world, self.world.honest
+        world = self.world
+        honest = world.honest
         world.schedule[ROUNDS + 1] = scenario.leaders[-1]
-        world.nodes = [frozen.thaw() for frozen in self._nodes]
+        world.nodes = [snapshot.restore() for snapshot in self._nodes]
         world.play_round(ROUNDS, scenario.partitions[-1], timeout=scenario.timeouts[-1])
-        goal = 1 + max(len(world.nodes[place].final) for place in honest)
-        everyone: Sequence[Group] = [tuple(range(len(world.nodes)))]
+        goal = 1 + max(len(world.nodes[index].final) for index in honest)
+        single_group: Sequence[Group] = [tuple(range(len(world.nodes)))]
         for extra in range(1, world.n + HEALED_ROUNDS_EXTRA + 1):
             view = ROUNDS + extra
             world.schedule[view + 1] = (world.schedule[view] + 1) % world.n
-            world.play_round(view, everyone)
-            if all(len(world.nodes[place].final) >= goal for place in honest):
+            world.play_round(view, single_group)
+            if all(len(world.nodes[index].final) >= goal for index in honest):
                 return extra
-        raise Violation("liveness: healed, and no new block is final")
+        raise Violation("liveness: no new block was finalized after the partitions healed")
 
 
 def play(
     numbers: range, enumeration: Enumeration | None = None, heal_every: int = HEAL_EVERY
 ) -> Summary:
-    """Play scenarios one after another, by default of all configurations."""
-    gc.set_threshold(COLLECT_AFTER)
+    """Run the scenarios with these numbers. The default enumeration covers all configurations."""
+    gc.set_threshold(GC_THRESHOLD)
     enumeration = enumeration or Enumeration()
     summary = Summary()
     history: object = None
@@ -115,10 +119,11 @@ def play(
         summary.scenarios += 1
         try:
             if chosen.history != history:
-                history, branches = chosen.history, None
+                history = chosen.history
+                branches = None  # It stays None if the history violates an invariant.
                 branches = Branches(chosen)
             if branches is None:
-                continue  # the history that these scenarios share is reported already
+                continue  # The violation in the shared history has already been reported.
             summary.heights[max(branches.heights(chosen))] += 1
             if number % heal_every == 0 and branches.world.can_recover:
                 summary.healed_rounds[branches.heal(chosen)] += 1
@@ -127,8 +132,8 @@ def play(
     return summary
 
 
-def pieces(numbers: range) -> Iterator[range]:
-    """Yield a range in pieces that workers take in turn and that share little."""
-    size = Enumeration().cycle // PIECES_PER_CYCLE
+def split_range(numbers: range) -> Iterator[range]:
+    """Split a range into work units that are large enough to share few histories."""
+    size = Enumeration().cycle // WORK_UNITS_PER_CYCLE
     for first in range(numbers.start, numbers.stop, size):
         yield range(first, min(first + size, numbers.stop))

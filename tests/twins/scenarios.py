@@ -1,10 +1,11 @@
-"""Which scenario has which number: leaders times partitions, round by round.
+"""Assigns a number to every Twins scenario.
 
-A scenario is a leader for the first view and, for each round, a partition of the instances into at
-most three groups, whether views time out in it, and the leader of the next view. Numbers run
-through everything that the last round can be before the rounds before it change; the rounds before
-it are taken in an order that jumps, so that any range of numbers is a spread sample.
-Configurations take turns.
+A scenario consists of the leader of the first view and three choices for each round: a partition of
+the instances into at most three groups, whether the view times out, and the next view's leader.
+
+The *history* of a scenario is everything before its last round. Consecutive numbers run through all
+last rounds of one history. The numbering then moves to the next network configuration and jumps to
+a distant history, so that any range of numbers is a varied sample.
 """
 
 from __future__ import annotations
@@ -17,39 +18,40 @@ from typing import Final, NamedTuple
 from tests.twins.world import Config, Group
 
 ROUNDS: Final = 7
-"""Rounds with partitions; known attacks need fewer than twelve protocol rounds of two chained
-blocks each, which is less than seven views here."""
+"""Number of rounds with partitions. The known attacks need fewer than twelve rounds of a chained
+protocol, which corresponds to fewer than seven views here."""
 
 GROUPS_MAX: Final = 3
 
-TURNS: Final = (
+CONFIG_CYCLE: Final = (
     *((Config(2, 2, 1), Config(2, 2, 2), Config(3, 1, 1), Config(3, 1, 2)) * 8),
     *((Config(3, 2, 1), Config(3, 2, 2)) * 4),
     Config(4, 3, 1),
     Config(4, 3, 2),
 )
-"""Configurations in turn. Small networks have fewer last rounds, so they come more often."""
+"""The network configurations in one cycle of the enumeration. Small networks have fewer possible
+last rounds, so they appear more often."""
 
 STRIDE: Final = 0x9E3779B97F4A7C15
-"""An odd number that is a multiple of no small prime: steps through all histories without order."""
+"""The step between consecutive histories. It is a large odd constant that scatters them."""
 
 Partition = tuple[Group, ...]
 
 
 class Scenario(NamedTuple):
-    """One scenario."""
+    """The network, leaders, partitions and timeouts of one run."""
 
     config: Config
     leaders: tuple[int, ...]
-    """Of the views 1, 2, ..., one more than there are rounds."""
+    """The leader of each view, starting with view 1. There is one more view than rounds."""
     partitions: tuple[Partition, ...]
-    """Of the rounds."""
+    """The partition in each round."""
     timeouts: tuple[bool, ...]
-    """Whether the round is so long that its views time out."""
+    """For each round, whether it lasts long enough for its view to time out."""
 
     @property
     def history(self) -> tuple[object, ...]:
-        """What comes before the last round."""
+        """All choices except those of the last round."""
         return self.config, self.leaders[:-1], self.partitions[:-1], self.timeouts[:-1]
 
     def __str__(self) -> str:
@@ -64,61 +66,63 @@ class Scenario(NamedTuple):
 def partitions(instances: int) -> tuple[Partition, ...]:
     """Return every partition of the instances into one to three groups."""
     found: list[list[list[int]]] = [[]]
-    for place in range(instances):
+    for index in range(instances):
         grown: list[list[list[int]]] = []
         for groups in found:
             grown += [
-                [group + [place] * (i == chosen) for i, group in enumerate(groups)]
+                [group + [index] * (i == chosen) for i, group in enumerate(groups)]
                 for chosen in range(len(groups))
             ]
             if len(groups) < GROUPS_MAX:
-                grown.append([*groups, [place]])
+                grown.append([*groups, [index]])
         found = grown
     return tuple(tuple(tuple(group) for group in groups) for groups in found)
 
 
 def last_rounds(config: Config) -> int:
-    """Return how many last rounds a history has: partitions, leaders, and with time-outs or not."""
+    """Return the number of possible last rounds: partitions times leaders times two timeouts."""
     size = config.government + config.commercial
     return len(partitions(size + 1)) * size * 2
 
 
 def histories(config: Config) -> int:
-    """Return how many histories there are before the last round."""
+    """Return the number of possible histories."""
     size = config.government + config.commercial
     return int(last_rounds(config) ** (ROUNDS - 1)) * size
 
 
 class Enumeration:
-    """Numbers the scenarios of some configurations that take turns."""
+    """Maps numbers to scenarios, cycling through the given network configurations."""
 
-    def __init__(self, turns: tuple[Config, ...] = TURNS) -> None:
-        self._turns: Final = turns
-        self._ends: Final = tuple(accumulate(last_rounds(config) for config in turns))
+    def __init__(self, configs: tuple[Config, ...] = CONFIG_CYCLE) -> None:
+        self._configs: Final = configs
+        self._ends: Final = tuple(accumulate(last_rounds(config) for config in configs))
         self.cycle: Final = self._ends[-1]
-        """Scenarios until the turns begin again."""
+        """The number of scenarios in one cycle through the configurations."""
 
     @property
     def total(self) -> int:
-        """How many scenarios there are."""
-        return sum(histories(config) * last_rounds(config) for config in set(self._turns))
+        """The number of distinct scenarios."""
+        return sum(histories(config) * last_rounds(config) for config in set(self._configs))
 
     def scenario(self, number: int) -> Scenario:
         """Return the scenario with this number."""
         cycle, rest = divmod(number, self.cycle)
-        turn = bisect_right(self._ends, rest)
-        config = self._turns[turn]
-        last = rest - (self._ends[turn - 1] if turn else 0)
-        turns_before = self._turns[:turn].count(config)
-        ordinal = cycle * self._turns.count(config) + turns_before
+        position = bisect_right(self._ends, rest)
+        config = self._configs[position]
+        last = rest - (self._ends[position - 1] if position else 0)
+        earlier_uses = self._configs[:position].count(config)
+        ordinal = cycle * self._configs.count(config) + earlier_uses
         history = ordinal * STRIDE % histories(config)
-        return _scenario(config, history * last_rounds(config) + last)
+        return _decode_scenario(config, history * last_rounds(config) + last)
 
 
-def _scenario(config: Config, code: int) -> Scenario:
+def _decode_scenario(config: Config, code: int) -> Scenario:
     size = config.government + config.commercial
     choices = partitions(size + 1)
-    leaders, chosen, timeouts = [], [], []
+    leaders = []
+    chosen = []
+    timeouts = []
     for _ in range(ROUNDS):
         code, is_short = divmod(code, 2)
         timeouts.append(not is_short)

@@ -1,4 +1,4 @@
-"""Enumerated twins: a sample is clean, broken engines are found, and the harness is exact."""
+"""A sample of Twins scenarios passes, broken engines fail, and the harness itself is correct."""
 
 from __future__ import annotations
 
@@ -12,24 +12,24 @@ from ledger.values import View
 from tests.simulation.mutants import Replacement, is_two_thirds, permits_without_nullified
 from tests.twins import campaign
 from tests.twins.campaign import Branches, play
-from tests.twins.scenarios import TURNS, Enumeration, partitions
+from tests.twins.scenarios import CONFIG_CYCLE, Enumeration, partitions
 from tests.twins.world import Config, World
 
 SAMPLE = range(2_000, 4_600)
-"""Some of every small configuration."""
+"""Scenario numbers that include every configuration of four validators."""
 
-PIECE = 300
-"""Scenarios of a broken engine that are played at a time."""
+BATCH_SIZE = 300
+"""Number of scenarios that are run on a broken engine before checking for a violation."""
 
 
 @pytest.mark.simulation
 def test_no_scenario_breaks_an_invariant() -> None:
-    """Agreement, no honest equivocation, no false evidence, liveness when healed."""
+    """The invariants cover agreement, double signing, false evidence and liveness after healing."""
     summary = play(SAMPLE)
     assert summary.violations == []
     assert summary.scenarios == len(SAMPLE)
     assert summary.healed_rounds.total() > 4
-    assert max(summary.heights) >= 3  # something happens
+    assert max(summary.heights) >= 3  # The scenarios are not trivial.
 
 
 def permits_several_values(self: Guard, kind: VoteKind, view: View, value: Value) -> bool:
@@ -40,10 +40,10 @@ def permits_several_values(self: Guard, kind: VoteKind, view: View, value: Value
 
 @pytest.mark.simulation
 @pytest.mark.parametrize(
-    ("replaced", "turns", "within", "reported"),
+    ("replaced", "configs", "within", "reported"),
     [
-        ((Guard, "permits", permits_without_nullified), TURNS, 6_000, ("I3", "I9", "I1")),
-        ((Guard, "permits", permits_several_values), TURNS, 6_000, ("I3", "I9", "I1")),
+        ((Guard, "permits", permits_without_nullified), CONFIG_CYCLE, 6_000, ("I3", "I9", "I1")),
+        ((Guard, "permits", permits_several_values), CONFIG_CYCLE, 6_000, ("I3", "I9", "I1")),
         (
             (ValidatorSet, "has_quorum", is_two_thirds),
             (Config(2, 1, 1), Config(2, 1, 2)),
@@ -53,20 +53,20 @@ def permits_several_values(self: Guard, kind: VoteKind, view: View, value: Value
     ],
     ids=["without nullified", "several values", "two thirds"],
 )
-def test_a_broken_engine_is_found(
-    replaced: Replacement, turns: tuple[Config, ...], within: int, reported: tuple[str, ...]
+def test_a_broken_engine_is_detected(
+    replaced: Replacement, configs: tuple[Config, ...], within: int, reported: tuple[str, ...]
 ) -> None:
-    """Each within so many scenarios, by one of these invariants."""
-    pieces = (range(first, first + PIECE) for first in range(0, within, PIECE))
+    """One of the ``reported`` invariants must fail in the first ``within`` scenarios."""
+    batches = (range(first, first + BATCH_SIZE) for first in range(0, within, BATCH_SIZE))
     with patch.object(*replaced):
-        found = (play(piece, Enumeration(turns)).violations for piece in pieces)
+        found = (play(batch, Enumeration(configs)).violations for batch in batches)
         first = next(violations[0] for violations in found if violations)
     assert first.split(": ")[1] in reported
 
 
 @pytest.mark.parametrize("number", [0, 331, 2_717, 9_001])
-def test_what_is_played_once_is_what_would_happen(number: int) -> None:
-    """A scenario ends alike alone and after others that share its history or its groups."""
+def test_sharing_rounds_between_scenarios_does_not_change_the_result(number: int) -> None:
+    """A scenario has the same result alone as after others that share its history or groups."""
     enumeration = Enumeration()
     chosen = enumeration.scenario(number)
     branches = Branches(chosen)
@@ -74,12 +74,12 @@ def test_what_is_played_once_is_what_would_happen(number: int) -> None:
         if enumeration.scenario(other).history == chosen.history:
             branches.heights(enumeration.scenario(other))
     alone = World(chosen.config, chosen.leaders)
-    for views, groups in enumerate(chosen.partitions, 1):
-        alone.play_round(views, groups, timeout=chosen.timeouts[views - 1])
-    assert branches.heights(chosen) == [len(alone.nodes[place].final) for place in alone.honest]
+    for round_number, groups in enumerate(chosen.partitions, 1):
+        alone.play_round(round_number, groups, timeout=chosen.timeouts[round_number - 1])
+    assert branches.heights(chosen) == [len(alone.nodes[index].final) for index in alone.honest]
 
 
-def test_the_numbering_takes_every_last_round_once() -> None:
+def test_one_cycle_contains_every_last_round_exactly_once() -> None:
     enumeration = Enumeration((Config(2, 2, 1),))
     first = [enumeration.scenario(number) for number in range(enumeration.cycle)]
     assert len({(s.partitions[-1], s.timeouts[-1], s.leaders[-1]) for s in first}) == len(first)
@@ -88,24 +88,22 @@ def test_the_numbering_takes_every_last_round_once() -> None:
     assert following.partitions[:-1] != first[0].partitions[:-1]
 
 
-def test_partitions_are_those_into_three_groups_at_most() -> None:
+def test_all_partitions_into_at_most_three_groups_are_generated() -> None:
     """Stirling numbers of the second kind: S(5,1) + S(5,2) + S(5,3) = 1 + 15 + 25."""
     found = partitions(5)
     assert len(found) == len(set(found)) == 41
     assert all(sorted(sum(groups, ())) == [0, 1, 2, 3, 4] for groups in found)
 
 
-def test_every_configuration_has_its_turn() -> None:
-    enumeration, seen, number = Enumeration(), set(), 0
-    while number < enumeration.cycle:
-        seen.add(enumeration.scenario(number).config)
-        number += 300
-    assert seen == set(TURNS)
+def test_one_cycle_contains_every_configuration() -> None:
+    enumeration = Enumeration()
+    seen = {enumeration.scenario(number).config for number in range(0, enumeration.cycle, 300)}
+    assert seen == set(CONFIG_CYCLE)
 
 
-def test_a_healed_network_that_cannot_finalise_is_reported(
+def test_a_healed_network_that_cannot_finalize_is_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The check of liveness can fail: with no rounds to heal in, nothing is final in time."""
+    """With no rounds allowed for recovery, the liveness check must fail."""
     monkeypatch.setattr(campaign, "HEALED_ROUNDS_EXTRA", -10)
     assert "liveness" in play(range(1), heal_every=1).violations[0]

@@ -1,7 +1,7 @@
-"""A network of engines in which one validator runs twice, and rounds of partitioned delivery.
+"""A network of replicas in which one validator runs twice, with a new partition in every round.
 
-Of the engine the public surface is used: start, step, effects; but a twin is kept from noticing the
-other, and the enumeration sets the leaders.
+The replicas are used through their public interface, with two exceptions: the scenario replaces the
+leader order, and a twin does not halt when it sees the other twin's vote in a certificate.
 """
 
 from __future__ import annotations
@@ -25,38 +25,38 @@ from consensus.ports import Effect, Input, TimerKind, Timing, Verdict
 from ledger.block import block_hash
 from ledger.validators import Chamber, ValidatorSet, are_conflicting, mask_of
 from ledger.values import Digest, Height, TimeMs
-from tests.world.engine import CHAIN_ID, Driven, Net
+from tests.world.engine import CHAIN_ID, DrivenReplica, Net
 
 ROUND_MS: Final = 5_000
-"""Virtual time of a round: longer than every timer that fires in it."""
+"""The virtual duration of a round. It is longer than every timer that fires in the round."""
 
 TIMEOUT_MS: Final = 4_000
-"""When views time out within a round."""
+"""The time within a round at which the LEAD and VIEW timers fire."""
 
-SOON_MS: Final = 60
-"""Virtual time from quiet to the next RELAY or PROPOSE."""
+SHORT_DELAY_MS: Final = 60
+"""The virtual delay between the last delivery and the RELAY and PROPOSE timers."""
 
 RETRY: Final = frozenset({TimerKind.RETRY})
-SOON: Final = frozenset({TimerKind.RELAY, TimerKind.PROPOSE})
+SHORT_TIMERS: Final = frozenset({TimerKind.RELAY, TimerKind.PROPOSE})
 TIMEOUTS: Final = frozenset({TimerKind.LEAD, TimerKind.VIEW})
 
 DELIVERIES_MAX: Final = 20_000
-"""Far more than any round needs: beyond it engines chatter without end."""
+"""Limit on deliveries that detects an endless message loop. It is far above any normal round."""
 
 VIEWS_MAX: Final = 64
-"""Length of the schedule of leaders: more views than a scenario has."""
+"""The length of the leader schedule, which exceeds the number of views in any scenario."""
 
 Group = tuple[int, ...]
-"""Places of the instances that hear each other."""
+"""The indices of instances that can exchange messages with each other."""
 
 
 class Config(NamedTuple):
-    """A network with one validator that runs twice."""
+    """The chamber sizes of a network, and the chamber of the validator that runs twice."""
 
     government: int
     commercial: int
     twin_chamber: int
-    """1 or 2: chamber of the twin, of which it is the first member."""
+    """1 for government or 2 for commercial. The first validator of that chamber runs twice."""
 
     def __str__(self) -> str:
         chamber = "government" if self.twin_chamber == 1 else "commercial"
@@ -68,30 +68,32 @@ class Violation(Exception):
 
 
 class Schedule(list[int]):
-    """The leader of each view, which the enumeration sets."""
+    """The leader of each view, as chosen by the scenario."""
 
 
-class Instance(Driven):
-    """One engine of a scenario, its application, and what must hold of both."""
+class Instance(DrivenReplica):
+    """One replica with a minimal application, which also checks the replica's effects."""
 
-    def __init__(self, net: Net, me: int, twin: int, half: int) -> None:
-        self.views = 0
-        """Highest view that is worked on; a block for a later one waits to be built."""
-        self.half = half
-        """0, or 1 for the second process of the twin, which builds other blocks."""
+    def __init__(self, net: Net, me: int, twin: int, twin_number: int) -> None:
+        self.view_limit = 0
+        """The highest view for which a block may be built. Later requests are deferred."""
+        self.twin_number = twin_number
+        """1 for the second twin and 0 otherwise. It makes the twins build different blocks."""
         self.twin = twin
-        self.held: ports.RequestProposal | None = None
+        """The index of the validator that runs twice."""
+        self.deferred_request: ports.RequestProposal | None = None
         self.blocks: dict[Digest, ports.BlockReceived] = {}
-        """Those at hand, as others receive them."""
+        """The full blocks that this instance can serve to others."""
         self.final: list[Digest] = []
-        """Hashes of the finalised blocks, from height 1."""
+        """The hashes of the finalized blocks, starting at height 1."""
         self.peer = net.peer(me)
         with patch.object(epochs, "Engine", Twin if me == twin else engine_module.Engine):
             super().__init__(net, me)
         self.work()
 
-    def answer(self, effect: Effect) -> Input | None:
-        """Do the application's part, and look at what the engine says."""
+    def respond(self, effect: Effect) -> Input | None:
+        """Respond as the application would, and check the effect against the invariants."""
+        is_honest = self.me != self.twin
         match effect:
             case ports.RequestVerification():
                 if effect.payload is not None:
@@ -99,30 +101,28 @@ class Instance(Driven):
                     self.blocks.setdefault(effect.block_hash, block)
                 return ports.Verified(effect.block_hash, Verdict.VALID)
             case ports.RequestProposal():
-                if effect.view <= self.views:
+                if effect.view <= self.view_limit:
                     return self.build(effect)
-                self.held = effect
+                self.deferred_request = effect
             case ports.Finalize():
                 self.final += effect.blocks
-            case ports.Persist() if self.me != self.twin:
+            case ports.Persist() if is_honest:
                 votes = self.disk.votes
                 for vote in effect.votes:
                     if any(are_conflicting(vote, v) for v in votes if v.view == vote.view):
-                        raise Violation(f"I3: validator {self.me} signed a conflicting pair")
-            case ports.Halt() if self.me != self.twin:
+                        raise Violation(f"I3: validator {self.me} signed two conflicting votes")
+            case ports.Halt() if is_honest:
                 raise Violation(f"I1: validator {self.me} halted: {effect.reason}")
-            case ports.ReportEvidence() if self.me != self.twin and effect.first.voter != self.twin:
+            case ports.ReportEvidence() if is_honest and effect.first.voter != self.twin:
                 raise Violation(f"I9: evidence against honest validator {effect.first.voter}")
-            case ports.Penalize() if self.me != self.twin and effect.peer != self.net.peer(
-                self.twin
-            ):
-                raise Violation(f"I9: an honest peer is penalised for {effect.reason}")
+            case ports.Penalize() if is_honest and effect.peer != self.net.peer(self.twin):
+                raise Violation(f"I9: an honest peer is penalized for {effect.reason}")
         return None
 
     def build(self, request: ports.RequestProposal) -> ports.Built:
-        """Return an empty block; the twins build different ones."""
+        """Build an empty block. The two twins build different blocks."""
         parent = request.parent
-        content = b"half %d of %d view %d" % (self.half, request.proposer, request.view)
+        content = b"half %d of %d view %d" % (self.twin_number, request.proposer, request.view)
         header = msgspec.structs.replace(
             parent,
             height=Height(parent.height + 1),
@@ -140,21 +140,21 @@ class Instance(Driven):
 
 
 Delivery = tuple[Instance, Input]
-"""To whom, and what."""
+"""A recipient and the input to deliver to it."""
 
 
 class Twin(engine_module.Engine):
-    """Goes on when it sees votes of the other: a traitor does not stop."""
+    """An engine that keeps voting when a certificate contains the other twin's vote."""
 
     def contains_unknown_own_vote(self, certificate: Certificate) -> bool:
         return False
 
 
 class World:
-    """All instances of one network, by place; the last is the second process of the twin."""
+    """All instances of a network. Instance i runs validator i, and the last is the second twin."""
 
     def __init__(self, config: Config, leaders: Sequence[int]) -> None:
-        """Begin; ``leaders`` are those of the views from 1 on."""
+        """Start the instances. ``leaders`` lists the leader of each view, starting with view 1."""
         net = Net(config.government, config.commercial)
         self.n = net.n
         self.schedule = Schedule([0, *leaders, *(VIEWS_MAX - 1 - len(leaders)) * [0]])
@@ -162,95 +162,99 @@ class World:
         twin = chambers.index(Chamber(config.twin_chamber))
         self.honest = tuple(i for i in range(net.n) if i != twin)
         self.can_recover = net.validators.has_quorum(mask_of(self.honest))
-        """Whether the honest are a quorum, so that they must finalise when all is healed."""
+        """Whether the honest validators form a quorum, and so must finalize after healing."""
         with patch.object(engine_module, "leader_order", lambda *_: self.schedule):
             self.nodes = [Instance(net, me, twin, 0) for me in range(net.n)]
             self.nodes.append(Instance(net, twin, twin, 1))
 
-    def play_round(self, views: int, groups: Sequence[Group], *, timeout: bool = True) -> None:
-        """Let one round pass, in which only instances of one group hear each other.
+    def play_round(
+        self, round_number: int, groups: Sequence[Group], *, timeout: bool = True
+    ) -> None:
+        """Run one round, in which messages are delivered only within each group.
 
-        ``views`` is the number of the round: the highest view that is worked on in it. With
-        ``timeout`` those still in such a view give up.
+        Blocks are built only for views up to ``round_number``. With ``timeout``, the instances that
+        are still in such a view time out.
 
         Raises:
-            Violation: an instance broke an invariant, or saw one broken.
+            Violation: An invariant is violated.
         """
         for group in groups:
-            play_group([self.nodes[place] for place in group], views, timeout=timeout)
-        check_agreement([self.nodes[place].final for place in self.honest])
+            play_group([self.nodes[index] for index in group], round_number, timeout=timeout)
+        check_agreement([self.nodes[index].final for index in self.honest])
 
 
 def check_agreement(chains: Sequence[Sequence[Digest]]) -> None:
-    """I1: the finalised chains of the honest are one."""
+    """I1: check that every honest validator's chain is a prefix of the longest one."""
     longest = max(chains, key=len)
     if any(longest[: len(chain)] != chain for chain in chains):
-        raise Violation("I1: two honest validators finalised different blocks")
+        raise Violation("I1: two honest validators finalized different blocks")
 
 
-def play_group(nodes: Sequence[Instance], views: int, *, timeout: bool) -> None:
-    """Let these instances hear each other for a round."""
+def play_group(nodes: Sequence[Instance], round_number: int, *, timeout: bool) -> None:
+    """Run one round for a group of instances that can exchange messages."""
     before = [node.view for node in nodes]
     for node in nodes:
-        node.views = views
-    settle(nodes, views * ROUND_MS, RETRY)
+        node.view_limit = round_number
+    run_until_idle(nodes, round_number * ROUND_MS, RETRY)
     if timeout:
-        settle(nodes, views * ROUND_MS + TIMEOUT_MS, TIMEOUTS)
+        run_until_idle(nodes, round_number * ROUND_MS + TIMEOUT_MS, TIMEOUTS)
     if any(node.view < view for node, view in zip(nodes, before, strict=True)):
-        raise Violation("I8: a view became lower")
+        raise Violation("I8: the view of an instance decreased")
 
 
-def settle(nodes: Sequence[Instance], now_ms: int, kinds: Collection[TimerKind]) -> None:
-    """Fire timers of these kinds, then deliver and fire the short ones until all is quiet."""
+def run_until_idle(nodes: Sequence[Instance], now_ms: int, kinds: Collection[TimerKind]) -> None:
+    """Fire these timers, then deliver messages and fire short timers until none are left."""
     queue: deque[Delivery] = deque()
     for node in nodes:
-        if node.held is not None and node.held.view <= node.views:
-            queue.append((node, node.build(node.held)))
-            node.held = None
+        if node.deferred_request is not None and node.deferred_request.view <= node.view_limit:
+            queue.append((node, node.build(node.deferred_request)))
+            node.deferred_request = None
     delivered = 0
     while True:
         for node in nodes:
             node.now_ms = now_ms
             for timer in node.timers:
-                if timer.kind in kinds and (kinds is not TIMEOUTS or timer.view <= node.views):
+                if timer.kind in kinds and (kinds is not TIMEOUTS or timer.view <= node.view_limit):
                     queue.append((node, ports.TimerFired(timer)))
         if not queue:
             return
         while queue:
             node, event = queue.popleft()
             if isinstance(event, ports.TimerFired) and node.timers.pop(event.timer, None) is None:
-                continue  # cancelled meanwhile
+                continue  # The timer was canceled after it was queued.
             for effect in node.feed(event):
-                queue += carry(nodes, node, effect)
+                queue += route(nodes, node, effect)
             delivered += 1
             if delivered > DELIVERIES_MAX:
-                raise Violation("I10: the network does not become quiet")
-        now_ms, kinds = now_ms + SOON_MS, SOON
+                raise Violation("I10: the instances keep sending messages without end")
+        now_ms += SHORT_DELAY_MS
+        kinds = SHORT_TIMERS
 
 
-def carry(nodes: Sequence[Instance], node: Instance, effect: Effect) -> list[Delivery]:
-    """Return who hears what an instance says, or the answer to what it asks."""
+def route(nodes: Sequence[Instance], node: Instance, effect: Effect) -> list[Delivery]:
+    """Return the deliveries that an effect causes within a group."""
     others = [other for other in nodes if other.me != node.me]
     match effect:
         case ports.FetchBlock():
-            held = [o.blocks[effect.block_hash] for o in others if effect.block_hash in o.blocks]
-            return [(node, block) for block in held[:1]]
+            copies = [o.blocks[effect.block_hash] for o in others if effect.block_hash in o.blocks]
+            return [(node, block) for block in copies[:1]]
         case ports.Broadcast():
             return [(other, ports.Received(node.peer, effect.message)) for other in others]
         case ports.Send():
-            heard = ports.Received(node.peer, effect.message)
-            return [(other, heard) for other in others if other.peer == effect.peer]
+            received = ports.Received(node.peer, effect.message)
+            return [(other, received) for other in others if other.peer == effect.peer]
     return []
 
 
-# --- copies of an instance ------------------------------------------------------------------------
+# --- Snapshots ------------------------------------------------------------------------------------
 
-SHARED: Final = (msgspec.Struct, Enum, FunctionType, Net, ValidatorSet, Timing, Schedule)
-"""What copies of an instance have in common, since it never changes, or for all at once."""
+SHARED_TYPES: Final = (msgspec.Struct, Enum, FunctionType, Net, ValidatorSet, Timing, Schedule)
+"""The types that snapshots share instead of copying. Their objects are immutable, or are meant to
+change for all copies at once."""
 
 
-class Frozen:
-    """An instance as it was, from which it can go on again and again."""
+class Snapshot:
+    """The saved state of an instance, which can be restored any number of times."""
 
     def __init__(self, node: Instance) -> None:
         self._shared: dict[int, Any] = {}
@@ -259,19 +263,19 @@ class Frozen:
         node.effects.clear()
         buffer = BytesIO()
         pickler = pickle.Pickler(buffer, protocol=5)
-        pickler.persistent_id = self._keep  # type: ignore[method-assign]
+        pickler.persistent_id = self._share  # type: ignore[method-assign]
         pickler.dump(node)
         self._data = buffer.getvalue()
 
-    def _keep(self, thing: object) -> int | None:
-        if not isinstance(thing, SHARED):
+    def _share(self, item: object) -> int | None:
+        if not isinstance(item, SHARED_TYPES):
             return None
-        self._shared[id(thing)] = thing
-        return id(thing)
+        self._shared[id(item)] = item
+        return id(item)
 
-    def thaw(self) -> Instance:
+    def restore(self) -> Instance:
         """Return a fresh copy."""
         unpickler = pickle.Unpickler(BytesIO(self._data))
         unpickler.persistent_load = self._shared.__getitem__  # type: ignore[method-assign]
-        thawed: Instance = unpickler.load()
-        return thawed
+        instance: Instance = unpickler.load()
+        return instance

@@ -1,7 +1,8 @@
-"""A network in miniature for tests of consensus: keys, blocks, votes, one engine and its driver.
+"""Test support for consensus: builders for blocks, votes and certificates, and a minimal driver.
 
-Signatures are digests of key and message, so tests need no real keys and every forgery is noticed.
-Validators are named by their place in the leader order: in view v the leader is ``net.leader(v)``.
+`Net` can sign as any validator of a small network. `DrivenReplica` runs one replica without I/O and
+records its effects. A test signature is a hash of the public key and the message, so no private
+keys are needed, and verification still detects a changed message or signature.
 """
 
 from __future__ import annotations
@@ -48,17 +49,17 @@ EFFECT = TypeVar("EFFECT")
 
 
 def sign(public_key: bytes, message: bytes) -> Signature:
-    """Return the test signature of a key."""
+    """Return the test signature of a message."""
     return Signature(sha512(public_key + message).digest())
 
 
 def verify(public_key: PublicKey, message: bytes, signature: Signature) -> bool:
-    """Check a test signature."""
+    """Verify a test signature."""
     return sign(public_key, message) == signature
 
 
 def validators(government: int, commercial: int, first: int = 0) -> ValidatorSet:
-    """Return a set with so many members in each chamber, the keys being those from ``first`` on."""
+    """Return a validator set with these chamber sizes. Its keys are numbered from ``first``."""
     chambers = [Chamber.GOVERNMENT] * government + [Chamber.COMMERCIAL] * commercial
     return ValidatorSet(
         Validator(
@@ -73,7 +74,7 @@ def validators(government: int, commercial: int, first: int = 0) -> ValidatorSet
 
 
 def genesis(members: ValidatorSet) -> Header:
-    """Return the base block of a network."""
+    """Return the genesis header for a validator set."""
     return replace(
         make_header(0, time_ms=1_000),
         transactions_root=ZERO_DIGEST,
@@ -86,7 +87,7 @@ def genesis(members: ValidatorSet) -> Header:
 
 @dataclass(frozen=True)
 class Block:
-    """A header with what is known about it."""
+    """A header with its hash, the value that votes for it carry, and its parent certificate."""
 
     header: Header
     hash: Digest
@@ -99,7 +100,7 @@ class Block:
 
 
 class Net:
-    """Everything a test can sign and build."""
+    """Builds valid blocks, votes, certificates and proposals for one epoch of a network."""
 
     def __init__(
         self,
@@ -109,12 +110,13 @@ class Net:
         after: Block | None = None,
         members: ValidatorSet | None = None,
     ) -> None:
-        """Begin with genesis, or with the next epoch if ``after`` is the boundary block before."""
+        """Describe epoch 0, or the epoch that follows the boundary block ``after``."""
         self.validators = members or validators(government, commercial)
         self.n = self.validators.size
         self.epoch = EPOCH if after is None else Epoch(after.header.epoch + 1)
         self.under_test: list[int] = []
-        """Does not sign by default: a node stops on own signatures that it did not make."""
+        """The validators that certificates omit by default. A replica halts if it sees its own
+        signature on a vote that it did not cast."""
         self.order = leader_order(CHAIN_ID, self.epoch, self.validators)
         self.base_header = genesis(self.validators) if after is None else after.header
         base_hash = block_hash(CHAIN_ID, self.base_header)
@@ -132,7 +134,7 @@ class Net:
     def vote(
         self, kind: VoteKind, voter: int, view: int, value: Value = NULL_VALUE, **changes: object
     ) -> Vote:
-        """Return a validly signed vote; ``changes`` are made after signing."""
+        """Return a signed vote. The ``changes`` are applied after signing."""
         message = vote_signing_bytes(CHAIN_ID, kind, self.epoch, View(view), value)
         signature = sign(self.validators[voter].consensus_key, message)
         vote = Vote(kind, self.epoch, View(view), value, voter, signature)
@@ -145,7 +147,7 @@ class Net:
         value: Value = NULL_VALUE,
         signers: Iterable[int] | None = None,
     ) -> Certificate:
-        """Return a certificate by these signers, by default by all but the node under test."""
+        """Return a certificate. By default, every validator except the node under test signs."""
         chosen = self.others(*self.under_test) if signers is None else signers
         return make_certificate(
             self.validators, [self.vote(kind, voter, view, value) for voter in chosen]
@@ -187,29 +189,39 @@ class Net:
         return Block(header, digest, Value(parent_view, digest), certificate)
 
     def boundary(
-        self, view: int, parent: Block | None, following: ValidatorSet, **changes: object
+        self, view: int, parent: Block | None, next_validators: ValidatorSet, **changes: object
     ) -> Block:
         """Return a valid boundary block that names the next set."""
         empty = {"transaction_count": 0, "body_bytes": 0, "transactions_root": ZERO_DIGEST}
         return self.block(
-            view, parent, next_validator_set_hash=following.hash, **{**empty, **changes}
+            view, parent, next_validator_set_hash=next_validators.hash, **{**empty, **changes}
         )
 
     def repeated(self, block: Block, view: int) -> Proposal:
         """Return a later leader's proposal of the same boundary block (EP2)."""
-        again = Value(block.view, block.hash)
-        vote = self.vote(VoteKind.NOTARIZE, self.leader(view), view, again)
+        value = Value(block.view, block.hash)
+        vote = self.vote(VoteKind.NOTARIZE, self.leader(view), view, value)
         proof = self.notarization(block)
-        return Proposal(self.epoch, View(view), again, block.header, b"", proof, (), None, vote)
+        return Proposal(
+            epoch=self.epoch,
+            view=View(view),
+            value=value,
+            header=block.header,
+            payload=b"",
+            parent_certificate=proof,
+            skips=(),
+            finalization=None,
+            leader_vote=vote,
+        )
 
     def certified_by(self, block: Block, certificate: Certificate) -> Block:
-        """Return the block naming another certificate of its parent."""
+        """Return a copy of the block that commits to another parent certificate."""
         header = replace(block.header, parent_certificate_hash=certificate_hash(certificate))
         digest = block_hash(CHAIN_ID, header)
         return Block(header, digest, Value(certificate.view, digest), certificate)
 
     def chain(self, length: int) -> list[Block]:
-        """Return blocks of the views 1, 2, and so on, each on the one before."""
+        """Return a chain with one block in each view from 1 to ``length``."""
         blocks: list[Block] = []
         for view in range(1, length + 1):
             blocks.append(self.block(view, blocks[-1] if blocks else None))
@@ -220,22 +232,24 @@ class Net:
     ) -> Proposal:
         """Return the leader's proposal of a block."""
         proposal = Proposal(
-            self.epoch,
-            block.view,
-            block.value,
-            block.header,
-            b"payload",
-            block.parent_certificate,
-            tuple(skips),
-            None,
-            self.vote(VoteKind.NOTARIZE, self.leader(block.view), block.view, block.value),
+            epoch=self.epoch,
+            view=block.view,
+            value=block.value,
+            header=block.header,
+            payload=b"payload",
+            parent_certificate=block.parent_certificate,
+            skips=tuple(skips),
+            finalization=None,
+            leader_vote=self.vote(
+                VoteKind.NOTARIZE, self.leader(block.view), block.view, block.value
+            ),
         )
         return replace(proposal, **changes) if changes else proposal
 
 
 @dataclass
 class Disk:
-    """What a driver has synced, and what it wrote without syncing."""
+    """The records that a replica has written. All except ``unsynced`` survive any crash."""
 
     votes: list[Vote] = field(default_factory=list)
     certificates: list[Certificate] = field(default_factory=list)
@@ -244,7 +258,7 @@ class Disk:
     proposals: list[Proposal] = field(default_factory=list)
     sign_floor: RoundNumber = field(default_factory=lambda: RoundNumber(EPOCH, View(0)))
 
-    def take(self, effect: Effect) -> None:
+    def write(self, effect: Effect) -> None:
         if isinstance(effect, ports.Persist):
             self.votes += effect.votes
             self.certificates += effect.certificates
@@ -257,8 +271,8 @@ class Disk:
             self.unsynced += effect.certificates
 
 
-class Driven:
-    """One replica under a driver that keeps timers, disk and all effects, and answers as told."""
+class DrivenReplica:
+    """One replica with a test driver, which simulates its timers and disk and records effects."""
 
     def __init__(
         self,
@@ -277,33 +291,35 @@ class Driven:
         self.timers: dict[Timer, int] = {}
         self.disk = Disk()
         self.effects: list[Effect] = []
-        """Of the last input (or of the start)."""
+        """The effects of the last input, or of the start."""
         self.history: list[Effect] = []
         self.times: list[int] = []
-        """When each effect of the history came."""
-        self.offered: list[Proposal] = []
-        """Proposals received; the driver would have their bodies."""
-        self.judge: Verdict | None = Verdict.VALID
-        """Answer given at once to every request for a verdict; None to leave it open."""
-        self.signed = 0
-        self.engine = Replica(self.config(net, me), restored or Restored(net.base_header))
-        self._carry_out(self.engine.start(self.now_ms))
-        everyone = net.others(*([] if me is None else [me]))
-        for index in everyone if connect is None else connect:
+        """The time of each effect in ``history``."""
+        self.received_proposals: list[Proposal] = []
+        """The proposals that were received. A restart finds stored headers in them."""
+        self.auto_verdict: Verdict | None = Verdict.VALID
+        """The immediate response to every ``RequestVerification``, or None if the test responds."""
+        self.signature_count = 0
+        self.replica = Replica(self.config(net, me), restored or Restored(net.base_header))
+        self._perform(self.replica.start(self.now_ms))
+        all_peers = net.others(*([] if me is None else [me]))
+        for index in all_peers if connect is None else connect:
             self.feed(ports.PeerConnected(net.peer(index)))
 
     def in_memory(self, kind: type[MESSAGE]) -> list[MESSAGE]:
-        """Return the objects of a type that the replica keeps alive, wherever it has them."""
+        """Return all objects of a type that are reachable from the replica."""
         found: dict[int, object] = {}
-        reached: list[object] = [self.engine]
+        reached: list[object] = [self.replica]
         while reached:
-            new = {id(one): one for one in reached if id(one) not in found and not callable(one)}
+            new = {
+                id(item): item for item in reached if id(item) not in found and not callable(item)
+            }
             found |= new
             reached = gc.get_referents(*new.values())
-        return [one for one in found.values() if isinstance(one, kind)]
+        return [item for item in found.values() if isinstance(item, kind)]
 
     def config(self, net: Net, me: int | None) -> ports.EngineConfig:
-        """Return what makes the engine of a network's epoch."""
+        """Return the engine configuration for the epoch of ``net``."""
         return ports.EngineConfig(
             chain_id=CHAIN_ID,
             validators=net.validators,
@@ -315,63 +331,66 @@ class Driven:
             epoch=net.epoch,
         )
 
-    def open(self, net: Net, me: int | None, closing: Certificate, **restored: Any) -> list[Effect]:
-        """Let the epoch of ``net`` begin: the boundary block is executed."""
-        self.net, self.me = net, me
+    def open_epoch(
+        self, net: Net, me: int | None, closing_certificate: Certificate, **restored: Any
+    ) -> list[Effect]:
+        """Report that the boundary block is executed, which opens the epoch of ``net``."""
+        self.net = net
+        self.me = me
         net.under_test = [] if me is None else [me]
         opened = ports.EpochOpened(
-            self.config(net, me), Restored(net.base_header, **restored), closing
+            self.config(net, me), Restored(net.base_header, **restored), closing_certificate
         )
         return self.feed(opened)
 
     def _sign(self, message: bytes) -> Signature:
         assert self.me is not None
-        self.signed += 1
+        self.signature_count += 1
         return sign(self.net.validators[self.me].consensus_key, message)
 
     def feed(self, event: Input) -> list[Effect]:
-        """Give one input, answer verdicts at once, return all effects."""
+        """Deliver an input and any automatic responses, and return all resulting effects."""
         self.effects = []
-        self._carry_out(self.engine.step(self.now_ms, event))
+        self._perform(self.replica.step(self.now_ms, event))
         return self.effects
 
-    def _carry_out(self, effects: list[Effect]) -> None:
-        answers: deque[Input] = deque()
+    def _perform(self, effects: list[Effect]) -> None:
+        responses: deque[Input] = deque()
         while True:
             self.effects += effects
             self.history += effects
             self.times += [self.now_ms] * len(effects)
             for effect in effects:
-                self.disk.take(effect)
+                self.disk.write(effect)
                 if isinstance(effect, ports.SetTimer):
                     self.timers[effect.timer] = effect.at_ms
                 elif isinstance(effect, ports.CancelTimer):
                     self.timers.pop(effect.timer, None)
-                answer = self.answer(effect)
-                if answer is not None:
-                    answers.append(answer)
-            if not answers:
+                response = self.respond(effect)
+                if response is not None:
+                    responses.append(response)
+            if not responses:
                 return
-            effects = self.engine.step(self.now_ms, answers.popleft())
+            effects = self.replica.step(self.now_ms, responses.popleft())
 
-    def answer(self, effect: Effect) -> Input | None:
-        """Return what the application says at once to what it is asked."""
-        if isinstance(effect, ports.RequestVerification) and self.judge is not None:
-            return ports.Verified(effect.block_hash, self.judge)
+    def respond(self, effect: Effect) -> Input | None:
+        """Return the application's immediate response to an effect, if there is one."""
+        if isinstance(effect, ports.RequestVerification) and self.auto_verdict is not None:
+            return ports.Verified(effect.block_hash, self.auto_verdict)
         return None
 
     def receive(self, message: ConsensusMessage, source: int) -> list[Effect]:
-        """Receive a message on the channel of a validator."""
+        """Deliver a message from the validator with index ``source``."""
         if isinstance(message, Proposal):
-            self.offered.append(message)
+            self.received_proposals.append(message)
         return self.feed(ports.Received(self.net.peer(source), message))
 
     def propose(self, block: Block, skips: Iterable[Certificate] = ()) -> list[Effect]:
-        """Receive the proposal of a block from its leader."""
+        """Deliver the proposal of a block from its leader."""
         return self.receive(self.net.proposal(block, skips), self.net.leader(block.view))
 
     def built(self, block: Block) -> list[Effect]:
-        """Answer a request for a block."""
+        """Respond to ``RequestProposal`` with this block."""
         return self.feed(ports.Built(block.view, block.header, b"payload"))
 
     def work(self, *, pending: bool = True) -> list[Effect]:
@@ -381,13 +400,15 @@ class Driven:
         return self.feed(ports.Executed(Height(height)))
 
     def advance(self, period_ms: int) -> list[Effect]:
-        """Let time pass and fire what falls due, in order; return all effects."""
+        """Advance the clock, fire the timers that expire in order, and return all effects."""
         until_ms = self.now_ms + period_ms
         effects: list[Effect] = []
-        while due := [(at, t.kind.value, t) for t, at in self.timers.items() if at <= until_ms]:
-            at_ms, _, timer = min(due, key=lambda item: item[:2])
-            self.now_ms = max(self.now_ms, at_ms)
-            del self.timers[timer]
+        while self.timers:
+            # Timers that expire together fire in the alphabetical order of their kinds.
+            timer = min(self.timers, key=lambda timer: (self.timers[timer], timer.kind.value))
+            if self.timers[timer] > until_ms:
+                break
+            self.now_ms = max(self.now_ms, self.timers.pop(timer))
             effects += self.feed(ports.TimerFired(timer))
         self.now_ms = until_ms
         self.effects = effects
@@ -395,9 +416,9 @@ class Driven:
 
     def restart(
         self, *, finalized: Block | None = None, lose_unsynced: bool = False, **changes: Any
-    ) -> Driven:
-        """Return a new replica over what this one has on disk, with this executed head."""
-        proposals = [*self.disk.proposals, *self.offered]
+    ) -> DrivenReplica:
+        """Return a new replica that starts from this disk, with ``finalized`` as its head."""
+        proposals = [*self.disk.proposals, *self.received_proposals]
         headers = {block_hash(CHAIN_ID, p.header): p.header for p in proposals}
         restored = Restored(
             finalized=self.net.base_header if finalized is None else finalized.header,
@@ -411,22 +432,22 @@ class Driven:
             proposals=tuple(self.disk.proposals),
             **changes,
         )
-        return Driven(self.net, self.me, restored=restored, connect=(), start_ms=5_000)
+        return DrivenReplica(self.net, self.me, restored=restored, connect=(), start_ms=5_000)
 
-    # --- looking at effects -----------------------------------------------------------------------
+    # --- Inspecting effects -----------------------------------------------------------------------
 
     def all_of(self, kind: type[EFFECT], effects: Iterable[Effect] | None = None) -> list[EFFECT]:
-        """Return the effects of a type, by default of the last input."""
+        """Return the effects of a type. By default, search the effects of the last input."""
         return [e for e in (self.effects if effects is None else effects) if isinstance(e, kind)]
 
     def sent(self, kind: type[MESSAGE], effects: Iterable[Effect] | None = None) -> list[MESSAGE]:
-        """Return the messages of a type that were broadcast or sent, by default just now."""
+        """Return the sent or broadcast messages of a type, by default for the last input."""
         found = self.effects if effects is None else effects
         messages = [e.message for e in found if isinstance(e, ports.Broadcast | ports.Send)]
         return [message for message in messages if isinstance(message, kind)]
 
     def votes_cast(self, effects: Iterable[Effect] | None = None) -> list[tuple[VoteKind, int]]:
-        """Return kind and view of every own vote sent, inside proposals too."""
+        """Return the kind and view of each vote that this node sent, including in proposals."""
         votes = self.sent(Vote, effects)
         votes += [p.leader_vote for p in self.sent(Proposal, effects)]
         return [(v.kind, v.view) for v in votes if v.voter == self.me]
@@ -436,4 +457,4 @@ class Driven:
 
     @property
     def view(self) -> int:
-        return self.engine.view
+        return self.replica.view

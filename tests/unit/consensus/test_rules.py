@@ -1,4 +1,4 @@
-"""Rules of docs/protocol.md at their edges: A1-A3, V1-V5, leaders and timers."""
+"""Edge cases of the rules A1-A3 and V1-V5, the block tree, the leader order and the timeouts."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ PARENT, CHILD = CHAIN[1], CHAIN[2]
 OTHER = Digest(b"x" * 32)
 
 
-def check(header: Header, parent: Block = PARENT) -> None:
+def validate(header: Header, parent: Block = PARENT) -> None:
     validate_header(header, parent.header, parent.hash, RULES)
 
 
@@ -62,30 +62,31 @@ def check(header: Header, parent: Block = PARENT) -> None:
     ],
     ids=str,
 )
-def test_every_field_that_is_wrong_breaks_its_rule(rule: str, changes: dict[str, Any]) -> None:
-    """One mutator per header field."""
-    check(CHILD.header)
+def test_each_wrong_header_field_breaks_the_expected_rule(
+    rule: str, changes: dict[str, Any]
+) -> None:
+    validate(CHILD.header)
     with pytest.raises(InvalidHeader, match=rf"^{rule}: "):
-        check(replace(CHILD.header, **changes))
+        validate(replace(CHILD.header, **changes))
 
 
 @pytest.mark.parametrize(("lag", "count", "valid"), [(8, 1, True), (9, 1, False), (9, 0, True)])
-def test_blocks_far_above_execution_are_empty(lag: int, count: int, valid: bool) -> None:
-    """V4: back-pressure never forbids a block, only transactions in it."""
+def test_a_block_far_ahead_of_execution_must_be_empty(lag: int, count: int, valid: bool) -> None:
+    """V4: back-pressure forbids transactions, but an empty block is always allowed."""
     assert EXECUTION_LAG_MAX == 8
     parent = NET.block(20, height=30, executed_height=31 - lag)
     header = replace(
         NET.block(21, parent).header, executed_height=31 - lag, transaction_count=count
     )
     if valid:
-        check(header, parent)
+        validate(header, parent)
     else:
         with pytest.raises(InvalidHeader, match=r"^V4: "):
-            check(header, parent)
+            validate(header, parent)
 
 
-def certified(block: Block, certificate: Certificate | None) -> Header:
-    """Return the header naming another certificate."""
+def with_certificate(block: Block, certificate: Certificate | None) -> Header:
+    """Return the block's header, changed to commit to another parent certificate."""
     return replace(block.header, parent_certificate_hash=certificate_hash(certificate))
 
 
@@ -103,99 +104,99 @@ def certified(block: Block, certificate: Certificate | None) -> Header:
 def test_a_wrong_parent_certificate_breaks_v1(
     block: Block, certificate: Certificate | None
 ) -> None:
-    """Parent, certificate."""
     with pytest.raises(InvalidHeader, match=r"^V1: "):
-        validate_parent_certificate(certified(block, certificate), certificate, RULES)
+        validate_parent_certificate(with_certificate(block, certificate), certificate, RULES)
 
 
-def test_a_certificate_that_the_header_does_not_name_breaks_v1() -> None:
+def test_the_header_must_commit_to_the_parent_certificate() -> None:
     with pytest.raises(InvalidHeader, match=r"^V1: "):
         validate_parent_certificate(CHILD.header, NET.notarization(PARENT, range(4)), RULES)
     final = NET.finalization(PARENT)
-    assert validate_parent_certificate(certified(CHILD, final), final, RULES) == 2, "if it is named"
+    assert validate_parent_certificate(with_certificate(CHILD, final), final, RULES) == 2
 
 
-def ancestry(
+def missing_views(
     view: int, parent_view: int, parent: Digest, *certificates: Certificate, final: int = 0
 ) -> list[View]:
-    store = Rounds()
+    rounds = Rounds()
     for certificate in certificates:
-        store.add(certificate)
+        rounds.add(certificate)
     final_hash = NET.base.hash if final == 0 else CHAIN[final - 1].hash
-    return missing_ancestry(View(view), View(parent_view), parent, View(final), final_hash, store)
+    return missing_ancestry(View(view), View(parent_view), parent, View(final), final_hash, rounds)
 
 
 @pytest.mark.parametrize("parent_view", [3, 4, 1])
-def test_the_parent_view_lies_between_final_and_own_view(parent_view: int) -> None:
-    """A1."""
+def test_the_parent_view_must_be_between_the_finalized_and_the_proposed_view(
+    parent_view: int,
+) -> None:
+    """Rule A1."""
     with pytest.raises(InvalidHeader, match=r"^A1: "):
-        ancestry(3, parent_view, PARENT.hash, final=2)
+        missing_views(3, parent_view, PARENT.hash, final=2)
 
 
 @pytest.mark.parametrize("certificate", [NET.notarization(PARENT), NET.finalization(PARENT)])
-def test_the_parent_is_certified_in_its_view(certificate: Certificate) -> None:
-    """A2: by a notarization or a finalization."""
-    assert ancestry(3, 2, PARENT.hash, certificate) == []
-    assert ancestry(3, 2, PARENT.hash) == [2]
+def test_the_parent_must_be_certified_in_its_view(certificate: Certificate) -> None:
+    """A2: either a notarization or a finalization is enough."""
+    assert missing_views(3, 2, PARENT.hash, certificate) == []
+    assert missing_views(3, 2, PARENT.hash) == [2]
     with pytest.raises(InvalidHeader, match=r"^A2: "):
-        ancestry(3, 2, OTHER, certificate)
+        missing_views(3, 2, OTHER, certificate)
     with pytest.raises(InvalidHeader, match=r"^A2: "):
-        ancestry(3, 2, OTHER, final=2)
+        missing_views(3, 2, OTHER, final=2)
 
 
-def test_every_view_between_is_nullified() -> None:
-    """A3: and what else is certified there does not matter."""
+def test_every_skipped_view_must_be_nullified() -> None:
+    """A3: other certificates of a skipped view make no difference."""
     nullified = [NET.nullification(view) for view in (3, 4, 5)]
     parent = NET.notarization(PARENT)
-    assert ancestry(6, 2, PARENT.hash, parent, *nullified) == []
-    assert ancestry(6, 2, PARENT.hash, parent, nullified[1]) == [3, 5]
+    assert missing_views(6, 2, PARENT.hash, parent, *nullified) == []
+    assert missing_views(6, 2, PARENT.hash, parent, nullified[1]) == [3, 5]
     also_notarized = NET.notarization(CHILD)
-    assert ancestry(6, 2, PARENT.hash, parent, also_notarized, *nullified) == []
-    assert ancestry(6, 2, PARENT.hash, parent, also_notarized, *nullified[1:]) == [3]
+    assert missing_views(6, 2, PARENT.hash, parent, also_notarized, *nullified) == []
+    assert missing_views(6, 2, PARENT.hash, parent, also_notarized, *nullified[1:]) == [3]
 
 
-# --- The tree of blocks that are not final --------------------------------------------------------
+# --- The tree of unfinalized blocks ---------------------------------------------------------------
 
 
-def known(block: Block, verdict: Verdict | None = None) -> KnownBlock:
+def known_block(block: Block, verdict: Verdict | None = None) -> KnownBlock:
     return KnownBlock(
         header=block.header, parent_certificate=block.parent_certificate, seen_ms=0, verdict=verdict
     )
 
 
-def tree(*valid: Block) -> BlockTree:
-    """Return a tree above genesis with these VALID blocks."""
-    found = BlockTree(NET.base.header, NET.base.hash, View(0), NET.base.hash)
+def make_tree(*valid: Block) -> BlockTree:
+    """Return a tree that is rooted at genesis and contains these blocks as VALID."""
+    tree = BlockTree(NET.base.header, NET.base.hash, View(0), NET.base.hash)
     for block in valid:
-        found.add(block.hash, known(block, Verdict.VALID))
-    return found
+        tree.add(block.hash, known_block(block, Verdict.VALID))
+    return tree
 
 
 def test_shrinking_leaves_no_valid_block_without_its_path() -> None:
-    """I10: the tree is bounded, and what is VALID always has a VALID path."""
-    found = tree(*CHAIN)
-    found.shrink(4)
-    assert len(found) == 4
-    assert not any(found.is_valid(b.hash) for b in CHAIN)
-    assert found.find_obstacle(CHAIN[5].hash) == Gap(CHAIN[1].hash, CHAIN[1].header.height)
-    found.shrink(4)
-    assert len(found) == 4
+    tree = make_tree(*CHAIN)
+    tree.shrink(4)
+    assert len(tree) == 4
+    assert not any(tree.is_valid(b.hash) for b in CHAIN)
+    assert tree.find_obstacle(CHAIN[5].hash) == Gap(CHAIN[1].hash, CHAIN[1].header.height)
+    tree.shrink(4)
+    assert len(tree) == 4
 
 
-def test_a_fork_that_lost_is_not_valid_any_more() -> None:
-    """What stands on a dropped block conflicts with the chain, also if it was VALID before."""
+def test_a_block_on_an_abandoned_fork_loses_its_valid_verdict() -> None:
+    """A descendant of a removed block conflicts with the chain, even if it was VALID before."""
     lost = NET.block(2, NET.block(1, time_ms=9_999))
     child = NET.block(3, lost)
-    found = tree(*CHAIN[:2], NET.block(1, time_ms=9_999), lost, child)
-    found.finalize([b.hash for b in CHAIN[:2]], View(2))
-    assert not found.is_valid(child.hash)
-    assert found.find_obstacle(child.hash) is None
+    tree = make_tree(*CHAIN[:2], NET.block(1, time_ms=9_999), lost, child)
+    tree.finalize([b.hash for b in CHAIN[:2]], View(2))
+    assert not tree.is_valid(child.hash)
+    assert tree.find_obstacle(child.hash) is None
 
 
-# --- Who leads ------------------------------------------------------------------------------------
+# --- Leader order ---------------------------------------------------------------------------------
 
 
-def test_chambers_alternate_until_the_smaller_is_used_up() -> None:
+def test_chambers_alternate_until_the_smaller_chamber_runs_out() -> None:
     members = validators(3, 2)
     order = leader_order(CHAIN_ID, Epoch(0), members)
     chambers = [members[i].chamber for i in order]
@@ -205,25 +206,25 @@ def test_chambers_alternate_until_the_smaller_is_used_up() -> None:
     assert sorted(leader(order, View(view)) for view in range(10)) == sorted([*range(5)] * 2)
 
 
-def test_order_starts_elsewhere_in_another_epoch() -> None:
+def test_the_first_leader_varies_between_epochs() -> None:
     members = validators(5, 5)
     orders = {leader_order(CHAIN_ID, Epoch(epoch), members)[0] for epoch in range(30)}
     assert len(orders) > 3
 
 
-# --- How long a node waits ------------------------------------------------------------------------
+# --- Timeouts -------------------------------------------------------------------------------------
 
 
-def test_waiting_is_capped_however_long_a_halt_was() -> None:
-    """No timer grows to hours (Besu: 4096 s)."""
+def test_the_backoff_is_capped() -> None:
+    """An uncapped exponential backoff would keep the chain waiting long after an outage ends."""
     backoff = Backoff()
     for _ in range(10_000):
         backoff.grow()
     assert backoff.scaled(Timing().view_ms) == 16_000
 
 
-def test_waiting_decays_slowly_with_finalised_blocks() -> None:
-    """A reset to 1 would fail every second view on a slow network."""
+def test_the_backoff_decays_gradually_with_finalized_blocks() -> None:
+    """If the factor were reset to 1, every second view would time out on a slow network."""
     backoff = Backoff()
     for _ in range(3):
         backoff.grow()
@@ -235,8 +236,8 @@ def test_waiting_decays_slowly_with_finalised_blocks() -> None:
     assert backoff.scaled(800) == 800
 
 
-def test_jitter_is_within_a_tenth_and_spreads() -> None:
-    periods = {jittered(1000, who, attempt) for who in range(20) for attempt in range(20)}
+def test_jitter_varies_the_period_by_up_to_ten_percent() -> None:
+    periods = {jittered(1000, seed, attempt) for seed in range(20) for attempt in range(20)}
     assert min(periods) >= 900
     assert max(periods) <= 1100
     assert len(periods) > 50

@@ -1,4 +1,4 @@
-"""Votes: what a node signs, counts, and holds against others (docs/protocol.md)."""
+"""The signing guard, vote counting and evidence of double signing (protocol sections 8.3, 8.5)."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from ledger.validators import (
     verify_evidence,
 )
 from ledger.values import UINT64_MAX, Digest, Epoch, Signature, View
-from tests.world.engine import CHAIN_ID, EPOCH, Driven, Net, sign, verify
+from tests.world.engine import CHAIN_ID, EPOCH, DrivenReplica, Net, sign, verify
 
 A = Value(View(0), Digest(b"a" * 32))
 B = Value(View(0), Digest(b"b" * 32))
 NET = Net()
 ME = 1
-CASTS = [
+POSSIBLE_VOTES = [
     (VoteKind.NOTARIZE, A),
     (VoteKind.NOTARIZE, B),
     (VoteKind.FINALIZE, A),
@@ -44,41 +44,46 @@ def make_guard(votes: Iterable[Vote] = (), floor: int = 0) -> Guard:
     return Guard(CHAIN_ID, EPOCH, ME, lambda m: sign(key, m), round_, votes)
 
 
-def is_legal(history: list[tuple[VoteKind, Value]]) -> bool:
-    """The promise: one value over NOTARIZE and FINALIZE, never NULLIFY with FINALIZE."""
+def is_conflict_free(history: list[tuple[VoteKind, Value]]) -> bool:
+    """Return whether votes have at most one block value, and not both NULLIFY and FINALIZE."""
     values = {value for kind, value in history if kind is not VoteKind.NULLIFY}
     kinds = {kind for kind, _ in history}
     return len(values) <= 1 and not {VoteKind.NULLIFY, VoteKind.FINALIZE} <= kinds
 
 
-def test_cast_allows_exactly_what_keeps_the_promise() -> None:
-    """Section 5 rows 9 and 21: in whatever order the engine asks, again, and after a restart."""
-    for history in product(CASTS, repeat=3):
+def test_the_guard_signs_exactly_the_votes_that_do_not_conflict() -> None:
+    """This holds for every order of requests, for repeated requests, and after a restart."""
+    for history in product(POSSIBLE_VOTES, repeat=3):
         guard = make_guard()
-        made: list[tuple[VoteKind, Value]] = []
+        signed: list[tuple[VoteKind, Value]] = []
         for kind, value in history:
             restarted = make_guard(guard.votes(View(1)))
             vote = guard.cast(kind, View(1), value)
             assert vote is guard.cast(kind, View(1), value)
             assert vote == restarted.cast(kind, View(1), value)
-            # NOTARIZE after NULLIFY breaks no promise to others, but the view has been given up.
-            given_up = (VoteKind.NULLIFY, NULL_VALUE) in made and kind is VoteKind.NOTARIZE
-            assert bool(vote) == (is_legal([*made, (kind, value)]) and not given_up), history
+            # NOTARIZE after NULLIFY is not a conflict, but the guard forbids it all the same.
+            is_after_nullify = (
+                VoteKind.NULLIFY,
+                NULL_VALUE,
+            ) in signed and kind is VoteKind.NOTARIZE
+            assert bool(vote) == (
+                is_conflict_free([*signed, (kind, value)]) and not is_after_nullify
+            ), history
             if vote is not None:
-                made.append((kind, value))
+                signed.append((kind, value))
                 assert vote == NET.vote(kind, ME, 1, value)
 
 
 @pytest.mark.parametrize(("epoch", "signed"), [(0, [6]), (1, [])])
 def test_nothing_is_signed_at_or_below_the_floor(epoch: int, signed: list[int]) -> None:
-    """It never sinks, and that of a later epoch covers all views."""
+    """The floor never decreases, and a floor in a later epoch covers all views of this one."""
     guard = make_guard(floor=5)
     guard.raise_floor(RoundNumber(Epoch(epoch), View(3)))
     assert [v for v in (4, 5, 6) if guard.cast(VoteKind.NULLIFY, View(v), NULL_VALUE)] == signed
 
 
-def test_forgotten_votes_leave_a_floor_behind() -> None:
-    """P5: records may go only where the floor protects instead."""
+def test_pruning_votes_raises_the_sign_floor() -> None:
+    """P5: a vote may be deleted only if the sign floor prevents a conflicting one."""
     guard = make_guard()
     guard.cast(VoteKind.NOTARIZE, View(3), A)
     guard.prune(View(3))
@@ -86,21 +91,20 @@ def test_forgotten_votes_leave_a_floor_behind() -> None:
     assert guard.cast(VoteKind.NOTARIZE, View(3), B) is None
 
 
-def test_a_silent_guard_and_an_observer_sign_nothing() -> None:
+def test_a_disabled_guard_and_an_observer_sign_nothing() -> None:
     guard = make_guard()
     guard.is_disabled = True
     observer = Guard(CHAIN_ID, EPOCH, None, None, RoundNumber(EPOCH, View(0)), ())
-    for mute in (guard, observer):
-        for kind, value in CASTS:
-            assert mute.cast(kind, View(1), value) is None
+    for non_voter in (guard, observer):
+        for kind, value in POSSIBLE_VOTES:
+            assert non_voter.cast(kind, View(1), value) is None
 
 
-def test_nullify_has_no_value() -> None:
+def test_a_nullify_vote_for_a_block_is_not_signed() -> None:
     assert make_guard().cast(VoteKind.NULLIFY, View(1), A) is None
 
 
-def test_votes_of_others_and_of_other_epochs_do_not_bind() -> None:
-    """Section 5 row 16: records of an old epoch are not replayed into the new one."""
+def test_the_guard_ignores_votes_of_other_validators_and_epochs() -> None:
     foreign = [
         NET.vote(VoteKind.NOTARIZE, 2, 1, B),
         NET.vote(VoteKind.NOTARIZE, ME, 1, B, epoch=EPOCH + 1),
@@ -108,49 +112,48 @@ def test_votes_of_others_and_of_other_epochs_do_not_bind() -> None:
     assert make_guard(foreign).cast(VoteKind.NOTARIZE, View(1), A) is not None
 
 
-# --- Votes of others, and evidence ----------------------------------------------------------------
+# --- Other validators' votes, and evidence --------------------------------------------------------
 
 
-BAD = Signature(bytes(64))
+BAD_SIGNATURE = Signature(bytes(64))
 
 
 def notarize(voter: int, value: Value = A, **changes: object) -> Vote:
     return NET.vote(VoteKind.NOTARIZE, voter, 5, value, **changes)
 
 
-def test_a_good_vote_is_not_overwritten_by_a_bad_copy() -> None:
-    """Section 5 row 13: a Byzantine voter sends the same vote again with a bad signature."""
-    node = Driven(NET, None)
+def test_a_valid_vote_is_not_overwritten_by_a_forged_copy() -> None:
+    """A Byzantine voter sends the same vote again with an invalid signature."""
+    node = DrivenReplica(NET, None)
     node.receive(CertificateMessage((NET.nullification(4),)), 0)
-    for vote in (notarize(0), notarize(0, signature=BAD), notarize(1), notarize(2)):
+    for vote in (notarize(0), notarize(0, signature=BAD_SIGNATURE), notarize(1), notarize(2)):
         node.receive(vote, vote.voter)
     assert NET.certificate(VoteKind.NOTARIZE, 5, A, range(3)) in node.disk.unsynced
 
 
-def test_conflict_is_two_values_or_nullify_with_finalize() -> None:
-    """EV1: exactly what a guard never signs."""
-    for pair in product(CASTS, repeat=2):
+def test_votes_conflict_on_two_values_or_on_nullify_with_finalize() -> None:
+    """EV1: two votes conflict exactly if a guard would never sign both."""
+    for pair in product(POSSIBLE_VOTES, repeat=2):
         a, b = (NET.vote(kind, 1, 5, value) for kind, value in pair)
-        assert are_conflicting(a, b) != is_legal(list(pair)), pair
+        assert are_conflicting(a, b) != is_conflict_free(list(pair)), pair
         if are_conflicting(a, b):
             verify_evidence(a, b, CHAIN_ID, NET.validators, verify)
 
 
 @pytest.mark.parametrize(
-    "changes", [{"voter": 2}, {"view": 6}, {"epoch": 1}, {"signature": BAD}], ids=str
+    "changes", [{"voter": 2}, {"view": 6}, {"epoch": 1}, {"signature": BAD_SIGNATURE}], ids=str
 )
-def test_votes_of_others_views_or_with_bad_signatures_prove_nothing(
+def test_evidence_needs_valid_votes_of_the_same_voter_view_and_epoch(
     changes: dict[str, Any],
 ) -> None:
-    """Evidence is a pure function of two votes and the set."""
     changed = replace(notarize(1, B), **changes)
     with pytest.raises(InvalidEvidence):
         verify_evidence(notarize(1), changed, CHAIN_ID, NET.validators, verify)
 
 
-def test_two_signatures_of_one_statement_are_no_evidence() -> None:
-    """Section 5 rows 8 and 39: honest re-signing is not a fault."""
-    assert not are_conflicting(notarize(1), notarize(1, signature=BAD))
+def test_two_signatures_of_the_same_vote_are_not_evidence() -> None:
+    """Signing the same vote twice is not a fault."""
+    assert not are_conflicting(notarize(1), notarize(1, signature=BAD_SIGNATURE))
 
 
 @pytest.mark.parametrize(
@@ -168,7 +171,7 @@ def test_two_signatures_of_one_statement_are_no_evidence() -> None:
     ],
     ids=str,
 )
-def test_ill_formed_votes_are_recognised_without_signatures(changes: dict[str, Any]) -> None:
-    """Out of range, unknown signer, view 2^63 and beyond, values that mean nothing."""
+def test_malformed_votes_are_detected_without_verifying_signatures(changes: dict[str, Any]) -> None:
+    """The cases are unknown voters, views out of range, and values that do not fit the kind."""
     assert find_vote_error(notarize(1), 4) is None
     assert find_vote_error(replace(notarize(1), **changes), 4) is not None
