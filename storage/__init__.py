@@ -32,6 +32,7 @@ Each module imports only modules that are listed below it:
 * ``leveldb``: the LevelDB implementation of the key-value interface.
 * ``schema``: the layout of every key and value.
 * ``kv``: the key-value interface and its in-memory implementation.
+* ``files``: a check for the existence of a file that does not hide access errors.
 * ``errors``: the exception types.
 
 The package imports ``ledger`` and ``consensus``, and never ``p2p`` or ``node``.

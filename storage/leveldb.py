@@ -20,6 +20,7 @@ from threading import Thread
 from typing import TYPE_CHECKING, Final, cast
 
 from storage.errors import OpenError, StorageError, StoreCorrupt, WriteError, recovery_command
+from storage.files import path_exists
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, Batch, KeyValueStore
 from storage.schema import STATE
 
@@ -123,7 +124,7 @@ class LevelDBStore(KeyValueStore):
             WriteError: The disk is full.
         """
         try:
-            if not (path / "CURRENT").exists():
+            if not path_exists(path / "CURRENT"):
                 absent = "the file CURRENT" if path.is_dir() else "the directory"
                 raise missing_database_error(path, f"{absent} is missing")
         except OSError as error:

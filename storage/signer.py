@@ -34,6 +34,7 @@ from msgspec import Meta, Struct
 from ledger.values import Digest
 from storage.chain import ChainStore
 from storage.errors import OpenError, StoreCorrupt, WriteError, recovery_command
+from storage.files import path_exists
 from storage.leveldb import LevelDBStore, missing_database_error
 from storage.schema import HEAD_KEY, IDENTITY_KEY, QUARANTINE_KEY, SCHEMA_VERSION, encode
 
@@ -130,7 +131,7 @@ def create_database(
             false. No data was changed.
         WriteError: A write failed.
     """
-    if not rejoin and marker_path.exists():
+    if not rejoin and path_exists(marker_path):
         raise OpenError(
             "marker_exists",
             f"{marker_path} shows that this node may have voted before. Put its database back, or "

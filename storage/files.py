@@ -1,0 +1,22 @@
+"""File system checks that behave the same on every supported Python version."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+
+def path_exists(path: Path) -> bool:
+    """Return whether a file or directory exists.
+
+    From Python 3.14 on, ``Path.exists`` returns False for a path that cannot be accessed. A
+    database or key that is merely unreadable must not be treated as lost, so this function raises
+    instead.
+
+    Raises:
+        OSError: The path cannot be checked, for example because of missing permissions.
+    """
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True
