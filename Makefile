@@ -101,6 +101,7 @@ check: setup ## check formatting, lint, types and import layers, and run the fas
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
+	$(BIN)/lint-imports --no-logo
 	$(BIN)/pytest -q -m "not slow and not simulation and not cluster" tests/test_*.py tests/unit
 
 .PHONY: format
@@ -164,5 +165,5 @@ lock: ## resolve the dependencies again and rewrite requirements.lock
 
 .PHONY: clean
 clean: ## remove the environment, caches and build products
-	rm -rf $(VENV) build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	rm -rf $(VENV) build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
 	find $(CODE) -type d -name __pycache__ -prune -exec rm -rf {} +

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from datetime import UTC, datetime, timedelta  # noqa: TID251 - the calendar, not the clock
+from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Annotated, Final, Generic, NewType, TypeVar
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -25,7 +26,6 @@ from hypothesis import strategies as st
 from mbi.cli import check_proof as checker
 from mbi.cli.check_proof import ProofRejected, check_proof, tagged_hash, verify_finalization
 from node.proofs import with_checksum
-from tests.source_rules import Source
 from tests.vectors.build_proofs import FILE
 from tests.world.genesis import consensus_key, names
 
@@ -288,10 +288,12 @@ class TestStandaloneUse:
     SOURCE = Path(checker.__file__)
 
     def test_imports_nothing_from_the_project(self) -> None:
-        text = self.SOURCE.read_text()
-        found = Source("mbi/cli/check_proof.py", text).imports
+        imported = re.findall(
+            r"^ *(?:from|import) (\w+)[\w.]*(?: import|$)", self.SOURCE.read_text(), re.M
+        )
         known = {*sys.stdlib_module_names, "msgpack", "ed25519_zebra"}
-        assert {name.partition(".")[0] for _, name in found} <= known
+        assert "msgpack" in imported
+        assert set(imported) <= known
 
     def run(self, folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
         script = shutil.copy(self.SOURCE, folder)
