@@ -109,9 +109,10 @@ format: setup ## format the code and apply automatic lint fixes
 	$(BIN)/ruff check --fix-only .
 	$(BIN)/ruff format .
 
+# The tests of one file share a network, so they run on one worker. The slow cluster tests are started first.
 .PHONY: test
 test: setup ## run all tests that need neither a browser nor containers
-	$(BIN)/pytest -n 2 --no-loadscope-reorder $(ARGS)
+	$(BIN)/pytest -n 2 --dist loadfile --no-loadscope-reorder $(ARGS)
 
 .PHONY: unit-test
 unit-test: $(STAMP) ## run only the unit tests

@@ -1,7 +1,4 @@
-"""What holds for every test: its event loop, its files, and how hard Hypothesis searches.
-
-Coroutine tests run on uvloop, as nodes do.
-"""
+"""Settings and fixtures for all tests: the event loop, temporary files and Hypothesis."""
 
 from __future__ import annotations
 
@@ -15,24 +12,17 @@ from tempfile import TemporaryDirectory
 import pytest
 import uvloop
 from hypothesis import HealthCheck, settings
-from xdist.scheduler import LoadScopeScheduling
 
-UNDER_LOAD = "tests/cluster/test_{}.py"
-LOADED = (
-    *("benchmark", "crash", "hostile", "admission", "expiry", "lost_disk"),
-    *("set_changes", "settlements", "transactions"),
-)
-"""Modules whose tests share a network or load the machine."""
-MEMORY = Path("/dev/shm")
-"""Where Linux keeps files in memory."""
-MEMORY_FREE_BYTES = 1 << 30
-"""So much room, or tests use the disk: far more than they write."""
+RAM_DISK = Path("/dev/shm")
+"""The in-memory file system of Linux."""
+RAM_DISK_FREE_BYTES_MIN = 1 << 30
+"""With less free space than this, the tests use the disk instead."""
 
 # A busy machine is not a defect of the code, so no profile has a deadline or a speed check.
 settings.register_profile(
     "dev", max_examples=50, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
-# The same examples on every run: a failure belongs to the change that shows it.
+# CI uses the same examples on every run, so a failure is caused by the change under test.
 settings.register_profile(
     "ci", parent=settings.get_profile("dev"), max_examples=200, derandomize=True, database=None
 )
@@ -45,48 +35,28 @@ settings.register_profile(
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "dev"))
 
 
-def scope_of(nodeid: str) -> str:
-    """Return what a test has to share a worker with: its module, or all tests under load.
-
-    Two of those at a time would disturb each other; the other worker has a core for the rest.
-    """
-    module = nodeid.partition("::")[0]
-    return UNDER_LOAD if module in map(UNDER_LOAD.format, LOADED) else module
-
-
-class LoadTogether(LoadScopeScheduling):
-    """Deals out scopes as ``scope_of`` tells them."""
-
-    def _split_scope(self, nodeid: str) -> str:
-        return scope_of(nodeid)
-
-
-@pytest.hookimpl(optionalhook=True)
-def pytest_xdist_make_scheduler(
-    config: pytest.Config, log: Callable[..., None]
-) -> LoadScopeScheduling:
-    """Choose how `pytest -n` deals tests out to its workers."""
-    return LoadTogether(config, log)
-
-
 @pytest.fixture
 def tmp_path(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
-    """Where a test has its files: in memory, unless it runs real processes.
+    """Provide a temporary directory, which is in memory unless the test starts real processes.
 
-    Elsewhere tests make crashes and damage themselves, so waiting for a disk at every sync shows
-    nothing.
+    The other tests simulate crashes and corruption themselves, so syncing to a real disk would
+    only slow them down.
     """
-    is_real = any(request.node.get_closest_marker(name) for name in ("cluster", "docker"))
-    if is_real or not MEMORY.exists() or shutil.disk_usage(MEMORY).free < MEMORY_FREE_BYTES:
+    needs_disk = any(request.node.get_closest_marker(name) for name in ("cluster", "docker"))
+    if (
+        needs_disk
+        or not RAM_DISK.exists()
+        or shutil.disk_usage(RAM_DISK).free < RAM_DISK_FREE_BYTES_MIN
+    ):
         yield tmp_path
         return
-    with TemporaryDirectory(dir=MEMORY) as path:
+    with TemporaryDirectory(dir=RAM_DISK) as path:
         yield Path(path)
 
 
 @pytest.fixture
 def user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Commands run in an empty home directory, away from the settings of whoever tests."""
+    """Run commands in an empty home directory, isolated from the developer's own settings."""
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
@@ -98,5 +68,5 @@ def user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def pytest_asyncio_loop_factories(
     config: pytest.Config, item: pytest.Item
 ) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """Return the loop on which a coroutine test runs."""
+    """Run coroutine tests on uvloop, as nodes do."""
     return {"uvloop": uvloop.new_event_loop}
