@@ -1,14 +1,21 @@
-"""Whole nodes on virtual time, a hostile network and crashing disks.
+"""A deterministic simulator that runs whole networks with virtual time and injected faults.
 
-One seed is one run, in one thread, with one random source: it expands to options (how many
-validators, which faults, who is Byzantine, whether the set changes), runs a network of nodes
-through a phase of any faults and a phase of healing, and checks the invariants listed in
-:mod:`tests.simulation.checker` at every event. Equal seeds give equal runs, event by event.
+The simulated nodes run the production consensus engine, ledger, block handling and storage code.
+Time, the network and the disks are simulated, in a single thread. A seed determines the size of the
+network, its faults, its Byzantine validators and every random choice, so a failing seed can be
+replayed event by event. A run injects faults, then heals the network and requires progress. The
+invariants in :mod:`tests.simulation.checker` are checked throughout.
 
-Where to look: ``options`` what a seed may be; ``simulation`` how a run goes; ``world`` who is in
-it, ``universe`` what there is before the first block; ``process`` and ``ledger`` when a node does
-what production code tells it; ``workload`` what people do; ``hardware`` and ``faults`` what goes
-wrong; ``byzantine``, ``puppets`` and ``forgery`` who does wrong; ``checker`` what must hold;
-``test_scenarios`` runs told by hand; ``mutants`` defences removed on purpose, to see that the
-checker notices. What it does not cover: ``CONTRIBUTING.md``, Campaigns.
+Modules:
+
+* ``options`` derives a run's parameters from its seed, and ``simulation`` drives its phases.
+* ``universe`` builds the keys and the genesis, and ``world`` assembles the network.
+* ``process`` and ``components`` connect the production components of one node to the simulator.
+* ``workload`` submits transfers and governance changes.
+* ``hardware`` simulates time, links and disks, and ``faults`` decides when they fail.
+* ``byzantine``, ``puppets`` and ``forgery`` implement the Byzantine validators.
+* ``test_scenarios`` scripts situations that random runs rarely reach.
+* ``mutants`` injects known bugs, to confirm that the simulator detects them.
+
+The simulator does not cover asyncio tasks, threads, TLS, LevelDB or HTTP.
 """

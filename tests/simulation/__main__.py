@@ -1,10 +1,10 @@
-"""Run many seeds, one seed with its trace, or the mutants.
+"""Command line of the simulator: run many seeds, replay one seed, or test the mutants.
 
-    python -m tests.simulation --seeds 0..2000 --jobs 2     many seeds, summary by kind of fault
-    python -m tests.simulation --seed 41 --trace            replay one, printing every event
-    python -m tests.simulation --mutants --jobs 2           each removed defence, and what found it
+    python -m tests.simulation --seeds 0..2000 --jobs 2    run seeds and print a JSON summary
+    python -m tests.simulation --seed 41 --trace           replay one seed and print every event
+    python -m tests.simulation --mutants --jobs 2          check that every injected bug is detected
 
-The exit code is 1 if a seed fails, or if a mutant is not found.
+The exit code is 1 if a seed fails or a mutant is not detected.
 """
 
 from __future__ import annotations
@@ -27,40 +27,43 @@ from tests.simulation.options import expand
 from tests.simulation.simulation import Result, run
 
 GC_THRESHOLD: Final = 500_000
-"""Objects made before Python looks for garbage by itself: more than most runs make."""
+"""Number of allocations that triggers garbage collection. Most runs allocate fewer objects."""
 
 CHUNK_SEEDS: Final = 8
-"""Seeds given to a process at a time."""
+"""Number of seeds that a worker process receives at a time."""
 
 PROGRESS_SECONDS: Final = 10.0
-"""Time between two lines of progress."""
+"""Interval between progress reports."""
 
 SEED_SECONDS_MAX: Final = 60.0
-"""Processor time after which a seed counts as hanging; most need less than a second."""
+"""CPU time after which a seed counts as hanging. Most seeds need less than a second."""
 
 
 class Hang(BaseException):
-    """A seed has used up its time. No Exception: execution would make a receipt of that."""
+    """A seed exceeded its time limit.
+
+    It is not an ``Exception``, because the ledger would turn that into a failed receipt.
+    """
 
 
 def _interrupt(*_: object) -> None:
     raise Hang
 
 
-def collect_rarely() -> None:
-    """Look for garbage between runs, and not in code: a run's objects live as long as itself."""
+def reduce_garbage_collection() -> None:
+    """Avoid garbage collection during a run, since most objects live until the run ends."""
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
 
 
-def run_one_of_many(seed: int) -> Result:
-    """Run one seed and clear up behind it; one that hangs fails, and says where."""
+def run_with_time_limit(seed: int) -> Result:
+    """Run one seed and free its memory. A hanging seed fails with a stack trace."""
     signal.signal(signal.SIGPROF, _interrupt)
     signal.setitimer(signal.ITIMER_PROF, SEED_SECONDS_MAX)
     try:
         result = run(expand(seed))
     except Hang:
-        detail = f"no end in {SEED_SECONDS_MAX:g} s of processor time\n{traceback.format_exc()}"
+        detail = f"exceeded {SEED_SECONDS_MAX:g} s of CPU time\n{traceback.format_exc()}"
         result = Result(seed, invariant="HANG", detail=detail)
     finally:
         signal.setitimer(signal.ITIMER_PROF, 0)
@@ -69,7 +72,7 @@ def run_one_of_many(seed: int) -> Result:
 
 
 def explain(result: Result) -> str:
-    """Return what a person needs to know about a failed seed."""
+    """Describe a failed seed, including the command that replays it."""
     return (
         f"seed {result.seed} violates {result.invariant} at {result.at_ms} ms: {result.detail}\n"
         f"  options: {expand(result.seed)}\n"
@@ -78,8 +81,8 @@ def explain(result: Result) -> str:
 
 
 @dataclass(slots=True)
-class Tally:
-    """The figures of a campaign, as they grow."""
+class CampaignStatistics:
+    """Running totals over the seeds of a campaign."""
 
     seeds: range
     failed: list[int] = field(default_factory=list)
@@ -87,12 +90,12 @@ class Tally:
     faults: Counter[str] = field(default_factory=Counter)
     coverage: Counter[str] = field(default_factory=Counter)
     kinds: Counter[str] = field(default_factory=Counter)
-    """Seeds by number of validators, by feature and by actor."""
+    """Number of seeds with each network size, feature and Byzantine behaviour."""
     healed: list[tuple[int, int]] = field(default_factory=list)
-    """Milliseconds to finality after healing, and the seed."""
+    """For each seed, the milliseconds from healing to finality, and the seed's number."""
 
     def add(self, result: Result) -> None:
-        """Take in one run."""
+        """Add the result of one run."""
         if result.invariant is not None:
             self.failed.append(result.seed)
         self.totals["seeds"] += 1
@@ -111,7 +114,7 @@ class Tally:
         self.kinds.update({f"with {behaviour}" for _, behaviour in options.byzantine})
 
     def summary(self, elapsed_s: float) -> dict[str, object]:
-        """Return all figures."""
+        """Return the statistics in a form that can be written as JSON."""
         healed = sorted(self.healed) or [(0, self.seeds.start)]
         return {
             "first_seed": self.seeds.start,
@@ -132,23 +135,25 @@ class Tally:
 
 
 def main(argv: list[str] | None = None) -> int:
-    """Run the command; return its exit code."""
-    raw = argparse.RawDescriptionHelpFormatter
+    """Run the command and return its exit code."""
+    formatter = argparse.RawDescriptionHelpFormatter
     parser = argparse.ArgumentParser(
-        "python -m tests.simulation", None, __doc__, formatter_class=raw
+        "python -m tests.simulation", None, __doc__, formatter_class=formatter
     )
-    parser.add_argument("--seeds", default="0..200", help="range a..b, without b")
+    parser.add_argument("--seeds", default="0..200", help="range a..b, excluding b")
     parser.add_argument("--seed", type=int, help="run this seed only")
     parser.add_argument("--trace", action="store_true", help="print every event (with --seed)")
-    parser.add_argument("--mutants", action="store_true", help="look for every mutant")
-    parser.add_argument("--jobs", type=int, default=1, help="processes")
-    parser.add_argument("--out", type=Path, help="also write the summary to this file, as it grows")
+    parser.add_argument(
+        "--mutants", action="store_true", help="check that every mutant is detected"
+    )
+    parser.add_argument("--jobs", type=int, default=1, help="number of worker processes")
+    parser.add_argument("--out", type=Path, help="also keep the current summary in this file")
     arguments = parser.parse_args(argv)
     if arguments.seed is not None:
         result = run(expand(arguments.seed), print if arguments.trace else None)
         print(result if result.invariant is None else explain(result))
         return 0 if result.invariant is None else 1
-    with ProcessPoolExecutor(arguments.jobs, initializer=collect_rarely) as pool:
+    with ProcessPoolExecutor(arguments.jobs, initializer=reduce_garbage_collection) as pool:
         if arguments.mutants:
             return print_mutants(pool)
         first, _, last = arguments.seeds.partition("..")
@@ -156,41 +161,47 @@ def main(argv: list[str] | None = None) -> int:
 
 
 def run_many(seeds: range, pool: ProcessPoolExecutor, out: Path | None) -> int:
-    """Run many seeds, with progress; return the exit code."""
-    tally = Tally(seeds)
+    """Run a range of seeds with progress reports, and return the exit code."""
+    statistics = CampaignStatistics(seeds)
     started = reported = time.monotonic()
-    for result in pool.map(run_one_of_many, seeds, chunksize=CHUNK_SEEDS):
-        tally.add(result)
+    for result in pool.map(run_with_time_limit, seeds, chunksize=CHUNK_SEEDS):
+        statistics.add(result)
         if result.invariant is not None:
             print(explain(result), file=sys.stderr, flush=True)
         if time.monotonic() - reported > PROGRESS_SECONDS:
             reported = time.monotonic()
-            done, rate = tally.totals["seeds"], tally.totals["seeds"] / (reported - started)
-            said = f"{done}/{len(seeds)} seeds, {len(tally.failed)} failed, {rate:.1f} seeds/s"
-            print(said, file=sys.stderr, flush=True)
+            done = statistics.totals["seeds"]
+            rate = statistics.totals["seeds"] / (reported - started)
+            progress = (
+                f"{done}/{len(seeds)} seeds, {len(statistics.failed)} failed, {rate:.1f} seeds/s"
+            )
+            print(progress, file=sys.stderr, flush=True)
             if out is not None:
-                out.write_text(json.dumps(tally.summary(reported - started), indent=2) + "\n")
-    text = json.dumps(tally.summary(time.monotonic() - started), indent=2)
+                out.write_text(json.dumps(statistics.summary(reported - started), indent=2) + "\n")
+    text = json.dumps(statistics.summary(time.monotonic() - started), indent=2)
     if out is not None:
         out.write_text(text + "\n")
     print(text)
-    return 1 if tally.failed else 0
+    return 1 if statistics.failed else 0
 
 
 def find_mutant(number: int) -> Finding:
-    """Look for one mutant; what it replaces does not go from process to process."""
+    """Test one mutant. It is passed by index, because its patches cannot be pickled."""
     return find(MUTANTS[number])
 
 
 def print_mutants(pool: ProcessPoolExecutor) -> int:
-    """Print a table of all mutants, and of what found each."""
+    """Print a table of the mutants and the check that detected each; return the exit code."""
     print("| mutant | found by | seeds | seed |\n|---|---|---|---|", flush=True)
     missed = 0
     for finding in pool.map(find_mutant, range(len(MUTANTS))):
-        missed += not finding.by
-        by = finding.by or f"**not found**: {finding.detail}"
+        missed += not finding.detected_by
+        detected_by = finding.detected_by or f"**not found**: {finding.detail}"
         seed = "" if finding.seed is None else str(finding.seed)
-        print(f"| {finding.mutant} | {by} | {finding.seeds or 'story'} | {seed} |", flush=True)
+        print(
+            f"| {finding.mutant} | {detected_by} | {finding.seeds or 'scenario'} | {seed} |",
+            flush=True,
+        )
     return 1 if missed else 0
 
 

@@ -1,10 +1,8 @@
-"""Validators that break the rules, as named actors.
+"""Byzantine validators that run the real consensus engine, and the registry of all actors.
 
-Those here run the real engine and lie about what it says: :class:`Twins`, :class:`Withholder`,
-:class:`Liar`, :class:`FalseServer`. Those in :mod:`tests.simulation.puppets` keep no promise at
-all, and work together: they share what they hear in one
-:class:`~tests.simulation.puppets.Conspiracy`. Who is silent, slow or away is no actor: links and
-machines of honest nodes do that.
+:class:`Withholder`, :class:`Liar`, :class:`FalseServer` and :class:`Twins` tamper with the messages
+that a correct engine sends. The actors in :mod:`tests.simulation.puppets` are scripted instead.
+Slow or crashed validators need no actor, because faults on honest nodes cover those cases.
 """
 
 from __future__ import annotations
@@ -38,7 +36,7 @@ if TYPE_CHECKING:
 
 
 class EngineActor:
-    """Runs the real engine and changes what it says."""
+    """Base class of the actors that run the real engine and filter its outgoing messages."""
 
     def __init__(self, world: World, index: int) -> None:
         self.world = world
@@ -51,29 +49,29 @@ class EngineActor:
         self.world.boot(self.node)
 
     def filter(self, target: int, message: Message) -> Message | None:
-        """Return what is sent instead, or None for nothing."""
+        """Return the message to send in place of ``message``, or None to drop it."""
         return message
 
 
 class Withholder(EngineActor):
-    """Sends proposals, votes and answers to some nodes only, others in each view."""
+    """Randomly drops proposals, votes, certificates, gossip and block responses."""
 
     def filter(self, target: int, message: Message) -> Message | None:
         if isinstance(message, BlockResponse | TransactionBatch | CertificateMessage):
-            return self._some(message, 0.3)
+            return self._keep_with_probability(message, 0.3)
         if isinstance(message, Proposal | Vote):
-            return self._some(message, 0.5)
+            return self._keep_with_probability(message, 0.5)
         return message
 
-    def _some(self, message: Message, share: float) -> Message | None:
-        if self.random.random() < share:
+    def _keep_with_probability(self, message: Message, probability: float) -> Message | None:
+        if self.random.random() < probability:
             return message
         self.world.count("withheld message")
         return None
 
 
 class Liar(EngineActor):
-    """Distorts a part of what it sends: status, certificates, blocks served, votes, bytes."""
+    """Corrupts some outgoing messages, by changing either one field or a few raw bytes."""
 
     def filter(self, target: int, message: Message) -> Message | None:
         if self.random.random() < 0.6:
@@ -85,25 +83,26 @@ class Liar(EngineActor):
                 data[self.random.randrange(len(data))] = self.random.randrange(256)
             self.world.net.send_packet(self.node.index, target, bytes(data))
             return None
-        lie: Message = distort(message, self.random)
-        return lie
+        distorted: Message = distort(message, self.random)
+        return distorted
 
 
 class FalseServer(EngineActor):
-    """Votes by the rules, but serves blocks, chains and transactions falsely or not at all."""
+    """Votes correctly, but corrupts or drops its responses to block and transaction requests."""
 
     def filter(self, target: int, message: Message) -> Message | None:
         if not isinstance(message, BlockResponse | ChainResponse | Transactions):
             return message
-        self.world.count("false answer")
+        self.world.count("false response")
         return distort(message, self.random) if self.random.random() < 0.8 else None
 
 
 class Twins:
-    """Two honest engines with one key and separate disks; a peer sees one, both or none per view.
+    """Two honest engines that share a key but have separate disks.
 
-    The scenario of the Twins paper (Bano et al., OPODIS 2021): everything a Byzantine validator can
-    do by pretending different things to different peers, without writing an attack.
+    In each view, each peer is connected to one twin, to both, or to neither. This produces
+    equivocation without a scripted attack (Bano et al., "Twins: BFT Systems Made Robust", OPODIS
+    2021).
     """
 
     def __init__(self, world: World, index: int) -> None:
@@ -118,7 +117,7 @@ class Twins:
             self.world.boot(node)
 
     def on_packet(self, source: int, packet: bytes) -> None:
-        message = self.world.net.unpack(packet)
+        message = self.world.net.decode_packet(packet)
         if message is None:
             return
         mask = self._mask(source, message)
@@ -130,6 +129,7 @@ class Twins:
         return message if self._mask(target, message) & bit else None
 
     def _mask(self, peer: int, message: Message) -> int:
+        """Return the twins that are connected to a peer for this message, as one bit per twin."""
         view: int | None = getattr(message, "view", None)
         if view is None:
             view = self.world.timeline.now_ms // 1_000
@@ -153,32 +153,32 @@ ACTORS: Final[dict[str, Callable[[World, int], Actor]]] = {
 }
 
 
-# --- well-formed messages that lie ----------------------------------------------------------------
+# --- Corrupting messages --------------------------------------------------------------------------
 
 _decode_block = msgspec.msgpack.Decoder(Block).decode
 
 
-def distort(thing: Any, random: Random) -> Any:
-    """Return something of the same form, with one field in it changed."""
-    match thing:
+def distort(value: Any, random: Random) -> Any:
+    """Return a value of the same type in which one random field or element is changed."""
+    match value:
         case Struct():
-            name = random.choice(thing.__struct_fields__)
-            return replace(thing, **{name: distort(getattr(thing, name), random)})
+            name = random.choice(value.__struct_fields__)
+            return replace(value, **{name: distort(getattr(value, name), random)})
         case Enum():
-            return random.choice(tuple(type(thing)))
+            return random.choice(tuple(type(value)))
         case int():
-            return random.choice((0, thing + 1, thing + 127, thing + 10**6, 2**60))
+            return random.choice((0, value + 1, value + 127, value + 10**6, 2**60))
         case bytes():
-            return distort_bytes(thing, random)
-        case list() | tuple() if thing:
-            place = random.randrange(len(thing))
-            changed = random.choice(([], [distort(thing[place], random)]))
-            return type(thing)([*thing[:place], *changed, *thing[place + 1 :]])
-    return thing
+            return distort_bytes(value, random)
+        case list() | tuple() if value:
+            index = random.randrange(len(value))
+            changed = random.choice(([], [distort(value[index], random)]))
+            return type(value)([*value[:index], *changed, *value[index + 1 :]])
+    return value
 
 
 def distort_bytes(data: bytes, random: Random) -> bytes:
-    """Return other bytes: another block if they are one, or as many random ones, or fewer."""
+    """Corrupt bytes: distort them as a block if they encode one, and otherwise at random."""
     try:
         return encode(distort(_decode_block(data), random))
     except msgspec.MsgspecError:

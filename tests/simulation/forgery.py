@@ -1,8 +1,7 @@
-"""Bad blocks, one broken rule each.
+"""Invalid proposals, each of which breaks one validity rule.
 
-Each forgery takes a valid draft and returns it with exactly one rule broken (or None if this draft
-does not allow it), so that a validator that skips that one check is found out. Rules are numbered
-as in ``docs/protocol.md``.
+A forgery takes a valid draft and breaks exactly one rule, so that a validator that omits the
+corresponding check is detected. The rule numbers are those of ``docs/protocol.md``.
 """
 
 from __future__ import annotations
@@ -25,24 +24,24 @@ if TYPE_CHECKING:
 
 
 class Draft(Struct, frozen=True):
-    """A proposal before it is signed."""
+    """An unsigned proposal."""
 
     block: Block
     parent_view: View
     parent_certificate: Certificate | None
     skips: tuple[Certificate, ...]
     corruption: str | None = None
-    """Name of the rule that it breaks."""
+    """Name of the rule that the proposal breaks, or None if it is valid."""
     named: Digest | None = None
-    """Hash that the vote names instead of the block's own."""
+    """A hash to put into the leader's vote in place of the block's real hash."""
 
 
-def _wires(world: World, count: int) -> list[bytes]:
-    """Return fresh transactions that are valid by themselves."""
+def _new_transactions(world: World, count: int) -> list[bytes]:
+    """Return new, valid transactions."""
     return [world.universe.transfer(world.random, world.wall_ms()) for _ in range(count)]
 
 
-def _is_far_ahead(header: Header) -> bool:
+def _exceeds_execution_lag(header: Header) -> bool:
     return header.height - header.executed_height > EXECUTION_LAG_MAX
 
 
@@ -63,8 +62,7 @@ def _with_transactions(draft: Draft, wires: list[bytes]) -> Draft:
     return replace(changed, block=replace(changed.block, transactions=wires))
 
 
-def _used_before(draft: Draft, world: World) -> Draft | None:
-    """Takes the transactions of the parent again."""
+def _repeat_parent_transactions(draft: Draft, world: World) -> Draft | None:
     parent = world.find_block(Digest(draft.block.header.parent_hash))
     if parent is None or not parent.transactions:
         return None
@@ -72,7 +70,7 @@ def _used_before(draft: Draft, world: World) -> Draft | None:
 
 
 def _bad_signature(draft: Draft, world: World) -> Draft:
-    wire = _wires(world, 1)[0]
+    wire = _new_transactions(world, 1)[0]
     return _with_transactions(draft, [wire[:-1] + bytes([wire[-1] ^ 1])])
 
 
@@ -82,7 +80,7 @@ def _expired(draft: Draft, world: World) -> Draft:
 
 
 def _shifted(name: str, *steps: int) -> Forgery:
-    """Change a number in the header by one of these steps."""
+    """Return a forgery that adds one of ``steps`` to a numeric header field."""
 
     def forge(draft: Draft, world: World) -> Draft:
         changed = getattr(draft.block.header, name) + world.random.choice(steps)
@@ -91,25 +89,25 @@ def _shifted(name: str, *steps: int) -> Forgery:
     return forge
 
 
-def _lost(name: str) -> Forgery:
-    """Put the hash of nothing into the header."""
+def _random_hash(name: str) -> Forgery:
+    """Return a forgery that replaces a hash in the header with random bytes."""
     return lambda draft, world: _with_header(draft, **{name: world.random.randbytes(32)})
 
 
 FORGERIES: Final[dict[str, Forgery]] = {
     "V1 height": _shifted("height", -1, 1, 2**40),
-    "V1 parent": _lost("parent_hash"),
+    "V1 parent": _random_hash("parent_hash"),
     "V1 proposer": _shifted("proposer", 1, 2, 100),
     "V1 epoch": _shifted("epoch", 1),
     "V1 view": _shifted("view", -1, 1),
     "V1 version": _shifted("version", 1),
-    "V1 validator set": _lost("validator_set_hash"),
-    "V1 parent certificate": _lost("parent_certificate_hash"),
+    "V1 validator set": _random_hash("validator_set_hash"),
+    "V1 parent certificate": _random_hash("parent_certificate_hash"),
     "V1 named hash": lambda draft, world: replace(draft, named=world.random.randbytes(32)),
     "V2 time before parent": _shifted("time_ms", -(10**13)),
     "V2 time in the future": _shifted("time_ms", 10**9),
-    "V3 state root": _lost("state_root"),
-    "V3 history root": _lost("history_root"),
+    "V3 state root": _random_hash("state_root"),
+    "V3 history root": _random_hash("history_root"),
     "V3 executed too high": lambda draft, _: _with_header(
         draft, executed_height=draft.block.header.height
     ),
@@ -119,11 +117,13 @@ FORGERIES: Final[dict[str, Forgery]] = {
         else None
     ),
     "V4 not empty behind execution": lambda draft, world: (
-        _with_transactions(draft, _wires(world, 1)) if _is_far_ahead(draft.block.header) else None
+        _with_transactions(draft, _new_transactions(world, 1))
+        if _exceeds_execution_lag(draft.block.header)
+        else None
     ),
-    "V5 next set": _lost("next_validator_set_hash"),
-    "V5 previous boundary": _lost("previous_boundary_hash"),
-    "V6 transactions root": _lost("transactions_root"),
+    "V5 next set": _random_hash("next_validator_set_hash"),
+    "V5 previous boundary": _random_hash("previous_boundary_hash"),
+    "V6 transactions root": _random_hash("transactions_root"),
     "V6 transaction count": _shifted("transaction_count", 1),
     "V6 body bytes": _shifted("body_bytes", 1),
     "V6 malformed transaction": lambda draft, world: _with_transactions(
@@ -131,17 +131,21 @@ FORGERIES: Final[dict[str, Forgery]] = {
     ),
     "V6 bad signature": _bad_signature,
     "V6 expired transaction": _expired,
-    "V6 transaction of an ancestor": _used_before,
-    "V6 transaction twice": lambda draft, world: _with_transactions(draft, _wires(world, 1) * 2),
-    "V6 too many transactions": lambda draft, world: _with_transactions(
-        draft, _wires(world, BLOCK_TRANSACTIONS_MAX + 1)
+    "V6 transaction of an ancestor": _repeat_parent_transactions,
+    "V6 transaction twice": lambda draft, world: _with_transactions(
+        draft, _new_transactions(world, 1) * 2
     ),
-    # Claims an older parent than the certificates allow.
+    "V6 too many transactions": lambda draft, world: _with_transactions(
+        draft, _new_transactions(world, BLOCK_TRANSACTIONS_MAX + 1)
+    ),
+    # This forgery claims an older parent view than the certificates allow.
     "A parent view": lambda draft, _: (
         replace(draft, parent_view=View(draft.parent_view - 1)) if draft.parent_view else None
     ),
 }
-"""Every forgery by the rule that it breaks; None if a draft does not allow it."""
+"""The forgeries, by the rule that they break. Each returns None if it does not apply to a draft.
+Forgers draw from the sorted names, so renaming one changes the runs of existing seeds."""
 
-OF_PROPOSALS: Final = frozenset({"V1 named hash", "A parent view"})
-"""Rules about a proposal, not its block, which may be valid and proposed properly to others."""
+PROPOSAL_ONLY_FORGERIES: Final = frozenset({"V1 named hash", "A parent view"})
+"""The forgeries that affect only the proposal. The block itself is valid, and may be proposed
+correctly to other nodes."""

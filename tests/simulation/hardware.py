@@ -1,6 +1,6 @@
-"""What nodes run on: virtual time, a hostile network, and disks that forget, tear and damage.
+"""The simulated environment of the nodes: virtual time, the network and the disks.
 
-When they go wrong is decided in :mod:`tests.simulation.faults`.
+These classes can lose, delay and corrupt data. :mod:`tests.simulation.faults` decides when they do.
 """
 
 from __future__ import annotations
@@ -27,43 +27,45 @@ from storage.errors import StoreCorrupt
 from storage.kv import Batch, MemoryBatch
 from tests.simulation.checker import Violation
 
-# --- time -----------------------------------------------------------------------------------------
+# --- Time -----------------------------------------------------------------------------------------
 
 EVENTS_MAX = 400_000
-"""Events of one run; one that needs more is storming (I10). Normal are 5,000 to 40,000."""
+"""Maximum number of events in a run (I10). A normal run has 5,000 to 40,000 events."""
 
 
 class Timeline:
-    """The clock, the agenda and the trace of a simulated world.
+    """The virtual clock, the event queue and the trace of a run.
 
-    Nothing happens except as an event of its heap, so a run is a function of its seed. Events of
-    one millisecond run in the order in which they were scheduled. The hash of the trace is the
-    identity of a run on every machine; ``sink`` receives its lines.
+    Everything in a run happens as an event in this queue, so a run is determined by its seed.
+    Events in the same millisecond run in the order in which they were scheduled. Equal runs have
+    the same trace hash on every machine. ``sink`` receives each line of the trace.
     """
 
     def __init__(self, sink: Callable[[str], None] | None = None, *, traced: bool = False) -> None:
         self.is_traced = traced or sink is not None
-        """A campaign records nothing, since writing the lines costs as much as the run."""
+        """Whether the trace is recorded. Campaigns turn it off, because it doubles the run time."""
         self.trace_hash = sha256()
         self._sink = sink
         self.now_ms = 0
         self.events_run = 0
         self._sequence = 0
-        # Any: the arguments belong to the action scheduled beside them.
+        # Each entry holds a time, a sequence number, an action and the action's arguments.
         self._heap: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
 
     def after(self, delay_ms: int, action: Callable[..., None], *arguments: Any) -> None:
-        """Run ``action`` in ``delay_ms``, or as soon as possible if that is negative."""
+        """Schedule ``action`` to run after ``delay_ms``. A negative delay counts as zero."""
         self._sequence += 1
         when = self.now_ms + delay_ms if delay_ms > 0 else self.now_ms
         heappush(self._heap, (when, self._sequence, action, arguments))
 
     def wait(self, duration_ms: int, done: Callable[[], bool] | None = None) -> bool:
-        """Run events for so long; stop early and return True once ``done`` holds.
+        """Run events for ``duration_ms``, or until ``done`` returns True.
 
-        It is looked at when all events of a moment have run.
+        ``done`` is evaluated after all events of a millisecond have run. The result is True if it
+        was satisfied in time.
         """
-        heap, end_ms = self._heap, self.now_ms + duration_ms
+        heap = self._heap
+        end_ms = self.now_ms + duration_ms
         while heap and heap[0][0] <= end_ms:
             if done is not None and heap[0][0] > self.now_ms and done():
                 return True
@@ -87,35 +89,39 @@ class Timeline:
             self._sink(stamped)
 
 
-def describe(thing: object) -> str:
-    """Return one deterministic line about a message: hashes are cut, what is empty is left out."""
-    match thing:
+def describe(item: object) -> str:
+    """Format a message for the trace, with shortened hashes and without empty fields."""
+    match item:
         case bytes():
-            return thing[:4].hex()
+            return item[:4].hex()
         case Enum():
-            return thing.name
+            return item.name
         case list() | tuple():
-            return f"[{', '.join(map(describe, thing))}]"
+            return f"[{', '.join(map(describe, item))}]"
         case Struct():
-            fields = ((name, getattr(thing, name)) for name in thing.__struct_fields__)
-            said = [f"{name} {describe(value)}" for name, value in fields if value]
-            return f"{type(thing).__name__}({', '.join(said)})"
-    return str(thing)
+            fields = ((name, getattr(item, name)) for name in item.__struct_fields__)
+            parts = [f"{name} {describe(value)}" for name, value in fields if value]
+            return f"{type(item).__name__}({', '.join(parts)})"
+    return str(item)
 
 
-# --- network --------------------------------------------------------------------------------------
+# --- Network --------------------------------------------------------------------------------------
 
-DECODED_MAX: Final = 4_096
-"""Messages remembered with their bytes; they are decoded once, not by every receiver."""
+DECODE_CACHE_SIZE: Final = 4_096
+"""Number of decoded messages that are cached, so that a broadcast is decoded only once."""
 
 
 @dataclass(slots=True)
 class Link:
-    """One direction between two nodes. A cut loses messages; a clog holds and shuffles them."""
+    """The connection from one node to another.
+
+    A cut link loses all messages. A clogged link holds messages back and later delivers them in
+    random order.
+    """
 
     delay_min_ms: int = 1
     delay_spread_ms: int = 10
-    """Delays are uniform in [min, min + spread]: a spread above the sending interval reorders."""
+    """Maximum random delay on top of ``delay_min_ms``. It can reorder messages."""
     loss_percent: int = 0
     duplicate_percent: int = 0
     is_cut: bool = False
@@ -124,7 +130,7 @@ class Link:
 
 
 class Network:
-    """All links, and the receivers behind them: may do anything to a message except forge it."""
+    """Links between all nodes. They can lose, delay and duplicate messages, but not forge them."""
 
     def __init__(self, timeline: Timeline, random: Random) -> None:
         self.faults: Counter[str] = Counter()
@@ -135,14 +141,14 @@ class Network:
         self._receivers: dict[int, Callable[[int, bytes], None]] = {}
 
     def attach(self, node: int, receiver: Callable[[int, bytes], None], link: Link) -> None:
-        """Connect a node to all others by links like ``link``."""
+        """Add a node, with a copy of ``link`` to and from every other node."""
         for other in self._receivers:
             for pair in ((node, other), (other, node)):
                 self.links[pair] = replace(link, waiting=[])
         self._receivers[node] = receiver
 
-    def unpack(self, packet: bytes) -> Message | None:
-        """Return the message that bytes stand for; None if they are none."""
+    def decode_packet(self, packet: bytes) -> Message | None:
+        """Decode a packet, or return None if it is not a valid message."""
         decoded = self._decoded
         if packet in decoded:
             return decoded[packet]
@@ -150,8 +156,8 @@ class Network:
         try:
             message = decode_message(packet)
         except P2PError:
-            self.faults["malformed message refused"] += 1
-        if len(decoded) >= DECODED_MAX:
+            self.faults["malformed message rejected"] += 1
+        if len(decoded) >= DECODE_CACHE_SIZE:
             decoded.clear()
         decoded[packet] = message
         return message
@@ -169,7 +175,7 @@ class Network:
             self.send_packet(source, target, packet)
 
     def send_packet(self, source: int, target: int, packet: bytes) -> None:
-        """Send what may be mutated bytes over one link."""
+        """Send raw bytes, which need not be a valid message, over one link."""
         link = self.links[source, target]
         if link.is_cut:
             self.faults["lost in a cut"] += 1
@@ -186,26 +192,27 @@ class Network:
             self._deliver_later(source, target, link, packet)
 
     def cut(self, pairs: Collection[tuple[int, int]]) -> None:
-        """Make exactly these links lose everything; all other cuts end."""
+        """Cut the given links and restore all others."""
         for pair, link in self.links.items():
             link.is_cut = pair in pairs
 
     def clog(self, pair: tuple[int, int]) -> None:
-        """Make messages of a link wait."""
+        """Start holding back the messages on a link."""
         self.links[pair].is_clogged = True
         self.faults["clogged link"] += 1
 
     def unclog(self, pair: tuple[int, int]) -> None:
-        """Release the waiting messages of a link in random order."""
+        """Deliver a link's held messages in random order."""
         link = self.links[pair]
         link.is_clogged = False
-        waiting, link.waiting = link.waiting, []
+        waiting = link.waiting
+        link.waiting = []
         self._random.shuffle(waiting)
         for packet in waiting:
             self._deliver_later(*pair, link, packet)
 
     def heal(self, nodes: Collection[int], delay_max_ms: int) -> None:
-        """Let every link between these nodes deliver everything within ``delay_max_ms``."""
+        """Make the links between the given nodes reliable, with a bounded delay."""
         for (source, target), link in self.links.items():
             if source in nodes and target in nodes:
                 link.delay_min_ms = 1
@@ -216,7 +223,7 @@ class Network:
                     self.unclog((source, target))
 
     def isolate(self, node: int) -> None:
-        """Cut a node off from everybody."""
+        """Cut all links to and from a node."""
         for pair, link in self.links.items():
             if node in pair:
                 link.is_cut = True
@@ -226,40 +233,40 @@ class Network:
         self._timeline.after(delay_ms, self._receivers[target], source, packet)
 
 
-# --- disk -----------------------------------------------------------------------------------------
+# --- Disk -----------------------------------------------------------------------------------------
 
 Image = dict[bytes, bytes]
-"""All records of a disk."""
+"""The complete content of a disk."""
 
 Changes = dict[bytes, bytes | None]
-"""What one batch does; None deletes."""
+"""The changes of one batch. A value of None deletes its key."""
 
-_HEADER_BYTES: Final = 8
-"""Length and checksum in front of each batch of the log, four bytes each."""
+_LOG_HEADER_BYTES: Final = 8
+"""Size of the length and checksum that precede each batch in the simulated log."""
 
 
 class Disk:
-    """One node's disk, a :class:`storage.kv.KeyValueStore`. It outlives the node's processes.
+    """A simulated :class:`storage.kv.KeyValueStore` that survives the crashes of its node.
 
-    Un-synced batches are a log, as in LevelDB: a crash cuts it at any byte and may flip a bit in
-    what is left, and a start takes over the batches up to the first that is not whole. Syncing
-    takes time, and may fail, which is fatal for the process. A bit that flips in older data is
-    found when the record is read next.
+    As in LevelDB, unsynced batches form a log. A crash may truncate the log at any byte and flip a
+    bit in the remainder; recovery keeps the batches before the first incomplete or corrupt batch. A
+    sync takes time and may fail, which ends the process. A flipped bit in older data is detected
+    when the record is next read.
     """
 
     path = Path("simulated disk")
 
     def __init__(self, timeline: Timeline, random: Random, faults: Counter[str]) -> None:
         self.durable: Image = {}
-        """What survives every crash."""
+        """The synced data, which survives a crash."""
         self.live: Image = {}
-        """What a running process reads: durable plus everything written since."""
+        """The data that a running process reads: the synced data plus all later writes."""
         self.sync_ms = 0
-        """How long a sync takes."""
+        """Duration of a sync."""
         self.sync_fails = False
         """Whether the next sync returns an error."""
         self.damaged: set[bytes] = set()
-        """Keys of records whose bits have flipped."""
+        """Keys of the records that are corrupt."""
         self._timeline = timeline
         self._random = random
         self._faults = faults
@@ -268,15 +275,14 @@ class Disk:
         self._written = 0
         self._busy_until_ms = 0
         self._generation = 0
+        """Counter that increases with each crash or restore, to invalidate pending syncs."""
 
-    # --- the port of production -------------------------------------------------------------------
+    # --- The KeyValueStore interface --------------------------------------------------------------
 
     def get(self, key: bytes, /) -> bytes | None:
-        """Return the value of a key, None if there is none."""
+        """Return the value of a key, or None if the key does not exist."""
         if self.damaged and key in self.damaged:
-            raise StoreCorrupt(
-                self.path, f"the record {key[:9].hex()}", "its checksum does not hold"
-            )
+            raise StoreCorrupt(self.path, f"the record {key[:9].hex()}", "checksum mismatch")
         return self.live.get(key)
 
     def batch(self) -> MemoryBatch:
@@ -284,12 +290,12 @@ class Disk:
         return MemoryBatch()
 
     def write(self, batch: Batch, /) -> None:
-        """Write, durably when this returns."""
+        """Write a batch and make it durable immediately."""
         self.append(batch)
-        self._harden(self._written)
+        self._make_durable(self._written)
 
     def append(self, batch: Batch) -> None:
-        """Write without waiting: visible now, durable after the next sync, or never."""
+        """Write a batch without syncing. It is readable at once, but a crash may lose it."""
         assert isinstance(batch, MemoryBatch)
         changes = batch.changes
         live = self.live
@@ -311,20 +317,21 @@ class Disk:
     ) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over ``start <= key < stop``."""
         keys = self._keys
-        first, last = bisect_left(keys, start), bisect_left(keys, stop)
-        chosen = keys[first:last][:: -1 if reverse else 1][:limit]
-        if self.damaged and not self.damaged.isdisjoint(chosen):
-            raise StoreCorrupt(self.path, "a range of records", "a checksum does not hold")
+        first = bisect_left(keys, start)
+        last = bisect_left(keys, stop)
+        in_range = keys[first:last][:: -1 if reverse else 1][:limit]
+        if self.damaged and not self.damaged.isdisjoint(in_range):
+            raise StoreCorrupt(self.path, "a range of records", "checksum mismatch")
         live = self.live
-        return iter([(key, live[key]) for key in chosen])
+        return iter([(key, live[key]) for key in in_range])
 
     def close(self) -> None:
-        """Do nothing: the disk outlives its users."""
+        """Do nothing, because the disk outlives the process that uses it."""
 
-    # --- syncing ----------------------------------------------------------------------------------
+    # --- Syncing ----------------------------------------------------------------------------------
 
     def sync(self, done: Callable[[bool], None]) -> None:
-        """Make everything written so far durable, then call ``done`` with True; on error False."""
+        """Make all earlier writes durable, then call ``done`` with whether the sync succeeded."""
         last = self._written
         if self.sync_ms == 0 and self._busy_until_ms <= self._timeline.now_ms:
             self._complete(self._generation, last, done)
@@ -335,25 +342,25 @@ class Disk:
 
     def _complete(self, generation: int, last: int, done: Callable[[bool], None]) -> None:
         if generation != self._generation:
-            return  # the process that asked has crashed meanwhile
+            return  # The process that requested the sync has crashed since.
         if self.sync_fails:
             self.sync_fails = False
             done(False)
             return
-        self._harden(last)
+        self._make_durable(last)
         done(True)
 
-    def _harden(self, last: int) -> None:
+    def _make_durable(self, last: int) -> None:
         while self._unsynced and self._unsynced[0][0] <= last:
             _apply(self.durable, self._unsynced.popleft()[1])
 
-    # --- faults -----------------------------------------------------------------------------------
+    # --- Faults -----------------------------------------------------------------------------------
 
     def crash(self) -> int:
-        """Lose a random suffix of the un-synced batches; return how many were lost."""
+        """Lose a random suffix of the unsynced batches, and return the number of lost batches."""
         batches = [changes for _, changes in self._unsynced]
         if batches and self._random.random() < 0.5:
-            survivors = batches[: self._whole_after_tear(batches)]
+            survivors = batches[: self._count_intact_batches(batches)]
         else:
             survivors = batches[: self._random.randint(0, len(batches))]
         for changes in survivors:
@@ -361,24 +368,25 @@ class Disk:
         self.restore(self.durable)
         return len(batches) - len(survivors)
 
-    def _whole_after_tear(self, batches: list[Changes]) -> int:
-        """Return how many batches a start reads from a log that was cut, and perhaps damaged."""
-        ends = list(accumulate(_HEADER_BYTES + len(msgspec.msgpack.encode(b)) for b in batches))
+    def _count_intact_batches(self, batches: list[Changes]) -> int:
+        """Truncate and possibly corrupt the log, and return how many batches can be recovered."""
+        ends = list(accumulate(_LOG_HEADER_BYTES + len(msgspec.msgpack.encode(b)) for b in batches))
         good_bytes = self._random.randint(0, ends[-1])
         self._faults["log cut at a byte"] += 1
         if good_bytes and self._random.random() < 0.3:
             self._faults["bit flipped in the log"] += 1
-            good_bytes, _bit = self._random.randrange(good_bytes), self._random.randrange(8)
+            good_bytes = self._random.randrange(good_bytes)
+            self._random.randrange(8)  # This draw is unused, but recorded seeds depend on it.
         return sum(end <= good_bytes for end in ends)
 
     def damage(self) -> None:
-        """Flip a bit in a record that was on disk for long."""
+        """Corrupt one random durable record."""
         keys = sorted(self.durable)
         if keys:
             self.damaged.add(self._random.choice(keys))
 
     def restore(self, image: Image) -> None:
-        """Hold this image and nothing else."""
+        """Replace the disk's entire content with an image."""
         if image is not self.durable:
             self.damaged.clear()
         self.durable = dict(image)

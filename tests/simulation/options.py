@@ -1,8 +1,11 @@
-"""What a seed stands for: the sizes, faults and rates of one run.
+"""Derives the parameters of a run from its seed: network size, faults and their rates.
 
-A seed expands to one :class:`Options`, printed on failure. The draw covers the space unevenly on
-purpose: plain runs are few, since faults find more, but each kind of fault is also absent in many
-runs, since one fault can hide another (a node that is down cannot equivocate).
+The distribution is deliberately uneven. Few runs are free of faults, because faults find more bugs.
+But each kind of fault is also absent from many runs, because one fault can mask another: a crashed
+node cannot equivocate, for example.
+
+Validators are named by chamber and number: ``g0`` is the first government validator, and ``c1`` is
+the second commercial validator.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final
 
-CHAMBERS: Final = {
+CHAMBER_SIZE_WEIGHTS: Final = {
     (2, 2): 24,
     (3, 1): 6,
     (4, 0): 8,
@@ -28,11 +31,12 @@ CHAMBERS: Final = {
     (7, 5): 1,
     (7, 6): 1,
 }
-"""(government, commercial) and how often, in percent. Small networks reach more views per second of
-CPU; 3+3 is the smallest at which "at least" two thirds differs from "more than"."""
+"""Relative frequency of each pair of (government, commercial) chamber sizes. Small networks are
+favored because they reach more views per CPU second. 3+3 is the smallest network in which "at least
+two thirds" differs from "more than two thirds"."""
 
-LARGE: Final = 8
-"""Networks of this size and more run for a shorter time: a view costs n^2 messages."""
+LARGE_NETWORK_SIZE: Final = 8
+"""Networks of at least this size get a shorter run, because a view costs n^2 messages."""
 
 BEHAVIOURS: Final = (
     *("equivocator",) * 3,
@@ -43,91 +47,102 @@ BEHAVIOURS: Final = (
     "false server",
     "flooder",
 )
-"""Names of the Byzantine actors (:mod:`tests.simulation.byzantine`), by weight: a forger has many
-rules to break."""
+"""Names of the Byzantine actors in :mod:`tests.simulation.byzantine`, repeated to weight the draw.
+The forger is the most frequent because it has many rules to break."""
 
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """One run. Times in virtual milliseconds, rates in percent; unless told, nothing goes wrong."""
+    """Parameters of one run.
+
+    Times are in virtual milliseconds, and the defaults cause no faults.
+    """
 
     seed: int = 0
     government: int = 2
     commercial: int = 2
     observers: int = 0
     joiners: tuple[str, ...] = ()
-    """Names of people that may become validators later; ``g1b`` is a second pair of keys of g1."""
+    """Names of validators that may join later. A name such as ``g1b`` is ``g1`` with rotated
+    keys."""
     byzantine: tuple[tuple[str, str], ...] = ()
-    """(chamber "g" or "c" with a number, behaviour)."""
+    """Pairs of a validator's name and its Byzantine behaviour."""
     whole_chamber: bool = False
-    """A whole chamber is Byzantine: only safety can be asked for."""
+    """Whether an entire chamber is Byzantine. Such a run checks safety but not liveness."""
     real_signatures: bool = False
+    """Whether to use Ed25519 instead of the much faster stub signatures."""
     safety_ms: int = 5_000
-    """Length of the phase with faults."""
+    """Duration of the fault phase."""
     delay_ms: int = 10
-    """Longest base delay of a link."""
+    """Maximum base delay of a link."""
     spread_ms: int = 5
-    """Longest random part of a delay."""
+    """Maximum random delay that is added to the base delay."""
     loss_percent: int = 0
     duplicate_percent: int = 0
     partition_every_ms: int = 0
-    """Mean time between changes of the partition; 0: none."""
+    """Typical interval between changes of the network partition; 0 disables partitions."""
     clog_every_ms: int = 0
+    """Typical interval between clogs, which hold back a link's messages; 0 disables them."""
     crash_every_ms: int = 0
     crash_all: bool = False
-    """Some crashes take all nodes at once."""
+    """Whether some crashes affect all nodes at once."""
     chamber_stops: str = ""
-    """Chamber ("g" or "c") that is down as a whole for a while; empty for none."""
+    """The chamber ("g" or "c") whose nodes all stop for a while, or an empty string for neither."""
     disk_loss: str = ""
-    """Validator that may lose its disk, or get an old image of it back; empty for none."""
+    """Name of the validator whose disk may be wiped or restored from an old image, if any."""
     disk_damage: bool = False
-    """Bits flip on that validator's disk, too."""
+    """Whether bits also flip on the disk of the validator named in ``disk_loss``."""
     disk_slow_ms: int = 0
-    """Longest time of a sync."""
+    """Maximum duration of a disk sync."""
     sync_errors: bool = False
     clock_skew_ms: int = 0
     execution_ms: int = 0
-    """Longest time to execute a block."""
+    """Maximum time to execute a block."""
     verification_ms: int = 0
     transaction_every_ms: int = 200
-    """Mean time between transactions in a burst."""
+    """Mean interval between the transactions of a burst."""
     idle_gaps: bool = False
-    """Bursts alternate with silence."""
+    """Whether bursts of transactions alternate with idle periods."""
     change_every_ms: int = 0
-    """Longest time between two rounds of governance; 0: the validator set does not change."""
+    """Maximum interval between governance rounds; 0 keeps the validator set fixed."""
     outside_core: bool = False
-    """After healing, as many nodes as can be spared stay down or cut off."""
+    """Whether the validators that a quorum does not need stay crashed or isolated after healing."""
     delta_ms: int = 20
-    """Delay bound after healing."""
+    """Maximum message delay after healing."""
     idle_ms: int | None = None
-    """Liveness beacon; rarely on, because it would hide a chain that fell asleep."""
+    """Interval of empty blocks on an idle chain. It is rarely set, because those blocks would mask
+    a bug that keeps an idle chain from resuming."""
     hours_jump: bool = False
-    """The clock of one machine or of all goes forward or back by an hour."""
+    """Whether the clock of one node or of all nodes jumps forward or backward by an hour."""
     short_lived: bool = False
-    """Some transactions end on their way."""
+    """Whether some transactions expire while they are being gossiped."""
     rejoins: bool = False
-    """In the end every validator that can be spared loses its disk, one after the other."""
+    """Whether the run ends with each validator that a quorum can spare losing its disk in turn."""
 
 
 def expand(seed: int) -> Options:
-    """Return the options that a seed stands for."""
+    """Return the options for a seed."""
     random = Random(seed * 2 + 1)
-    government, commercial = random.choices(list(CHAMBERS), list(CHAMBERS.values()))[0]
+    government, commercial = random.choices(
+        list(CHAMBER_SIZE_WEIGHTS), list(CHAMBER_SIZE_WEIGHTS.values())
+    )[0]
     whole_chamber = commercial > 0 and random.random() < 0.08
     if whole_chamber:
         government, commercial = random.choice(((3, 2), (4, 3), (3, 3)))
     faulty = choose_byzantine(random, government, commercial, whole_chamber=whole_chamber)
-    names, failed = validator_names(government, commercial), dict(faulty)
+    names = validator_names(government, commercial)
+    failed = dict(faulty)
     honest = [name for name in names if name not in failed]
-    # Who loses a disk must not be needed while in quarantine.
-    spare = [name for name in honest if rest_is_quorum(names, [*failed, name])]
-    is_large = len(names) >= LARGE
+    # A validator that loses its disk is quarantined, so the others must form a quorum without it.
+    spare = [name for name in honest if has_quorum_without(names, [*failed, name])]
+    is_large = len(names) >= LARGE_NETWORK_SIZE
     is_changing = not whole_chamber and random.random() < 0.4
-    new = [f"g{government}", *([f"c{commercial}"] if commercial else [])]
-    new += [f"{name}b" for name in honest]
-    joiners = tuple(sorted(random.sample(new, random.randint(1, 2)))) if is_changing else ()
+    candidates = [f"g{government}", *([f"c{commercial}"] if commercial else [])]
+    candidates += [f"{name}b" for name in honest]
+    joiners = tuple(sorted(random.sample(candidates, random.randint(1, 2)))) if is_changing else ()
 
     def sometimes(percent: int, *values: int) -> int:
+        """Return one of the values in ``percent`` of the cases, and otherwise 0."""
         return random.choice(values) if random.random() * 100 < percent else 0
 
     return Options(
@@ -168,35 +183,42 @@ def expand(seed: int) -> Options:
     )
 
 
-def rest_is_quorum(names: Collection[str], failed: Collection[str]) -> bool:
-    """Say whether the members of a set other than the failed ones are a quorum (condition H)."""
-    everybody = [name[0] for name in names]
-    rest = [name[0] for name in names if name not in failed]
-    halves = all(2 * rest.count(chamber) >= everybody.count(chamber) for chamber in "gc")
-    return 3 * len(rest) > 2 * len(everybody) and halves
+def has_quorum_without(names: Collection[str], failed: Collection[str]) -> bool:
+    """Return whether the validators that have not failed form a quorum (condition H)."""
+    all_chambers = [name[0] for name in names]
+    remaining_chambers = [name[0] for name in names if name not in failed]
+    has_half_of_each_chamber = all(
+        2 * remaining_chambers.count(chamber) >= all_chambers.count(chamber) for chamber in "gc"
+    )
+    return 3 * len(remaining_chambers) > 2 * len(all_chambers) and has_half_of_each_chamber
 
 
 def validator_names(government: int, commercial: int) -> list[str]:
-    """Return g0, g1, ..., c0, c1, ..."""
+    """Return the names g0, g1, ..., c0, c1, ... for the given chamber sizes."""
     return [f"g{i}" for i in range(government)] + [f"c{i}" for i in range(commercial)]
 
 
 def choose_byzantine(
     random: Random, government: int, commercial: int, *, whole_chamber: bool
 ) -> tuple[tuple[str, str], ...]:
-    """Draw the Byzantine validators.
+    """Draw the Byzantine validators and their behaviours.
 
-    Normally so few that the honest ones are a quorum and may be asked for progress; then safety
-    holds too. A whole chamber only where the other, honest one is odd: then no fork is possible.
+    Normally the honest validators still form a quorum, so both safety and liveness must hold. An
+    entire chamber is made Byzantine only if the honest chamber has an odd size. Two quorums then
+    share an honest validator, so safety must still hold.
     """
     if whole_chamber:
-        odd = [(commercial, "c")] * (government % 2) + [(government, "g")] * (commercial % 2)
-        size, letter = random.choice(odd)
+        chambers = []
+        if government % 2 == 1:
+            chambers.append((commercial, "c"))
+        if commercial % 2 == 1:
+            chambers.append((government, "g"))
+        size, letter = random.choice(chambers)
         return tuple((f"{letter}{i}", random.choice(("equivocator", "twins"))) for i in range(size))
     chosen: list[str] = []
     if random.random() >= 0.35:
         names = validator_names(government, commercial)
         for name in random.sample(names, len(names)):
-            if rest_is_quorum(names, [*chosen, name]) and len(chosen) < 2:
+            if has_quorum_without(names, [*chosen, name]) and len(chosen) < 2:
                 chosen.append(name)
     return tuple((name, random.choice(BEHAVIOURS)) for name in sorted(chosen))

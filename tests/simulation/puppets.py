@@ -1,7 +1,7 @@
-"""Byzantine validators that know the protocol and keep no promise.
+"""Byzantine validators that are scripted and do not run the consensus engine.
 
-None of them runs the engine: a :class:`Puppet` follows views by the certificates that the
-conspiracy holds, and signs what it likes.
+A :class:`Puppet` can sign any vote or proposal. All puppets of a run share their knowledge in one
+:class:`Conspiracy`, and derive the current view from the certificates in it.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from p2p.messages import (
     TransactionBatch,
     Transactions,
 )
-from tests.simulation.forgery import FORGERIES, OF_PROPOSALS, Draft
+from tests.simulation.forgery import FORGERIES, PROPOSAL_ONLY_FORGERIES, Draft
 from tests.simulation.universe import BLOCK_TRANSACTIONS_MAX
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 
 class Conspiracy:
-    """What the Byzantine validators of a run know together, about the newest epoch."""
+    """The knowledge that the Byzantine validators of a run share about the newest epoch."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -54,25 +54,25 @@ class Conspiracy:
         self.open_epoch(Epoch(0), world.universe.header, world.universe.header_hash)
 
     def open_epoch(self, epoch: Epoch, base: Header, base_hash: Digest) -> None:
-        """Turn to the next epoch: forget votes and certificates of the one before."""
+        """Move to a new epoch, and discard the proposals, votes and certificates of the old one."""
         self.epoch = epoch
         self.base_hash = base_hash
         self.proposals: dict[View, list[Proposal]] = defaultdict(list)
         self.certificates: dict[tuple[View, VoteKind], Certificate] = {}
         self.view = View(1)
-        """One above the highest certified view."""
+        """The view after the highest certified view."""
         self._votes: dict[tuple[View, VoteKind, Value], dict[int, Vote]] = defaultdict(dict)
         self.headers[base_hash] = base
 
     def add_block(self, block: Block) -> Digest:
-        """Remember a forged block."""
+        """Record a block that a puppet built, and return its hash."""
         digest = self.world.checker.add_block(block.header)
         self.blocks[digest] = block
         self.headers[digest] = block.header
         return digest
 
     def learn(self, message: Message) -> None:
-        """Take in what one of the conspirators received or signed."""
+        """Record a message that a puppet received or signed."""
         if isinstance(message, Vote):
             self._learn_vote(message)
         elif isinstance(message, Proposal):
@@ -87,37 +87,38 @@ class Conspiracy:
     def parents(self, view: View) -> list[tuple[View, Certificate | None]]:
         """Return the views whose block a proposal for ``view`` may extend, highest first."""
         found: list[tuple[View, Certificate | None]] = []
-        for below in range(view - 1, 0, -1):
-            notarization = self.certificates.get((View(below), VoteKind.NOTARIZE))
+        for earlier in range(view - 1, 0, -1):
+            notarization = self.certificates.get((View(earlier), VoteKind.NOTARIZE))
             if notarization is not None and notarization.value.block_hash in self.headers:
-                found.append((View(below), notarization))
-            if (View(below), VoteKind.NULLIFY) not in self.certificates:
+                found.append((View(earlier), notarization))
+            if (View(earlier), VoteKind.NULLIFY) not in self.certificates:
                 return found
         return [*found, (View(0), None)]
 
     def forbidden_parents(self, view: View) -> list[tuple[View, Certificate | None]]:
-        """Return certified views that lie below a view which is not nullified (A3 forbids them)."""
+        """Return notarized views that rule A3 forbids as parents: a later view is not nullified."""
         allowed = {parent for parent, _ in self.parents(view)}
         notarized = sorted(v for v, kind in self.certificates if kind is VoteKind.NOTARIZE)
         return [
-            (below, self.certificates[below, VoteKind.NOTARIZE])
-            for below in notarized[-4:]
-            if below < view and below not in allowed
+            (earlier, self.certificates[earlier, VoteKind.NOTARIZE])
+            for earlier in notarized[-4:]
+            if earlier < view and earlier not in allowed
         ]
 
     def skips(self, parent: View, view: View) -> tuple[Certificate, ...]:
-        """Return the nullifications between two views, which a liar may have put far apart."""
+        """Return up to 64 known nullifications between two views, which may be very far apart."""
         known = sorted(key for key in self.certificates if parent < key[0] < view)
         return tuple(self.certificates[key] for key in known if key[1] is VoteKind.NULLIFY)[:64]
 
     def _learn_proposal(self, proposal: Proposal) -> None:
         if proposal.epoch != self.epoch:
             return
-        known, named = self.proposals[proposal.view], proposal.value.block_hash
+        known = self.proposals[proposal.view]
+        proposed_hash = proposal.value.block_hash
         if proposal not in known and len(known) < 4:
             known.append(proposal)
-            if block_hash(self.world.universe.chain_id, proposal.header) == named:
-                self.headers[named] = proposal.header
+            if block_hash(self.world.universe.chain_id, proposal.header) == proposed_hash:
+                self.headers[proposed_hash] = proposal.header
         self._learn_vote(proposal.leader_vote)
         for certificate in (proposal.parent_certificate, proposal.finalization, *proposal.skips):
             if certificate is not None:
@@ -141,19 +142,21 @@ class Conspiracy:
         if self.world.checker.is_quorum(self.epoch, mask):
             bitmap = mask.to_bytes(members.bitmap_bytes, "little")
             signatures = b"".join(votes[voter].signature for voter in sorted(votes))
-            made = Certificate(vote.kind, vote.epoch, vote.view, vote.value, bitmap, signatures)
-            self._learn_certificate(made)
+            certificate = Certificate(
+                vote.kind, vote.epoch, vote.view, vote.value, bitmap, signatures
+            )
+            self._learn_certificate(certificate)
 
 
 FLOOD_VOTES: Final = 400
-"""Votes that a flooder signs in one burst, over far views and many values."""
+"""Number of votes that a flooder signs in one burst."""
 
 FLOOD_EVERY_MS: Final = 2_000
-"""Time between bursts."""
+"""Interval between a flooder's bursts."""
 
 
 class Puppet:
-    """A validator without a guard: signs what it likes, tells everybody something else."""
+    """Base class of the scripted validators. Subclasses override ``lead`` and ``vote_on``."""
 
     def __init__(self, world: World, index: int) -> None:
         self.world = world
@@ -162,37 +165,39 @@ class Puppet:
         self.conspiracy = world.conspiracy
         self.peers = tuple(peer for peer in world.node_indexes if peer != index)
         self._sign = world.signer(index)
-        self._led: set[tuple[Epoch, View]] = set()
-        self._answered: set[tuple[Epoch, View, Digest]] = set()
+        self._led_views: set[tuple[Epoch, View]] = set()
+        self._seen_values: set[tuple[Epoch, View, Digest]] = set()
 
     def start(self) -> None:
-        self._lead()
+        self._lead_if_leader()
 
     def on_packet(self, source: int, packet: bytes) -> None:
-        message = self.world.net.unpack(packet)
+        message = self.world.net.decode_packet(packet)
         if message is None:
             return
         self.conspiracy.learn(message)
         if isinstance(message, GetTransactions | GetBlock | StatusRequest | GetProposal):
-            self._serve(source, message)
+            self._serve_request(source, message)
         if (
             isinstance(message, Vote | Proposal)
             and message.value != NULL_VALUE
             and message.epoch == self.conspiracy.epoch
         ):
             self.on_value(message.view, message.value)
-        self._lead()
+        self._lead_if_leader()
 
     def on_value(self, view: View, value: Value) -> None:
-        """React once to each value that is heard of."""
+        """Schedule a vote for a recent value, the first time that the value is seen."""
         key = (self.conspiracy.epoch, view, value.block_hash)
-        if view < self.conspiracy.view - 3 or key in self._answered or self.member is None:
+        if view < self.conspiracy.view - 3 or key in self._seen_values or self.member is None:
             return
-        self._answered.add(key)
-        self._within(60, self.vote_on, view, value)
+        self._seen_values.add(key)
+        self._schedule_within(60, self.vote_on, view, value)
 
-    def _within(self, limit_ms: int, action: Callable[..., None], *arguments: object) -> None:
-        """Do something soon, unless the epoch is over by then."""
+    def _schedule_within(
+        self, limit_ms: int, action: Callable[..., None], *arguments: object
+    ) -> None:
+        """Schedule an action after a random delay. It is skipped if the epoch has ended by then."""
         epoch = self.conspiracy.epoch
 
         def act() -> None:
@@ -202,18 +207,18 @@ class Puppet:
         self.world.timeline.after(self.random.randint(0, limit_ms), act)
 
     def vote_on(self, view: View, value: Value) -> None:
-        """Vote for a value: as an honest validator would."""
+        """Broadcast a NOTARIZE vote for a value."""
         self.world.net.multicast(self.index, self.peers, self.vote(VoteKind.NOTARIZE, view, value))
 
     @property
     def member(self) -> int | None:
-        """Own index in the set of the newest epoch; None if not in it."""
+        """This validator's index in the newest epoch's set, or None if it is not a member."""
         key = self.world.key_of(self.index)
         members = self.world.checker.sets[self.conspiracy.epoch]
         return None if key is None else members.index_of_key(key)
 
     def vote(self, kind: VoteKind, view: View, value: Value) -> Vote:
-        """Sign anything; somebody who is in no set signs as member 0."""
+        """Sign a vote without any check. A puppet outside the set signs as member 0."""
         epoch = self.conspiracy.epoch
         message = vote_signing_bytes(self.world.universe.chain_id, kind, epoch, view, value)
         member = self.member
@@ -249,7 +254,7 @@ class Puppet:
         hashes = [wire_hash(wire) for wire in wires]
         now_ms = self.world.wall_ms() + self.random.randint(0, 50)
         roots: dict[str, Digest] = {}
-        if parent.height == 0:  # its header certifies nothing yet
+        if parent.height == 0:  # The genesis header has no roots that could be copied.
             outcome = self.world.universe.outcome
             roots = {"state_root": outcome.state_root, "history_root": outcome.history_root}
         header = msgspec.structs.replace(
@@ -270,14 +275,14 @@ class Puppet:
             previous_boundary_hash=base_hash,
         )
         skips = self.conspiracy.skips(parent_view, view)
-        is_late = parent.next_validator_set_hash != ZERO_DIGEST and certificate is not None
-        corruption = "V5 child of a boundary" if is_late else None
+        extends_boundary = parent.next_validator_set_hash != ZERO_DIGEST and certificate is not None
+        corruption = "V5 child of a boundary" if extends_boundary else None
         return Draft(Block(header, encoded, wires, ()), parent_view, certificate, skips, corruption)
 
     def propose(self, draft: Draft, view: View, targets: tuple[int, ...]) -> None:
-        """Sign a draft and send it to some."""
+        """Sign a proposal and send it to the given nodes."""
         digest = self.conspiracy.add_block(draft.block)
-        if draft.corruption not in OF_PROPOSALS:
+        if draft.corruption not in PROPOSAL_ONLY_FORGERIES:
             self.world.checker.add_block(draft.block.header, draft.corruption)
         for wire in draft.block.transactions:
             self.conspiracy.wires.setdefault(wire_hash(wire), wire)
@@ -303,13 +308,14 @@ class Puppet:
     def lead(self, view: View) -> None:
         """Act as the leader of a view."""
 
-    def _lead(self) -> None:
-        view, epoch = self.conspiracy.view, self.conspiracy.epoch
-        if (epoch, view) not in self._led and self.world.leader(epoch, view) == self.index:
-            self._led.add((epoch, view))
-            self._within(300, self.lead, view)
+    def _lead_if_leader(self) -> None:
+        view = self.conspiracy.view
+        epoch = self.conspiracy.epoch
+        if (epoch, view) not in self._led_views and self.world.leader(epoch, view) == self.index:
+            self._led_views.add((epoch, view))
+            self._schedule_within(300, self.lead, view)
 
-    def _serve(self, source: int, message: Message) -> None:
+    def _serve_request(self, source: int, message: Message) -> None:
         if self.random.random() < 0.5:
             return
         if isinstance(message, GetTransactions):
@@ -325,10 +331,10 @@ class Puppet:
             for proposal in self.conspiracy.proposals.get(message.view, []):
                 self.send(source, proposal)
         elif isinstance(message, StatusRequest):
-            self.send(source, self._false_status(message.nonce))
+            self.send(source, self._outdated_status(message.nonce))
 
-    def _false_status(self, nonce: bytes) -> Status:
-        """Claim to be in an old view: true certificates, under-reported."""
+    def _outdated_status(self, nonce: bytes) -> Status:
+        """Return a status that reports an old view, with a valid certificate for it."""
         known = sorted(self.conspiracy.certificates)
         view = View(1)
         certificate = None
@@ -340,7 +346,7 @@ class Puppet:
 
 
 class Equivocator(Puppet):
-    """Two blocks per view to two halves; votes of all kinds for everything to random subsets."""
+    """Proposes different blocks to different nodes, and sends conflicting votes to random nodes."""
 
     def lead(self, view: View) -> None:
         drafts = [self.draft(view), self.draft(view)]
@@ -361,10 +367,10 @@ class Equivocator(Puppet):
             self.world.net.multicast(self.index, self.some_peers(0.6), nullify)
         self.world.count("vote for everything")
         if self.random.random() < 0.3:
-            self._reveal()
+            self._reveal_certificate()
 
-    def _reveal(self) -> None:
-        """Show one certificate to one node only."""
+    def _reveal_certificate(self) -> None:
+        """Send one recent certificate to a single node."""
         recent = sorted(self.conspiracy.certificates)[-6:]
         if recent:
             certificate = self.conspiracy.certificates[self.random.choice(recent)]
@@ -376,12 +382,12 @@ class Forger(Puppet):
 
     def lead(self, view: View) -> None:
         if self.random.random() < 0.5:
-            self._offer(view, self.peers)
+            self._propose_to(view, self.peers)
             return
         for peer in self.peers:
-            self._offer(view, (peer,))
+            self._propose_to(view, (peer,))
 
-    def _offer(self, view: View, targets: tuple[int, ...]) -> None:
+    def _propose_to(self, view: View, targets: tuple[int, ...]) -> None:
         skipping = self.draft(view, forbidden=True) if self.random.random() < 0.3 else None
         draft = skipping or self.draft(view)
         if draft is None:
@@ -400,7 +406,7 @@ class Forger(Puppet):
 
 
 class Flooder(Puppet):
-    """Signs hundreds of votes for far views and many values."""
+    """Sends one node hundreds of votes for distant views and random values."""
 
     def start(self) -> None:
         self._victim = self.random.choice(self.peers)
@@ -415,8 +421,8 @@ class Flooder(Puppet):
     def _flood(self) -> None:
         base = self.conspiracy.view
         for _ in range(FLOOD_VOTES):
-            far = self.random.choice((1, 30, 10_000, 10**6, 2**40))
-            view = View(max(1, base + self.random.randint(-3, far)))
+            distance_max = self.random.choice((1, 30, 10_000, 10**6, 2**40))
+            view = View(max(1, base + self.random.randint(-3, distance_max)))
             value = Value(View(view - 1), Digest(self.random.randbytes(32)))
             kind = self.random.choice((VoteKind.NOTARIZE, VoteKind.FINALIZE))
             self.send(self._victim, self.vote(kind, view, value))

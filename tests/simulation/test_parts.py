@@ -1,4 +1,4 @@
-"""The simulator's own parts: a wrong checker, disk or network would hide every bug behind it."""
+"""Tests of the simulator's own components, since a bug in them could mask bugs in the node."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from p2p.messages import TransactionBatch
 from storage.errors import StoreCorrupt
 from storage.kv import Batch
 from tests.simulation.hardware import Disk, Link, Network, Timeline
-from tests.simulation.options import Options, expand, rest_is_quorum, validator_names
-from tests.simulation.test_scenarios import Story
+from tests.simulation.options import Options, expand, has_quorum_without, validator_names
+from tests.simulation.test_scenarios import Scenario
 from tests.simulation.workload import Governance
 
 
@@ -30,7 +30,6 @@ def batch_of(disk: Disk, key: bytes, value: bytes = b"1") -> Batch:
 
 
 def test_disk_keeps_a_prefix_of_unsynced_writes_and_everything_synced() -> None:
-    """Whole batches, in order; nothing that was synced is lost."""
     kept = set()
     for seed in range(80):
         disk = Disk(Timeline(), Random(seed), Counter())
@@ -48,7 +47,7 @@ def test_disk_keeps_a_prefix_of_unsynced_writes_and_everything_synced() -> None:
 
 
 def test_disk_never_returns_a_damaged_record() -> None:
-    """Reading it raises, alone and in a range, until it is written again."""
+    """Both ``get`` and ``iterate`` raise an error until the record is overwritten."""
     disk = Disk(Timeline(), Random(1), Counter())
     disk.write(batch_of(disk, b"a"))
     disk.damage()
@@ -60,57 +59,59 @@ def test_disk_never_returns_a_damaged_record() -> None:
     assert disk.get(b"a") == b"2"
 
 
-def test_network_cut_is_one_way_and_clog_delays_only() -> None:
+def test_a_cut_loses_messages_in_one_direction_and_a_clog_only_delays_them() -> None:
     timeline = Timeline()
     net = Network(timeline, Random(1))
-    got: list[tuple[int, int]] = []
-    net.attach(0, lambda source, _: got.append((source, 0)), Link())
-    net.attach(1, lambda source, _: got.append((source, 1)), Link())
+    deliveries: list[tuple[int, int]] = []
+    net.attach(0, lambda source, _: deliveries.append((source, 0)), Link())
+    net.attach(1, lambda source, _: deliveries.append((source, 1)), Link())
     message = TransactionBatch((b"\x01",))
     net.cut([(0, 1)])
     net.clog((1, 0))
     net.send(0, 1, message)
     net.send(1, 0, message)
     timeline.wait(1_000)
-    assert got == []
+    assert deliveries == []
     net.heal([0, 1], 20)
     timeline.wait(1_000)
-    assert got == [(1, 0)]
+    assert deliveries == [(1, 0)]
 
 
 def test_options_leave_an_honest_quorum_unless_a_whole_chamber_is_byzantine() -> None:
-    """H: otherwise nobody could ask for progress."""
+    """Without an honest quorum (condition H), a run could not require liveness."""
     for seed in range(500):
         options = expand(seed)
         failed = [name for name, _ in options.byzantine]
         failed += [options.disk_loss] if options.disk_loss else []
         names = validator_names(options.government, options.commercial)
-        assert options.whole_chamber or rest_is_quorum(names, failed)
+        assert options.whole_chamber or has_quorum_without(names, failed)
 
 
-def test_closed_set_counts_until_its_honest_members_have_left_it(
+def test_the_previous_set_counts_until_its_honest_members_have_left_its_epoch(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Seed 54243: only a node that was cut off for good knew that the set had closed."""
-    story = Story(Options(government=3, commercial=1, joiners=("c0b",)))
-    governance = Governance(story.world, story.clients)
-    first, rotated = frozenset({"g0", "g1", "g2", "c0"}), frozenset({"g0", "g1", "g2", "c0b"})
+    """In seed 54243, only a permanently isolated node knew that the epoch had ended."""
+    scenario = Scenario(Options(government=3, commercial=1, joiners=("c0b",)))
+    governance = Governance(scenario.world, scenario.clients)
+    first = frozenset({"g0", "g1", "g2", "c0"})
+    rotated = frozenset({"g0", "g1", "g2", "c0b"})
     assert set(governance.possible_sets()) == {first}
-    everybody = story.world.universe.everybody
-    members = ValidatorSet(everybody[name] for name in sorted(rotated))
-    story.world.checker.sets[Epoch(1)] = members
+    all_validators = scenario.world.universe.all_validators
+    members = ValidatorSet(all_validators[name] for name in sorted(rotated))
+    scenario.world.checker.sets[Epoch(1)] = members
     assert governance.possible_sets() == [rotated, first, first]
     monkeypatch.setattr(Replica, "epoch", 1)
-    assert governance.possible_sets() == [rotated, first]  # this one is scheduled
+    # The first set remains in the list because it is still the scheduled set.
+    assert governance.possible_sets() == [rotated, first]
 
 
-def test_conspirators_do_not_take_a_distorted_header_for_the_block_it_names() -> None:
-    """Seed 40132: one built on a valid block and blamed all who voted for the child."""
-    story = Story(Options(byzantine=(("g0", "forger"),)))
-    conspiracy = story.world.conspiracy
-    true = story.world.universe.header
-    header = replace(true, height=true.height + 1)
-    value = Value(View(0), block_hash(story.world.universe.chain_id, header))
+def test_the_conspiracy_ignores_a_header_that_does_not_match_the_proposed_hash() -> None:
+    """In seed 40132, an actor built on such a header and wrongly marked a valid child invalid."""
+    scenario = Scenario(Options(byzantine=(("g0", "forger"),)))
+    conspiracy = scenario.world.conspiracy
+    genesis_header = scenario.world.universe.header
+    header = replace(genesis_header, height=genesis_header.height + 1)
+    value = Value(View(0), block_hash(scenario.world.universe.chain_id, header))
     vote = Vote(VoteKind.NOTARIZE, Epoch(0), View(1), value, 0, Signature(bytes(64)))
     offered = Proposal(Epoch(0), View(1), value, header, b"", None, (), None, vote)
     distorted = replace(header, next_validator_set_hash=Digest(b"\x7f" * 32))

@@ -1,4 +1,4 @@
-"""The engine against networks, disks, clocks and validators at their worst, over many seeds."""
+"""Runs the simulator over many seeds, and tests its determinism, mutants and command line."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.simulation.options import Options, expand
 from tests.simulation.simulation import Result, run
 
 SEEDS = 200
-"""Seeds of every test run; `make simulate SEEDS=0..2000` runs more."""
+"""Number of seeds in the test suite. ``make simulate SEEDS=0..2000`` runs more."""
 
 CHUNKS = 8
 
@@ -28,19 +28,18 @@ DETERMINISM_SEEDS = (1, 2, 3, 4, 5)
 
 
 @cache
-def result(seed: int) -> Result:
-    """Run a seed, unless another test of this run has."""
+def run_cached(seed: int) -> Result:
+    """Run a seed, or return its result from an earlier test."""
     return run(expand(seed))
 
 
 @pytest.mark.simulation
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("chunk", range(CHUNKS))
-def test_safe_under_every_fault_and_live_after_healing(chunk: int) -> None:
-    """All invariants hold, every core goes on."""
+def test_runs_are_safe_under_faults_and_live_after_healing(chunk: int) -> None:
     failures = [
         explain(each)
-        for each in map(result, range(chunk, SEEDS, CHUNKS))
+        for each in map(run_cached, range(chunk, SEEDS, CHUNKS))
         if each.invariant is not None
     ]
     assert not failures, "\n" + "\n".join(failures)
@@ -57,7 +56,7 @@ def test_two_runs_of_a_seed_have_the_same_trace_hash(seed: int) -> None:
 @pytest.mark.simulation
 @pytest.mark.timeout(1800)
 def test_trace_hash_does_not_depend_on_the_hash_seed() -> None:
-    """No set or dict order of bytes and strings reaches a decision."""
+    """The iteration order of sets of bytes or strings must not influence any decision."""
     program = (
         "from tests.simulation.options import expand\n"
         "from tests.simulation.simulation import run\n"
@@ -77,48 +76,47 @@ def test_trace_hash_does_not_depend_on_the_hash_seed() -> None:
 
 
 @pytest.mark.simulation
-def test_printing_the_trace_changes_nothing() -> None:
-    """A replay shows the run that failed, not another one."""
+def test_printing_the_trace_does_not_change_the_run() -> None:
     lines: list[str] = []
-    shown = run(expand(7), lines.append)
-    assert shown == run(expand(7), traced=True)
-    assert replace(shown, digest="") == result(7)
+    printed_run = run(expand(7), lines.append)
+    assert printed_run == run(expand(7), traced=True)
+    assert replace(printed_run, digest="") == run_cached(7)
     assert len(lines) > 100
 
 
 @pytest.mark.simulation
 @pytest.mark.timeout(1800)
-def test_random_runs_change_sets_and_accuse_traitors() -> None:
-    """A workload in which nothing of this happens would check nothing of it."""
+def test_random_runs_include_set_changes_and_equivocation_evidence() -> None:
+    """Otherwise the invariants about them would hold vacuously."""
     changing = (each for each in map(expand, count()) if each.change_every_ms)
-    results = [result(options.seed) for options in islice(changing, 30)]
+    results = [run_cached(options.seed) for options in islice(changing, 30)]
     assert sum(each.epochs for each in results) >= 5
     assert sum(each.coverage["set changed as planned"] for each in results) >= 2
-    lying = (each for each in map(expand, count()) if "equivocator" in str(each))
-    assert any(result(options.seed).evidence for options in islice(lying, 12))
+    equivocating = (each for each in map(expand, count()) if "equivocator" in str(each))
+    assert any(run_cached(options.seed).evidence for options in islice(equivocating, 12))
 
 
-def test_an_answer_from_before_a_restart_is_held_against_nobody() -> None:
+def test_a_response_to_a_request_from_before_a_restart_is_not_penalized() -> None:
     assert run(expand(2606)).invariant is None
 
 
-# --- mutants --------------------------------------------------------------------------------------
+# --- Mutants --------------------------------------------------------------------------------------
 
 
 @pytest.mark.simulation
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
-def test_mutant_is_noticed(mutant: Mutant) -> None:
-    """A seeded bug is found, by an invariant that it breaks or by a story."""
+def test_mutant_is_detected(mutant: Mutant) -> None:
+    """Each injected bug violates an invariant in a random run or fails a scenario."""
     finding = find(mutant)
-    assert finding.by, f"{finding.seeds} seeds: {finding.detail}"
+    assert finding.detected_by, f"{finding.seeds} seeds: {finding.detail}"
 
 
-def test_there_are_enough_mutants_and_none_twice() -> None:
+def test_there_are_at_least_twenty_mutants_with_unique_names() -> None:
     assert len({mutant.name for mutant in MUTANTS}) == len(MUTANTS) >= 20
 
 
-# --- the command line -----------------------------------------------------------------------------
+# --- The command line -----------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("seeds", "failed"), [("10..13", [11]), ("0..5", [])])
@@ -142,14 +140,14 @@ def test_command_names_failed_seeds_and_how_to_replay_them(
     assert summary == json.loads(out.read_text())
     assert summary["failed"] == failed
     assert summary["healing_ms"]["worst_seed"] == int(seeds.partition("..")[2]) - 1
-    for said in (
+    for expected in (
         "seed 11 violates I1 at 1234 ms: two final blocks at height 3",
         "loss_percent=",
         "python -m tests.simulation --seed 11 --trace",
     ):
-        assert (said in printed.err) == bool(failed)
+        assert (expected in printed.err) == bool(failed)
 
 
 @pytest.mark.simulation
-def test_a_run_ends_in_which_a_traitor_leads_a_view_beyond_all_counting() -> None:
-    assert result(58703).invariant is None
+def test_a_run_terminates_when_a_byzantine_leader_reaches_a_huge_view() -> None:
+    assert run_cached(58703).invariant is None

@@ -2,7 +2,7 @@
 
 Storage, execution and block handling are production code, built as ``node.node`` builds them but
 without threads and sockets. Only the disk is simulated. When the validation of a block needs
-transactions from peers, its coroutine is suspended (:class:`Missing`) until the fetcher has them.
+transactions from peers, it is suspended on :class:`MissingTransactions` until they are fetched.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ NONCE_BYTES = 16
 
 _NO_MEASUREMENT = nullcontext()
 
-Found = dict[Digest, DecodedTransaction]
+FoundTransactions = dict[Digest, DecodedTransaction]
 """Transactions by wire hash."""
 
 
@@ -53,29 +53,30 @@ class DisabledCpuTimers(CpuTimers):
         return _NO_MEASUREMENT
 
 
-class Missing:
-    """Parks a coroutine until transactions of a proposal are here, or given up."""
+class MissingTransactions:
+    """An awaitable that suspends a validation until its missing transactions are fetched."""
 
     def __init__(self, request: RequestVerification, missing: Mapping[int, Digest]) -> None:
         self.request = request
         self.missing = missing
-        """Position in the block to wire hash."""
+        """Wire hash of each missing transaction, by its index in the block."""
 
-    def __await__(self) -> Generator[Missing, Found, Found]:
+    def __await__(self) -> Generator[MissingTransactions, FoundTransactions, FoundTransactions]:
         return (yield self)
 
 
 class Home(Database):
-    """What a node reads from its disk."""
+    """The database of a simulated node."""
 
     def __init__(self, process: Process) -> None:
-        """Open the database; on an empty disk create it.
+        """Open the database, or create it if the disk is empty.
 
         Raises:
-            StoreCorrupt: a record that is needed at the start is damaged.
+            StoreCorrupt: A record that is needed at startup is corrupt.
         """
         self._process = process
-        universe, disk = process.world.universe, process.node.disk
+        universe = process.world.universe
+        disk = process.node.disk
         if disk.get(HEAD_KEY) is None:
             batch = disk.batch()
             chain = ChainStore(disk, universe.chain_id)
@@ -88,22 +89,22 @@ class Home(Database):
         return [self._process.world.universe.decode(wire) for wire in block.transactions]
 
     def seat_in(self, validators: ValidatorSet) -> Seat | None:
-        """Return the place of this node in a set."""
+        """Return this node's seat in a validator set, or None if it is not a member."""
         node = self._process.node
-        place = None if node.key is None else validators.index_of_key(node.key.public_key)
-        if place is None:
+        member_index = None if node.key is None else validators.index_of_key(node.key.public_key)
+        if member_index is None:
             return None
-        return Seat(member_index=place, sign=self._process.world.signer(node.index))
+        return Seat(member_index=member_index, sign=self._process.world.signer(node.index))
 
     def count_signing_write(self, batch: Batch) -> None:
         """Do nothing, because a simulated node has no signer marker file."""
 
 
-class Ledger:
+class NodeComponents:
     """The components of a node for one boot."""
 
     def __init__(self, process: Process) -> None:
-        """Read the disk; raises StoreCorrupt if a record that is needed now is damaged."""
+        """Build the components. Raises StoreCorrupt if a record that they load is corrupt."""
         world = process.world
         self.universe = world.universe
         home = Home(process)
@@ -116,14 +117,16 @@ class Ledger:
         self.progress = core.progress
         self.pool = BlockPool(lambda digest, height: self.driver.engine.must_retain(digest, height))
         self.fetch_context = FetchContext(core=core, pool=self.pool, peers=process.fetcher)
-        self.block_validator = BlockValidator(core, self.pool, fetch_transactions=Missing)
+        self.block_validator = BlockValidator(
+            core, self.pool, fetch_transactions=MissingTransactions
+        )
         self.sync_server = SyncServer(
             core,
             self.pool,
             send=lambda peer, response: process.send((world.peer_indexes[peer],), response),
         )
         self.final_blocks: deque[tuple[PoolBlock, Certificate | None]] = deque()
-        """The final blocks that wait for execution, with their certificates."""
+        """Finalized blocks that are queued for execution, with their certificates."""
         self.driver: Driver = Driver(
             core,
             self.pool,
@@ -135,18 +138,17 @@ class Ledger:
         )
 
     def admit(self, wires: Sequence[bytes]) -> list[bytes]:
-        """Put sound, new transactions into the mempool and return them."""
+        """Add the valid, new transactions to the mempool, and return them."""
         added = []
-        now_ms, final_ms = self.core.now_ms(), self.chain.head().header.time_ms
+        now_ms = self.core.now_ms()
+        head_time_ms = self.chain.head().header.time_ms
         for wire in wires:
             try:
                 decoded = self.universe.decode(wire)
-                if (
-                    self.mempool.get_by_nonce_key(decoded.nonce_key) is not None
-                    or decoded.nonce_key in self.core.used_nonces
-                ):
+                is_pending = self.mempool.get_by_nonce_key(decoded.nonce_key) is not None
+                if is_pending or decoded.nonce_key in self.core.used_nonces:
                     continue
-                AdmissionRules(self.state, now_ms, final_ms).validate(decoded)
+                AdmissionRules(self.state, now_ms, head_time_ms).validate(decoded)
             except LedgerError:
                 continue
             self.mempool.add(decoded, "", now_ms)
@@ -154,11 +156,11 @@ class Ledger:
         return added
 
     def has_executed(self, transaction_id: Digest) -> bool:
-        """Say whether a transaction is in the executed chain."""
+        """Return whether a transaction is in an executed block."""
         return self.chain.locate_transaction(transaction_id) is not None
 
     def execute(self, block: PoolBlock) -> BlockOutcome:
-        """Execute the next final block."""
+        """Execute the next finalized block."""
         execution = BlockExecution(
             self.state, block.header, block.wire_block.next_validators or None
         )
