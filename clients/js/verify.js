@@ -1,165 +1,405 @@
-// Checks of what a node says: that a block is final, and what a proof file proves. Rules LC1 to LC4, and the names of the
-// steps that errors carry as `code`, are those of docs/protocol.md, section 10.
+/**
+ * @file A light client: it verifies that a block is final, and it verifies proof files.
+ *
+ * The rules LC1 to LC4 are defined in docs/protocol.md, section 10. When a check fails, the thrown
+ * Error has a `code` property that names the failed step, as listed in section 10.4.
+ */
 import { verifyAsync } from "./vendor/noble-ed25519.js";
 import { hex, pack, tagged, taggedHash, unhex, unpack } from "./mbi.js";
 
-const HEADER = [
-  "version", "epoch", "height", "view", "parent_hash", "proposer", "time_ms", "transactions_root", "transaction_count",
-  "body_bytes", "parent_certificate_hash", "validator_set_hash", "executed_height", "state_root", "history_root",
-  "next_validator_set_hash", "previous_boundary_hash",
+/** The fields of a block header, in the order of their encoding. */
+const HEADER_FIELDS = [
+  "version",
+  "epoch",
+  "height",
+  "view",
+  "parent_hash",
+  "proposer",
+  "time_ms",
+  "transactions_root",
+  "transaction_count",
+  "body_bytes",
+  "parent_certificate_hash",
+  "validator_set_hash",
+  "executed_height",
+  "state_root",
+  "history_root",
+  "next_validator_set_hash",
+  "previous_boundary_hash",
 ];
-const CHAMBERS = { government: 1, commercial: 2 };
-const [CHAMBER, KEY] = [2, 3]; // places in a member
-const [CERTIFICATE, FINALIZE] = [2, 3];
-const [TRANSACTION_CLAIM, STATE_CLAIM] = [1, 2];
-const NO_HASH = "0".repeat(64);
+const CHAMBER_CODES = { government: 1, commercial: 2 };
 
-function demand(holds, code, why) {
-  if (!holds) throw Object.assign(new Error(why), { code });
+// An encoded validator is [name, organisation, chamber, consensus key, node key].
+const NAME_INDEX = 0;
+const CHAMBER_INDEX = 2;
+const CONSENSUS_KEY_INDEX = 3;
+
+const HEADER_VERSION = 1;
+const PROOF_VERSION = 1;
+const CERTIFICATE_TAG = 2;
+const FINALIZE_VOTE = 3;
+const TRANSACTION_CLAIM = 1;
+const STATE_CLAIM = 2;
+
+const HASH_BYTES = 32;
+const SIGNATURE_BYTES = 64;
+/** A proof file ends with a checksum: a hash, preceded by two bytes of MessagePack framing. */
+const CHECKSUM_FIELD_BYTES = HASH_BYTES + 2;
+/** The number of children of a Merkle tree node. */
+const MERKLE_ARITY = 16;
+const ZERO_HASH = "00".repeat(HASH_BYTES);
+
+function check(condition, code, message) {
+  if (!condition) throw Object.assign(new Error(message), { code });
 }
 
-const u64 = (value) => unhex(value.toString(16).padStart(16, "0"));
-const setHash = async (members) => hex(await taggedHash("MBI-VSET-v1", pack(members)));
-
-/** Validators of the JSON form as the wire has them. */
-const membersOf = (validators) => validators.map((one) =>
-  [one.name, one.organisation, CHAMBERS[one.chamber], unhex(one.consensus_key), unhex(one.node_key)]);
-
-/** A header of the wire in its JSON form, with its `hash`. */
-async function headerOf(chain, values) {
-  const named = values.map((value, at) => [HEADER[at], value instanceof Uint8Array ? hex(value) : value]);
-  return { ...Object.fromEntries(named), hash: hex(await taggedHash("MBI-HEAD-v1", chain, pack(values))) };
+/** Encode an integer as 8 big-endian bytes. */
+function uint64(value) {
+  return unhex(value.toString(16).padStart(16, "0"));
 }
 
-/** LC2, with a signature or null for each member. Returns how many of each chamber have signed. */
-async function verifyFinal(chain, header, members, { view, parentView, signatures }) {
-  const step = "light_not_finalized";
-  demand(await setHash(members) === header.validator_set_hash, "light_foreign_header", "The header names other validators.");
-  const isRepeated = header.next_validator_set_hash !== NO_HASH && header.view <= parentView && parentView < view;
-  demand(view === header.view || isRepeated, step, "The certificate is of another view.");
-  const vote = tagged("MBI-VOTE-v1", chain, u64(header.epoch), u64(view), [FINALIZE], u64(parentView), unhex(header.hash));
-  for (const [at, member] of members.entries()) {
-    const isGenuine = !signatures[at] || await verifyAsync(signatures[at], vote, member[KEY]);
-    demand(isGenuine, step, `The signature of ${member[0]} is not genuine.`);
+/** Convert a validator from its JSON form to the array that the protocol encodes. */
+function validatorToWire(validator) {
+  return [
+    validator.name,
+    validator.organisation,
+    CHAMBER_CODES[validator.chamber],
+    unhex(validator.consensus_key),
+    unhex(validator.node_key),
+  ];
+}
+
+/** Convert a decoded header array to its JSON form, and add the block's `hash`. */
+async function readHeader(chain, values) {
+  const header = {};
+  for (const [index, value] of values.entries()) {
+    header[HEADER_FIELDS[index]] = value instanceof Uint8Array ? hex(value) : value;
   }
-  const signers = members.filter((_, at) => signatures[at]);
-  demand(3 * signers.length > 2 * members.length, step, "No quorum: not more than two thirds have signed.");
-  const signed = {};
-  for (const [name, chamber] of Object.entries(CHAMBERS)) {
-    const seats = (group) => group.filter((member) => member[CHAMBER] === chamber).length;
-    signed[name] = seats(signers);
-    demand(2 * signed[name] >= seats(members), step, `No quorum: less than half of the ${name} chamber has signed.`);
-  }
-  return signed;
+  header.hash = hex(await taggedHash("MBI-HEAD-v1", chain, pack(values)));
+  return header;
 }
 
 /**
- * Check that the validators whom an answer of /v1/blocks/N names have made it final; that they are the network's takes a
- * proof. `blockAt(height)` gets later blocks, if the certificate is theirs. Returns { government, commercial }, or throws.
+ * Verify that a quorum of validators voted to finalize a header (LC2).
+ * @param {Uint8Array} chain The chain id.
+ * @param {object} header The result of {@link readHeader}.
+ * @param {Array[]} members The validator set, in its encoded form.
+ * @param {object} votes The certificate's `view`, its `parentView`, and `signatures`, which has a
+ *   signature or null for each member.
+ * @returns {Promise<{government: number, commercial: number}>} The number of signers per chamber.
  */
-export async function verifyBlock(block, chainId, blockAt) {
-  const header = await headerOf(unhex(chainId), unpack(unhex(block.header_bytes)));
-  const isSame = ["hash", "height", "time_ms", "transaction_count"].every((name) => header[name] === block[name])
-    && header.parent_hash === block.header.parent_hash;
-  demand(isSame, "light_foreign_header", "The header is not the one of this block.");
-  demand(block.certificate, "light_not_finalized", "No certificate is stored yet: ask again after the next block.");
-  const { height, view, parent_view: parentView, validators } = block.certificate;
-  if (height > block.height) {
-    const child = await blockAt(block.height + 1);
-    demand(child.header.parent_hash === header.hash, "light_not_finalized", "The next block does not build on this one.");
-    return verifyBlock({ ...child, certificate: block.certificate }, chainId, blockAt);
+async function verifyFinality(chain, header, members, { view, parentView, signatures }) {
+  const setHash = hex(await taggedHash("MBI-VSET-v1", pack(members)));
+  check(
+    setHash === header.validator_set_hash,
+    "light_foreign_header",
+    "The header names a different validator set.",
+  );
+
+  // Only the last block of an epoch (a boundary block) can be finalized in a later view.
+  const code = "light_not_finalized";
+  const isBoundary = header.next_validator_set_hash !== ZERO_HASH;
+  const isLaterView = header.view <= parentView && parentView < view;
+  check(
+    view === header.view || (isBoundary && isLaterView),
+    code,
+    "The certificate belongs to a different view.",
+  );
+
+  const vote = tagged(
+    "MBI-VOTE-v1",
+    chain,
+    uint64(header.epoch),
+    uint64(view),
+    [FINALIZE_VOTE],
+    uint64(parentView),
+    unhex(header.hash),
+  );
+  const signers = [];
+  for (const [index, member] of members.entries()) {
+    if (!signatures[index]) continue;
+    const isValid = await verifyAsync(signatures[index], vote, member[CONSENSUS_KEY_INDEX]);
+    check(isValid, code, `The signature of ${member[NAME_INDEX]} is invalid.`);
+    signers.push(member);
   }
-  const signatures = validators.map((one) => one.signature && unhex(one.signature));
-  return verifyFinal(unhex(chainId), header, membersOf(validators), { view, parentView, signatures });
+
+  check(
+    3 * signers.length > 2 * members.length,
+    code,
+    "No quorum: more than two thirds of the validators must sign.",
+  );
+  const signerCounts = {};
+  for (const [name, chamber] of Object.entries(CHAMBER_CODES)) {
+    const isInChamber = (member) => member[CHAMBER_INDEX] === chamber;
+    signerCounts[name] = signers.filter(isInChamber).length;
+    check(
+      2 * signerCounts[name] >= members.filter(isInChamber).length,
+      code,
+      `No quorum: at least half of the ${name} chamber must sign.`,
+    );
+  }
+  return signerCounts;
 }
 
 /**
- * Return what the bytes of a proof file prove, or throw. Take `chainId`, the `validators` of the genesis and `checkpoints`
- * ({ epoch: hash }) from your network, not from whoever hands you the proof.
+ * Verify that a block was finalized by the validators that its certificate lists.
+ *
+ * This does not show that those validators are the real validators of the network, because the
+ * list comes from the node. Use {@link verifyProof} to trace them back to the genesis.
+ * @param {object} block The response of `GET /v1/blocks/{block}`.
+ * @param {string} chainId The network's chain id, in hex.
+ * @param {(height: number) => Promise<object>} fetchBlock Fetches a later block. It is called when
+ *   the block has no certificate of its own and is final through a descendant.
+ * @returns {Promise<{government: number, commercial: number}>} The number of signers per chamber.
+ * @throws {Error} If a check fails.
+ */
+export async function verifyBlock(block, chainId, fetchBlock) {
+  const chain = unhex(chainId);
+  const header = await readHeader(chain, unpack(unhex(block.header_bytes)));
+  const comparedFields = ["hash", "height", "time_ms", "transaction_count"];
+  const matchesBlock =
+    comparedFields.every((name) => header[name] === block[name]) &&
+    header.parent_hash === block.header.parent_hash;
+  check(matchesBlock, "light_foreign_header", "The header does not match this block.");
+
+  const { certificate } = block;
+  check(
+    certificate,
+    "light_not_finalized",
+    "The node has no certificate for this block yet. Try again after the next block.",
+  );
+  if (certificate.height > block.height) {
+    const child = await fetchBlock(block.height + 1);
+    check(
+      child.header.parent_hash === header.hash,
+      "light_not_finalized",
+      "The next block does not build on this block.",
+    );
+    return verifyBlock({ ...child, certificate }, chainId, fetchBlock);
+  }
+  return verifyFinality(chain, header, certificate.validators.map(validatorToWire), {
+    view: certificate.view,
+    parentView: certificate.parent_view,
+    signatures: certificate.validators.map(({ signature }) => signature && unhex(signature)),
+  });
+}
+
+/**
+ * Verify a proof file and return the facts that it proves (protocol section 10.4).
+ * @param {Uint8Array} bytes The contents of the file.
+ * @param {object} trusted Values that you must obtain independently of the proof's sender.
+ * @param {string} trusted.chainId The network's chain id, in hex.
+ * @param {object[]} trusted.validators The `validators` of the genesis file.
+ * @param {Object<number, string>} [trusted.checkpoints] Maps an epoch to the hash of the block that
+ *   opened it. Checkpoints protect against forgeries by retired validators (section 10.5).
+ * @returns {Promise<object>} The `height` and `time_ms` of the block. For a transaction proof, also
+ *   its `id`, its receipt's `code` and its bytes as `tx`. For a state proof, also the `key` and its
+ *   `value`, which is null if the key is absent. Bytes are in hex.
+ * @throws {Error} If the file is malformed or a check fails.
  */
 export async function verifyProof(bytes, { chainId, validators, checkpoints = {} }) {
-  const isWhole = hex(await taggedHash("MBI-PROOF-v1", bytes.subarray(0, -34))) === hex(bytes.subarray(-32));
-  demand(isWhole, "light_damaged_proof", "The file has changed since it was made.");
-  const [version, chain, changes, last, certificate, path, claimed, claim] = unpack(bytes);
-  demand(version === 1 && hex(chain) === chainId, "light_damaged_proof", `Expected a proof for network ${chainId}.`);
-  const members = membersOf([...validators].sort((a, b) => (a.consensus_key < b.consensus_key ? -1 : 1)));
-  const certified = await verifyEpochs(chain, [...changes, [last, certificate]], members, checkpoints);
-  const header = await headerOf(chain, claimed);
-  const { roots, ...facts } = await (claim[0] === TRANSACTION_CLAIM ? transactionOf(chain, header, claim) : stateOf(claim));
-  const leaf = await taggedHash("MBI-HIST-v1", unhex(header.hash), ...roots);
-  const root = await rootOf(leaf, header.height, certified.executed_height + 1, path); // LC4
-  demand(hex(root) === certified.history_root, "light_not_executed", "The certified history has another result.");
+  const checksum = await taggedHash("MBI-PROOF-v1", bytes.subarray(0, -CHECKSUM_FIELD_BYTES));
+  check(
+    hex(checksum) === hex(bytes.subarray(-HASH_BYTES)),
+    "light_damaged_proof",
+    "The proof file is damaged: its checksum does not match.",
+  );
+  const [version, chain, setChanges, lastHeader, certificate, historyPath, claimHeader, claim] =
+    unpack(bytes);
+  check(
+    version === PROOF_VERSION && hex(chain) === chainId,
+    "light_damaged_proof",
+    `Expected a version ${PROOF_VERSION} proof for the network ${chainId}.`,
+  );
+
+  const genesisMembers = [...validators]
+    .sort((a, b) => (a.consensus_key < b.consensus_key ? -1 : 1))
+    .map(validatorToWire);
+  const epochs = [...setChanges, [lastHeader, certificate]];
+  const certified = await verifyEpochs(chain, epochs, genesisMembers, checkpoints);
+
+  const header = await readHeader(chain, claimHeader);
+  const { facts, stateRoot, receiptsRoot } =
+    claim[0] === TRANSACTION_CLAIM
+      ? await verifyTransactionClaim(chain, header, claim)
+      : await verifyStateClaim(claim);
+
+  // LC4: the certified header's history must contain this result for the block.
+  const leaf = await taggedHash("MBI-HIST-v1", unhex(header.hash), stateRoot, receiptsRoot);
+  const root = await merkleRoot(leaf, header.height, certified.executed_height + 1, historyPath);
+  check(
+    hex(root) === certified.history_root,
+    "light_not_executed",
+    "The certified history contains a different result for this block.",
+  );
   return { height: header.height, time_ms: header.time_ms, ...facts };
 }
 
-/** LC1 and LC3: go from the genesis through one final header of each epoch, and return the last. */
-async function verifyEpochs(chain, epochs, first, checkpoints) {
-  const isLate = Object.keys(checkpoints).every((epoch) => epoch < epochs.length);
-  demand(isLate, "light_checkpoint_mismatch", "The proof ends before a checkpoint.");
-  let members = first;
-  let before = null;
-  for (const [epoch, [values, certificate, following]] of epochs.entries()) {
-    const header = await headerOf(chain, values);
-    const base = header.previous_boundary_hash;
-    const follows = !before || (before.hash === base && before.next_validator_set_hash === header.validator_set_hash);
-    demand(header.version === 1 && header.epoch === epoch && follows, "light_foreign_header", `No header of epoch ${epoch}.`);
-    demand((checkpoints[epoch] ?? base) === base, "light_checkpoint_mismatch", `${base} opened epoch ${epoch}.`);
-    await verifyFinal(chain, header, members, votesOf(certificate, header, members));
-    members = following;
-    before = header;
+/**
+ * Follow the validator sets from the genesis through one final header per epoch (LC1 and LC3).
+ * @returns {Promise<object>} The last header, which is then known to be final.
+ */
+async function verifyEpochs(chain, epochs, genesisMembers, checkpoints) {
+  const reachesCheckpoints = Object.keys(checkpoints).every(
+    (epoch) => Number(epoch) < epochs.length,
+  );
+  check(
+    reachesCheckpoints,
+    "light_checkpoint_mismatch",
+    "The proof ends before the epoch of a checkpoint.",
+  );
+
+  let members = genesisMembers;
+  let previous = null;
+  for (const [epoch, [headerValues, certificate, nextMembers]] of epochs.entries()) {
+    const header = await readHeader(chain, headerValues);
+    const openingHash = header.previous_boundary_hash;
+    const followsPrevious =
+      previous === null ||
+      (previous.hash === openingHash &&
+        previous.next_validator_set_hash === header.validator_set_hash);
+    check(
+      header.version === HEADER_VERSION && header.epoch === epoch && followsPrevious,
+      "light_foreign_header",
+      `The header for epoch ${epoch} does not belong to that epoch.`,
+    );
+    const checkpoint = checkpoints[epoch] ?? openingHash;
+    check(
+      checkpoint === openingHash,
+      "light_checkpoint_mismatch",
+      `The proof opens epoch ${epoch} with block ${openingHash}, but the checkpoint is ${checkpoint}.`,
+    );
+    await verifyFinality(chain, header, members, readVotes(certificate, header, members));
+    members = nextMembers;
+    previous = header;
   }
-  return before;
+  return previous;
 }
 
-function votesOf([tag, kind, epoch, view, [parentView, hash], bitmap, all], header, members) {
-  const isAbout = tag === CERTIFICATE && kind === FINALIZE && epoch === header.epoch && hex(hash) === header.hash;
-  demand(isAbout, "light_not_finalized", "The certificate says something else.");
-  let taken = 0;
-  const signatures = members.map((_, at) => ((bitmap[at >> 3] >> (at % 8)) & 1 ? all.subarray(taken, taken += 64) : null));
+/** Extract the votes from a decoded certificate, in the form that {@link verifyFinality} takes. */
+function readVotes(certificate, header, members) {
+  const [tag, kind, epoch, view, [parentView, blockHash], bitmap, signatureBytes] = certificate;
+  const isFinalization = tag === CERTIFICATE_TAG && kind === FINALIZE_VOTE;
+  const matchesHeader = epoch === header.epoch && hex(blockHash) === header.hash;
+  check(
+    isFinalization && matchesHeader,
+    "light_not_finalized",
+    "The certificate does not finalize this header.",
+  );
+
+  // The bitmap has one bit per member. The signatures of the set bits are concatenated in order.
+  let offset = 0;
+  const signatures = members.map((_, index) => {
+    const hasSigned = (bitmap[index >> 3] >> (index % 8)) & 1;
+    if (!hasSigned) return null;
+    offset += SIGNATURE_BYTES;
+    return signatureBytes.subarray(offset - SIGNATURE_BYTES, offset);
+  });
   return { view, parentView, signatures };
 }
 
-async function transactionOf(chain, header, [, wire, receipt, index, wirePath, receiptPath, stateRoot]) {
-  const root = await rootOf(await taggedHash("MBI-WIRE-v1", wire), index, header.transaction_count, wirePath);
-  demand(hex(root) === header.transactions_root, "invalid_proof", "The transaction is not in the block.");
+/** Verify that a transaction is in the block, and compute the receipts root from its receipt. */
+async function verifyTransactionClaim(chain, header, claim) {
+  const [, wire, receipt, index, transactionPath, receiptPath, stateRoot] = claim;
+  const count = header.transaction_count;
+  const transactionLeaf = await taggedHash("MBI-WIRE-v1", wire);
+  const transactionsRoot = await merkleRoot(transactionLeaf, index, count, transactionPath);
+  check(
+    hex(transactionsRoot) === header.transactions_root,
+    "invalid_proof",
+    "The transaction is not in the block.",
+  );
+
+  // A transaction ends with its public keys and then its signatures, which sign all that precedes them.
   const body = unpack(wire);
   const signatures = body.pop();
+  const publicKeys = body.at(-1);
   const message = tagged("MBI-TX-v1", chain, pack(body));
-  for (const [at, key] of body.at(-1).entries()) {
-    demand(await verifyAsync(signatures[at], message, key), "invalid_proof", `Key ${hex(key)} has not signed.`);
+  for (const [keyIndex, key] of publicKeys.entries()) {
+    const isValid = await verifyAsync(signatures[keyIndex], message, key);
+    check(isValid, "invalid_proof", `The signature of key ${hex(key)} is invalid.`);
   }
+
   const id = hex(await taggedHash("MBI-TX-v1", chain, pack(body)));
-  demand(hex(receipt[0]) === id, "invalid_proof", "The receipt is of another transaction.");
-  const leaf = await taggedHash("MBI-RECEIPT-v1", pack(receipt));
-  const receiptsRoot = await rootOf(leaf, index, header.transaction_count, receiptPath);
-  return { id, code: receipt[2], tx: hex(wire), roots: [stateRoot, receiptsRoot] };
+  const [receiptTransactionId, , code] = receipt;
+  check(
+    hex(receiptTransactionId) === id,
+    "invalid_proof",
+    "The receipt belongs to a different transaction.",
+  );
+  const receiptLeaf = await taggedHash("MBI-RECEIPT-v1", pack(receipt));
+  const receiptsRoot = await merkleRoot(receiptLeaf, index, count, receiptPath);
+  return { facts: { id, code, tx: hex(wire) }, stateRoot, receiptsRoot };
 }
 
-async function stateOf([tag, asked, [found, next, value, index, count, path], stateRoot, receiptsRoot]) {
-  const areKeys = [asked, found, next].every((key) => key instanceof Uint8Array && key.length < 256);
-  demand(tag === STATE_CLAIM && areKeys && value instanceof Uint8Array, "invalid_proof", "This is no claim.");
-  const leaf = await taggedHash("MBI-STATE-v1", [found.length], found, [next.length], next, value);
-  const root = await rootOf(leaf, index, count, path);
-  demand(hex(root) === hex(stateRoot), "invalid_proof", "The leaf is of another state.");
-  const key = hex(asked);
-  const isPresent = key !== "" && hex(found) === key;
-  const isAbsent = hex(found) < key && (key < hex(next) || !next.length);
-  demand(isPresent || isAbsent, "invalid_proof", "The leaf says nothing about the key.");
-  return { key, value: isPresent ? hex(value) : null, roots: [root, receiptsRoot] };
+/**
+ * Verify that a key has a value, or is absent, in the state (protocol section 6.3).
+ * Each leaf names the next larger key, so a leaf also proves that no key lies between the two.
+ */
+async function verifyStateClaim(claim) {
+  const [tag, claimedKey, stateProof, stateRoot, receiptsRoot] = claim;
+  const [leafKey, nextKey, value, index, count, path] = stateProof;
+  const isKey = (key) => key instanceof Uint8Array && key.length < 256;
+  const isWellFormed =
+    tag === STATE_CLAIM &&
+    [claimedKey, leafKey, nextKey].every(isKey) &&
+    value instanceof Uint8Array;
+  check(isWellFormed, "invalid_proof", "The claim is malformed.");
+
+  const leaf = await taggedHash(
+    "MBI-STATE-v1",
+    [leafKey.length],
+    leafKey,
+    [nextKey.length],
+    nextKey,
+    value,
+  );
+  const root = await merkleRoot(leaf, index, count, path);
+  check(hex(root) === hex(stateRoot), "invalid_proof", "The leaf is not part of this state.");
+
+  const key = hex(claimedKey);
+  const isLargestKey = nextKey.length === 0;
+  const isPresent = key !== "" && hex(leafKey) === key;
+  const isAbsent = hex(leafKey) < key && (isLargestKey || key < hex(nextKey));
+  check(
+    isPresent || isAbsent,
+    "invalid_proof",
+    "The leaf proves neither the presence nor the absence of the key.",
+  );
+  return { facts: { key, value: isPresent ? hex(value) : null }, stateRoot, receiptsRoot };
 }
 
-/** The root that a path leads to from a leaf (protocol 6.1). */
-async function rootOf(leaf, index, count, path) {
-  demand(Number.isInteger(index) && index >= 0 && index < count, "invalid_proof", "There is no such leaf.");
-  let [digest, at, nodes] = [leaf, index, count];
+/**
+ * Compute the root of a Merkle tree from one leaf and its path (protocol section 6.1).
+ * @param {Uint8Array} leaf The hash of the leaf.
+ * @param {number} index The position of the leaf, from 0.
+ * @param {number} count The number of leaves in the tree.
+ * @param {Uint8Array[]} path The concatenated hashes of the siblings on each level, lowest first.
+ * @returns {Promise<Uint8Array>}
+ */
+async function merkleRoot(leaf, index, count, path) {
+  check(
+    Number.isInteger(index) && index >= 0 && index < count,
+    "invalid_proof",
+    "The leaf index is outside the tree.",
+  );
+  let hash = leaf;
+  let position = index;
+  let levelSize = count;
   for (const siblings of path) {
-    const place = at % 16;
-    const size = Math.min(16, nodes - (at - place));
-    demand(nodes > 1 && siblings.length === 32 * (size - 1), "invalid_proof", "A path has another shape.");
-    digest = await taggedHash("MBI-NODE-v1", siblings.subarray(0, 32 * place), digest, siblings.subarray(32 * place));
-    at = Math.floor(at / 16);
-    nodes = Math.ceil(nodes / 16);
+    const slot = position % MERKLE_ARITY;
+    const groupSize = Math.min(MERKLE_ARITY, levelSize - (position - slot));
+    check(
+      levelSize > 1 && siblings.length === HASH_BYTES * (groupSize - 1),
+      "invalid_proof",
+      "The Merkle path does not match the shape of the tree.",
+    );
+    const left = siblings.subarray(0, HASH_BYTES * slot);
+    const right = siblings.subarray(HASH_BYTES * slot);
+    hash = await taggedHash("MBI-NODE-v1", left, hash, right);
+    position = Math.floor(position / MERKLE_ARITY);
+    levelSize = Math.ceil(levelSize / MERKLE_ARITY);
   }
-  demand(nodes === 1, "invalid_proof", "A path ends below the root.");
-  return taggedHash("MBI-ROOT-v1", u64(count), digest);
+  check(levelSize === 1, "invalid_proof", "The Merkle path ends below the root.");
+  return taggedHash("MBI-ROOT-v1", uint64(count), hash);
 }

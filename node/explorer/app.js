@@ -1,165 +1,221 @@
-// The shell around every page: where one is, how the network is, and the way to anything by its name.
-import { html, render, useRef, useState } from "./vendor/preact-htm.js";
-import { ask, follow, live, useLive } from "./live.js";
-import { Missing, asSentence, copyText, number, when } from "./components.js";
+// The entry point of the explorer: the header, the footer, routing and keyboard shortcuts.
+//
+// The explorer is a single-page application that reads the node's public HTTP API. It uses Preact
+// with htm templates, so it needs no build step. htm drops whitespace that contains a line break
+// next to a tag or a ${value}; write ${" "} where such a space is needed.
+import { html, render, useState } from "./vendor/preact-htm.js";
+import { LoadingOrError } from "./components.js";
+import { asSentence, formatNumber, formatTime } from "./format.js";
+import { followNode, live, useLive } from "./live.js";
+import { Search } from "./search.js";
 
-/** For the first part of a path, the module in pages/ that draws it; each is loaded when it is first shown. */
-const PAGES = {
-  "": "overview", tx: "transaction", account: "account", block: "block", asset: "asset", title: "asset",
-  settlement: "settlement", orders: "orders", organisations: "organisations", validators: "organisations",
-  developers: "developers", problems: "problem",
-};
-const MENU = [["/", "Overview"], ["/organisations", "Organisations"],
-  ["/orders", "Orders"], ["/developers", "Developers"]];
-const BUSY_MS = 5000;
-const STATES = {
-  finalising: ["good", "Finalising"], ready: ["good", "Ready"], catching_up: ["", "Catching up"],
-    halted: ["bad", "Halted"],
-  clock_wrong: ["bad", "Clock wrong"],
+/**
+ * Maps the first segment of a URL path to the module in pages/ that renders it. The server must
+ * know the same segments: see PAGE_NAMES in node/http/routes/explorer.py.
+ */
+const PAGE_MODULES = {
+  "": "overview",
+  tx: "transaction",
+  account: "account",
+  block: "block",
+  asset: "asset",
+  title: "asset",
+  settlement: "settlement",
+  orders: "orders",
+  organisations: "organisations",
+  validators: "organisations",
+  developers: "developers",
+  problems: "problem",
 };
 
-/** What the network is in one word, and why if it is not well. */
-function stateOf({ network, isStale, heard, blocks }) {
-  if (isStale && heard) return ["", "No news", `What you see is from ${when(heard)}. Trying again.`];
-  if (!network) return ["", "Loading", null];
-  // Between two blocks there is no work for a moment: the word does not change for that.
-  const isBusy = network.state === "ready" && Date.now() - (blocks[0]?.time_ms ?? 0) < BUSY_MS;
-  return [...STATES[isBusy ? "finalising" : network.state], network.reason && asSentence(network.reason)];
+// --- Header and footer ---------------------------------------------------------------------------
+
+const MENU = [
+  { href: "/", label: "Overview" },
+  { href: "/organisations", label: "Organisations" },
+  { href: "/orders", label: "Orders" },
+  { href: "/developers", label: "Developers" },
+];
+
+/** The label and the CSS class (`tone`) for each `state` of /v1/consensus. */
+const NETWORK_STATES = {
+  finalizing: { tone: "good", label: "Finalizing" },
+  ready: { tone: "good", label: "Ready" },
+  catching_up: { tone: "", label: "Catching up" },
+  halted: { tone: "bad", label: "Halted" },
+  clock_wrong: { tone: "bad", label: "Clock error" },
+};
+
+/** The label stays at "Finalizing" this long after a block, so it does not flicker between blocks. */
+const RECENT_BLOCK_MS = 5000;
+
+/** Return the `tone` and `label` of the status indicator, and a `reason` if something is wrong. */
+function describeNetwork({ network, blocks, isStale, lastEventMs }) {
+  if (isStale && lastEventMs) {
+    const reason = `This page was last updated at ${formatTime(lastEventMs)}. Reconnecting to the node.`;
+    return { tone: "", label: "Disconnected", reason };
+  }
+  if (!network) return { tone: "", label: "Loading" };
+  const hasRecentBlock = Date.now() - (blocks[0]?.time_ms ?? 0) < RECENT_BLOCK_MS;
+  const state = network.state === "ready" && hasRecentBlock ? "finalizing" : network.state;
+  return { ...NETWORK_STATES[state], reason: asSentence(network.reason) };
 }
 
-function Shell({ path }) {
-  const now = useLive();
-  const [kind, word, reason] = stateOf(now);
-  const height = now.blocks[0]?.height;
+function Header({ path }) {
+  const state = useLive();
+  const { tone, label, reason } = describeNetwork(state);
+  const [latestBlock] = state.blocks;
+  const renderMenuItem = (item) =>
+    html`<a href=${item.href} aria-current=${item.href === path ? "page" : null}>${item.label}</a>`;
   return html`
-    <a class="skip button" href="#content">Skip to content</a>
-    <header class="shell"><div>
-      <a class="brand" href="/" title=${now.status?.network}>
-        <svg viewBox="0 0 26 16" aria-hidden="true">
-          <rect class="government" x="1" y="1" width="14" height="14" rx="2"/>
-            <circle class="commercial" cx="18" cy="8" r="7"/></svg>
-        <span>${now.status?.network ?? "Explorer"}</span>
-        ${now.status?.dev && html`<span class="badge">dev<span class="wide">elopment</span></span>`}</a>
-      <nav class="menu" aria-label="Main">${MENU.map(([href, text]) =>
-        html`<a href=${href} aria-current=${href === path ? "page" : null}>${text}</a>`)}</nav>
-      <${Search}/>
-      <div role="status"><p class="state ${kind}">${word}</p></div>
-      ${height !== undefined && html`<a class="height" href="/block/${height}"
-        aria-label="Latest block, ${number(height)}">
-        ${number(height)}</a>`}
-    </div>${reason && html`<p class="reason ${kind}">${reason}</p>`}</header>`;
+    <a class="skip-link button" href="#content">Skip to content</a>
+    <header class="site-header">
+      <div>
+        <${Brand} status=${state.status} />
+        <nav class="menu" aria-label="Main">${MENU.map(renderMenuItem)}</nav>
+        <${Search} navigate=${navigate} />
+        <div role="status"><p class="state ${tone}">${label}</p></div>
+        ${latestBlock && html`<${LatestHeight} height=${latestBlock.height} />`}
+      </div>
+      ${reason && html`<p class="reason ${tone}">${reason}</p>`}
+    </header>`;
 }
 
-function Search() {
-  const [found, setFound] = useState(null);
-  const [chosen, setChosen] = useState(0);
-  const asked = useRef(0);
-  const input = useRef();
-  const find = async (text) => {
-    const turn = ++asked.current;
-    const none = { items: [] };
-    const answer = text && await ask(`/v1/search?q=${encodeURIComponent(text)}`).catch(() => none);
-    if (turn === asked.current) { setFound(answer ? answer.items : null); setChosen(0); }
-  };
-  const open = (item) => {
-    if (!item) return;
-    input.current.value = "";
-    input.current.blur();
-    setFound(null);
-    go(item.page);
-  };
-  const press = (event) => {
-    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-    if (step && found?.length) { event.preventDefault(); setChosen((chosen + step + found.length) % found.length); }
-    if (event.key === "Escape") { setFound(null); input.current.blur(); }
-  };
-  const submit = (event) => { event.preventDefault(); open(found?.[chosen]); };
-  return html`<form class="search" role="search" onSubmit=${submit}>
-    <input ref=${input} class="field" type="search" role="combobox" aria-expanded=${String(Boolean(found?.length))}
-      aria-controls="found" aria-autocomplete="list" aria-activedescendant=${found?.length ? `found-${chosen}` : null}
-      aria-label="Search names, titles, blocks and transactions" placeholder="Name, title, block or id"
-      autocomplete="off" spellcheck="false" onInput=${(event) => find(event.target.value.trim())} onKeyDown=${press}
-      onBlur=${() => setTimeout(() => setFound(null), 200)}/>
-    <kbd aria-hidden="true">/</kbd>
-    <ul class="found" id="found" role="listbox" aria-label="Results" hidden=${!found?.length}>
-      ${found?.map((item, at) => html`<li id="found-${at}" role="option" aria-selected=${String(at === chosen)}
-        data-href=${item.page}
-          onPointerDown=${() => open(item)}>${item.name}<span class="soft">${item.kind}</span></li>`)}</ul>
-    ${found?.length === 0 && html`<p class="found" role="status">Nothing begins like this</p>`}
-  </form>`;
+function Brand({ status }) {
+  return html`<a class="brand" href="/" title=${status?.network}>
+    <svg viewBox="0 0 26 16" aria-hidden="true">
+      <rect class="government" x="1" y="1" width="14" height="14" rx="2" />
+      <circle class="commercial" cx="18" cy="8" r="7" />
+    </svg>
+    <span>${status?.network ?? "Explorer"}</span>
+    ${status?.dev && html`<span class="badge">dev<span class="wide-only">elopment</span></span>`}
+  </a>`;
 }
 
-const THEMES = [["light dark", "System"], ["light", "Light"], ["dark", "Dark"]];
+function LatestHeight({ height }) {
+  const text = formatNumber(height);
+  return html`<a class="height" href="/block/${height}" aria-label="Latest block, ${text}">${text}</a>`;
+}
+
+/** The themes, each with its value for the CSS property `color-scheme`. */
+const THEMES = [
+  { scheme: "light dark", label: "System" },
+  { scheme: "light", label: "Light" },
+  { scheme: "dark", label: "Dark" },
+];
 
 function Footer() {
   const { status } = useLive();
-  const [theme, setTheme] = useState(localStorage.getItem("theme") ?? "light dark");
-  const choose = (scheme) => {
+  const [activeScheme, setActiveScheme] = useState(localStorage.getItem("theme") ?? "light dark");
+  const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
+
+  function selectTheme(scheme) {
     localStorage.setItem("theme", scheme);
     document.documentElement.style.colorScheme = scheme;
-    setTheme(scheme);
-  };
-  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
-  return html`<footer class="foot"><div>
-    <span>You are reading node ${status?.name}, version ${status?.version}</span>
-    <span>Times are those of ${zone.replace("_", " ")}</span>
-    <span role="group" aria-label="Colours">
-      ${THEMES.map(([scheme, text]) => html`<button class="button quiet" type="button"
-      aria-pressed=${String(theme === scheme)} onClick=${() => choose(scheme)}>${text}</button>`)}</span>
-  </div></footer>`;
+    setActiveScheme(scheme);
+  }
+  const renderThemeButton = ({ scheme, label }) => html`
+    <button
+      class="button quiet"
+      type="button"
+      aria-pressed=${String(scheme === activeScheme)}
+      onClick=${() => selectTheme(scheme)}
+    >
+      ${label}
+    </button>`;
+
+  return html`<footer class="site-footer">
+    <div>
+      <span>Served by node ${status?.name}, version ${status?.version}</span>
+      <span>Time zone: ${timeZone.replaceAll("_", " ")}</span>
+      <span role="group" aria-label="Theme">${THEMES.map(renderThemeButton)}</span>
+    </div>
+  </footer>`;
 }
 
-// --- Ways -----------------------------------------------------------------------------------------
+// --- Routing -------------------------------------------------------------------------------------
 
-/** Show another page without losing the event stream. */
-async function go(href) {
-  history.pushState(null, "", href);
-  await draw();
-  scrollTo(0, 0);
-  document.getElementById("content").focus({ preventScroll: true }); // a screen reader goes on from there
-}
-
+/** The whole document. For the path /asset/issuer/MYR, the page gets pageName "asset" and id "issuer/MYR". */
 function App({ path, Page }) {
   const { isStale } = useLive();
-  const [name, ...rest] = path.slice(1).split("/").map(decodeURIComponent);
-  return html`<${Shell} path=${path}/>
+  const [pageName, ...idSegments] = path.slice(1).split("/").map(decodeURIComponent);
+  return html`
+    <${Header} path=${path} />
     <main id="content" class=${isStale ? "stale" : ""} tabindex="-1">
-      <${Page} key=${path} id=${rest.join("/")} kind=${name}/></main>
-    <${Footer}/>`;
+      <${Page} key=${path} pageName=${pageName} id=${idSegments.join("/")} />
+    </main>
+    <${Footer} />`;
 }
 
-async function draw() {
+function UnreachablePage() {
+  const error = { detail: "The node did not respond. Reload the page to try again." };
+  return html`<${LoadingOrError} error=${error} />`;
+}
+
+/** Render the page for the current URL. A page's module is downloaded when it is first needed. */
+async function renderCurrentPage() {
   const path = location.pathname;
-  const name = PAGES[path.split("/")[1]] ?? "problem";
-  const Page = await import(`./pages/${name}.js`).then((module) => module[name], () => Unreachable);
-  if (path === location.pathname) render(html`<${App} path=${path} Page=${Page}/>`, document.body);
+  const moduleName = PAGE_MODULES[path.split("/")[1]] ?? "problem";
+  const Page = await import(`./pages/${moduleName}.js`).then(
+    (module) => module.default,
+    () => UnreachablePage,
+  );
+  if (path !== location.pathname) return; // The user navigated away during the download.
+  render(html`<${App} path=${path} Page=${Page} />`, document.body);
 }
 
-const Unreachable = () => html`<${Missing} error=${{ detail: "This node did not answer. Load the page again." }}/>`;
+/** Go to another page without reloading the document, which keeps the event stream open. */
+async function navigate(href) {
+  history.pushState(null, "", href);
+  await renderCurrentPage();
+  scrollTo(0, 0);
+  // Moving the focus makes a screen reader continue with the new content.
+  document.getElementById("content").focus({ preventScroll: true });
+}
 
-/** The heading of a page is its title; it may come with an answer, and change with the next. */
-new MutationObserver(() => {
-  const title = `${document.querySelector("h1")?.textContent ?? "Explorer"} · ${live.status?.network ?? ""}`;
-  if (document.title !== title) document.title = title;
-}).observe(document.body, { childList: true, characterData: true, subtree: true });
-
-addEventListener("popstate", draw);
-document.addEventListener("click", async (event) => {
-  const copy = event.target.closest("[data-copy]");
-  if (copy) return copyText(copy);
+/** Handle ordinary clicks on links to explorer pages. The browser handles all other clicks. */
+function onClick(event) {
   const link = event.target.closest("a[href^='/']");
-  const isPlain = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey;
-  if (!link || !isPlain || link.hasAttribute("download") || link.target) return;
-  if (!(link.pathname.split("/")[1] in PAGES)) return;
+  if (!link) return;
+  const isPlainClick = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey;
+  const opensElsewhere = link.hasAttribute("download") || link.target;
+  const isExplorerPage = link.pathname.split("/")[1] in PAGE_MODULES;
+  if (!isPlainClick || opensElsewhere || !isExplorerPage) return;
   event.preventDefault();
-  go(link.pathname + link.hash);
-});
-document.addEventListener("keydown", (event) => {
-  if (event.target.matches("input, select, textarea") || event.ctrlKey || event.metaKey || event.altKey) return;
-  if (event.key === "/") { event.preventDefault(); document.querySelector(".search input").focus(); }
+  navigate(link.pathname + link.hash);
+}
+
+/** Handle the shortcuts: "/" focuses the search field, and the arrow keys step through blocks. */
+function onKeyDown(event) {
+  const isTyping = event.target.matches("input, select, textarea");
+  const hasModifier = event.ctrlKey || event.metaKey || event.altKey;
+  if (isTyping || hasModifier) return;
+  if (event.key === "/") {
+    event.preventDefault();
+    document.querySelector(".search input").focus();
+  }
   if (event.key === "ArrowLeft") document.querySelector("[rel=prev]")?.click();
   if (event.key === "ArrowRight") document.querySelector("[rel=next]")?.click();
-});
+}
 
-draw();
-follow().catch(() => { live.isStale = true; draw(); });
+/** Copy the page's heading to the browser tab. The heading can change whenever data arrives. */
+function updateTitle() {
+  const heading = document.querySelector("h1")?.textContent ?? "Explorer";
+  const title = `${heading} · ${live.status?.network ?? ""}`;
+  if (document.title !== title) document.title = title;
+}
+
+new MutationObserver(updateTitle).observe(document.body, {
+  childList: true,
+  characterData: true,
+  subtree: true,
+});
+addEventListener("popstate", renderCurrentPage);
+document.addEventListener("click", onClick);
+document.addEventListener("keydown", onKeyDown);
+
+renderCurrentPage();
+followNode().catch(() => {
+  live.isStale = true;
+  renderCurrentPage();
+});

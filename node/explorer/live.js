@@ -1,113 +1,106 @@
-// What the node says now: one event stream for all pages, and requests that remember names.
+// The live state of the network. One event stream keeps it current, and all pages share it.
 import { useEffect, useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
+import { request } from "./api.js";
 
-const SILENCE_MS = 5000; // without a word for so long, figures are old
-const REDRAW_MS = 250;
-const BLOCKS_KEPT = 40;
+/** The data is marked as stale after this long without an event from the node. */
+const STALE_AFTER_MS = 5000;
+/** The shortest interval between two redraws. People cannot read faster updates. */
+const REDRAW_INTERVAL_MS = 250;
+/** The shortest interval between two reloads of a page's data, however fast blocks arrive. */
+const RELOAD_INTERVAL_MS = 1000;
+const RECENT_BLOCKS = 40;
 
-export class Refusal extends Error {
-  constructor(problem) {
-    super(problem.detail);
-    Object.assign(this, problem);
-  }
-}
+export const live = {
+  /** The response of /v1/status, or null until it has arrived. */
+  status: null,
+  /** The latest state of consensus, as /v1/consensus shows it, or null until it has arrived. */
+  network: null,
+  /** The most recent blocks, newest first. */
+  blocks: [],
+  /** The time of the last event from the node, or 0 before the first one. */
+  lastEventMs: 0,
+  isStale: false,
+};
 
-/** Ask the node; throws a Refusal with `code`, `status` and `detail`. */
-export async function ask(path, options) {
-  const answer = await fetch(path, options).catch(() => {
-    throw new Refusal({ code: "unreachable", status: 0, detail: "This node does not answer." });
-  });
-  const body = await answer.json();
-  if (!answer.ok) throw new Refusal(body);
-  return body;
-}
+/** One function for each mounted component that uses the live state. Calling it redraws the component. */
+const subscribers = new Set();
 
-/** Ask when a page is shown and whenever `when` changes: { data, error }. */
-export function useAnswer(path, when) {
-  const [answer, setAnswer] = useState({});
-  useLayoutEffect(() => { // asks at once, not a frame later
-    let isShown = true;
-    const keep = (next) => isShown && setAnswer((now) => ({ ...(now.path === path && now), path, ...next }));
-    if (path) ask(path).then((data) => keep({ data, error: null }), (error) => keep({ error }));
-    return () => { isShown = false; };
-  }, [path, when]);
-  return answer.path === path ? answer : {};
-}
-
-/** A list that grows by a button: { items, more }. Its first page follows `when` until the second is there. */
-export function useList(path, when) {
-  const [kept, keep] = useState({});
-  if (kept.path && kept.path !== path) keep({});
-  const older = kept.path === path ? kept.older : [];
-  const held = useRef(when);
-  if (!older.length) held.current = when;
-  const first = useAnswer(path, held.current).data;
-  const pages = first ? [first, ...older] : [];
-  const next = pages.at(-1)?.next_cursor;
-  const more = next ? async () => keep({ path, older: [...older, await ask(`${path}&cursor=${next}`)] }) : null;
-  return { items: first && pages.flatMap((page) => page.items), more };
-}
-
-// --- The one state of the network, shared by shell and pages --------------------------------------
-
-export const live = { status: null, network: null, blocks: [], heard: 0, isStale: false };
-const watchers = new Set();
-
+/** Return the live state, and redraw the calling component whenever it changes. */
 export function useLive() {
-  const [, setCount] = useState(0);
+  const [, setRevision] = useState(0);
   useLayoutEffect(() => {
-    const watch = () => setCount((count) => count + 1);
-    watchers.add(watch);
-    return () => watchers.delete(watch);
+    const subscriber = () => setRevision((revision) => revision + 1);
+    subscribers.add(subscriber);
+    return () => subscribers.delete(subscriber);
   }, []);
   return live;
 }
 
-/** Follow news, but once a second at most: a busy chain must not be asked with every block. */
-export function useSecond(news) {
-  const [shown, setShown] = useState(news);
-  const last = useRef(Date.now());
+/** Return a copy of `value` that changes at most once per second. */
+export function useThrottled(value) {
+  const [throttled, setThrottled] = useState(value);
+  const lastChangeMs = useRef(Date.now());
   useEffect(() => {
-    if (news === shown) return undefined;
+    if (value === throttled) return undefined;
+    const delayMs = lastChangeMs.current + RELOAD_INTERVAL_MS - Date.now();
     const timer = setTimeout(() => {
-      last.current = Date.now();
-      setShown(news);
-    }, last.current + 1000 - Date.now());
+      lastChangeMs.current = Date.now();
+      setThrottled(value);
+    }, delayMs);
     return () => clearTimeout(timer);
-  }, [news]);
-  return shown;
+  }, [value]);
+  return throttled;
 }
 
-let redrawing = null;
-let redrawn = 0;
+/** Return a key for `useResource` that changes with new blocks, but at most once per second. */
+export function useRefreshKey() {
+  return useThrottled(useLive().blocks[0]?.height);
+}
 
-/** News counts at once, also in a hidden tab; pages are drawn no more often than people can read them. */
-function tell(changes) {
+let redrawTimer = null;
+let lastRedrawMs = 0;
+
+/** Change the live state immediately, and schedule a redraw unless one is already scheduled. */
+function update(changes) {
   Object.assign(live, changes);
-  redrawing ??= setTimeout(redraw, redrawn + REDRAW_MS - performance.now());
+  redrawTimer ??= setTimeout(redraw, lastRedrawMs + REDRAW_INTERVAL_MS - performance.now());
 }
 
 function redraw() {
-  redrawing = null;
-  if (live.status) redrawn = performance.now(); // the first whole picture does not wait
-  for (const watch of watchers) watch();
+  redrawTimer = null;
+  // Redraws before the status has arrived do not count, so the first complete page is not delayed.
+  if (live.status) lastRedrawMs = performance.now();
+  for (const subscriber of subscribers) subscriber();
 }
 
-function addBlocks(blocks) {
-  const known = new Map([...live.blocks, ...blocks].map((block) => [block.height, block]));
-  return [...known.values()].sort((a, b) => b.height - a.height).slice(0, BLOCKS_KEPT);
+/** Apply data that has just arrived from the node. */
+function receive(changes) {
+  update({ ...changes, lastEventMs: Date.now(), isStale: false });
 }
 
-/** Follow the node for as long as the page is open. */
-export async function follow() {
+/** Return the recent blocks with `newBlocks` merged in, newest first. */
+function mergeBlocks(newBlocks) {
+  const byHeight = new Map([...live.blocks, ...newBlocks].map((block) => [block.height, block]));
+  return [...byHeight.values()].sort((a, b) => b.height - a.height).slice(0, RECENT_BLOCKS);
+}
+
+/** Load the live state, and keep it current for as long as the page is open. */
+export async function followNode() {
   const stream = new EventSource("/v1/events?topics=blocks,consensus");
-  const hear = (changes) => tell({ ...changes, heard: Date.now(), isStale: false });
-  stream.addEventListener("block", (event) => hear({ blocks: addBlocks([JSON.parse(event.data)]) }));
-  stream.addEventListener("consensus", (event) => hear({ network: JSON.parse(event.data) }));
-  stream.addEventListener("alive", () => hear({}));
+  stream.addEventListener("block", (event) => {
+    receive({ blocks: mergeBlocks([JSON.parse(event.data)]) });
+  });
+  stream.addEventListener("consensus", (event) => receive({ network: JSON.parse(event.data) }));
+  stream.addEventListener("alive", () => receive({}));
   stream.addEventListener("lagged", () => location.reload());
-  setInterval(() => tell({ isStale: Date.now() - live.heard > SILENCE_MS }), 1000); // and every age grows
-  const paths = ["/v1/status", `/v1/blocks?limit=${BLOCKS_KEPT}`, "/v1/consensus"];
-  const [status, blocks, network] = await Promise.all(paths.map((path) => ask(path)));
-  hear({ status, network, blocks: addBlocks(blocks.items) });
+
+  // This timer also causes the redraw that advances relative times such as "3 s".
+  setInterval(() => update({ isStale: Date.now() - live.lastEventMs > STALE_AFTER_MS }), 1000);
+
+  const [status, blocks, network] = await Promise.all([
+    request("/v1/status"),
+    request(`/v1/blocks?limit=${RECENT_BLOCKS}`),
+    request("/v1/consensus"),
+  ]);
+  receive({ status, network, blocks: mergeBlocks(blocks.items) });
 }

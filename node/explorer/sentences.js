@@ -1,84 +1,166 @@
-// What happened, in sentences. The words follow the events of the ledger, one line for each.
+// Summarizes a transaction as one short sentence, such as "alice paid bob".
 import { html } from "./vendor/preact-htm.js";
-import { Account, Amount, Facts, codeOf, isTitle } from "./components.js";
+import { Account, Amount } from "./components.js";
+import { assetCode, isTitle } from "./format.js";
 
-const thing = (id) => html`<a href="/asset/${id}">${codeOf(id)}</a>`;
-const deal = (id, text = "a settlement") => html`<a href="/settlement/${id}">${text}</a>`;
-const organisation = (id) => html`<a href="/organisations#${id}">${id}</a>`;
+const assetLink = (id) => html`<a href="/asset/${id}">${assetCode(id)}</a>`;
+const settlementLink = (id, text = "a settlement") => html`<a href="/settlement/${id}">${text}</a>`;
+const organisationLink = (id) => html`<a href="/organisations#${id}">${id}</a>`;
 
-/** For each event: who (an address, or words), did what, to whom. The verb opens the transaction. */
-const EVENTS = {
-  transferred: (e) => [e.source, isTitle(e.asset) ? "gave" : "paid", account(e.to)],
-  minted: (e) => [e.issuer, "issued", e.to === e.issuer ? "" : account(e.to)],
-  burned: (e) => [e.issuer, "redeemed", thing(e.asset)],
-  account_registered: (e) => [e.admin, "opened an account for", account(e.account)],
-  keys_changed: (e) => [e.account, "changed its keys", ""],
-  status_changed: (e) => [e.admin, e.status === "active" ? "released" : "suspended", account(e.account)],
-  organisation_registered: (e) => [e.regulator, "admitted", organisation(e.organisation)],
-  licence_set: (e) => [e.regulator, "set a licence of", organisation(e.organisation)],
-  asset_created: (e) => [e.admin, "created", thing(e.asset)],
-  holder_authorised: (e) => [e.issuer, e.is_authorised ? "lets hold" : "no longer lets hold", account(e.holder)],
-  leg_proposed: (e, item) => [item.sender, "proposed", deal(e.settlement)],
-  witnessed: (e) => [e.witness, e.has_agreed ? "agreed to" : "is named in", deal(e.settlement)],
-  locked: (e) => [e.giver, "put aside for", deal(e.settlement)],
-  delivered: (e) => (e.to === e.giver ? [e.giver, "got back", ""] : [e.giver, "delivered to", account(e.to)]),
-  settlement_ended: (e) => [deal(e.settlement, "A settlement"), `was ${e.outcome}`, ""],
-  hold_ordered: (e) => [e.agency, "ordered a hold on", account(e.owner)],
-  title_registered: (e) => [e.registrar, "registered title", thing(e.asset)],
-  title_encumbered: (e) => [e.holder, e.is_charge ? "holds a charge on" : "has a caveat on", thing(e.asset)],
-  title_discharged: (e, item) => [item.sender, "freed title", thing(e.asset)], // not always who held it
-  anchored: (e) => [e.account, "anchored", e.reference],
-  organisation_changed: (e) => ["The validators", "changed", organisation(e.organisation)],
-  network_changed: () => ["The validators", "changed the network", ""],
+/**
+ * For each event type, a function that returns the [subject, verb, object] of its sentence.
+ * A subject or object can be text, markup, or `account(address)`, which becomes a link.
+ */
+const EVENT_SENTENCES = {
+  transferred: (event) => [
+    account(event.source),
+    isTitle(event.asset) ? "transferred a title to" : "paid",
+    account(event.to),
+  ],
+  minted: (event) =>
+    event.to === event.issuer
+      ? [account(event.issuer), "issued", ""]
+      : [account(event.issuer), "issued to", account(event.to)],
+  burned: (event) => [account(event.issuer), "redeemed", assetLink(event.asset)],
+  account_registered: (event) => [
+    account(event.admin),
+    "opened an account for",
+    account(event.account),
+  ],
+  keys_changed: (event) => [account(event.account), "changed its keys", ""],
+  status_changed: (event) => [
+    account(event.admin),
+    event.status === "active" ? "reactivated" : "suspended",
+    account(event.account),
+  ],
+  organisation_registered: (event) => [
+    account(event.regulator),
+    "admitted",
+    organisationLink(event.organisation),
+  ],
+  licence_set: (event) => [
+    account(event.regulator),
+    "updated a licence of",
+    organisationLink(event.organisation),
+  ],
+  asset_created: (event) => [account(event.admin), "created", assetLink(event.asset)],
+  holder_authorised: (event) => [
+    account(event.issuer),
+    event.is_authorised ? "authorised the holder" : "withdrew the authorisation of",
+    account(event.holder),
+  ],
+  leg_proposed: (event, transaction) => [
+    account(transaction.sender),
+    "proposed",
+    settlementLink(event.settlement),
+  ],
+  witnessed: (event) => [
+    account(event.witness),
+    event.has_agreed ? "agreed to" : "is a witness of",
+    settlementLink(event.settlement),
+  ],
+  set_aside: (event) => [
+    account(event.giver),
+    "locked assets for",
+    settlementLink(event.settlement),
+  ],
+  delivered: (event) =>
+    event.to === event.giver
+      ? [account(event.giver), "got back", ""]
+      : [account(event.giver), "delivered to", account(event.to)],
+  settlement_ended: (event) => [
+    settlementLink(event.settlement, "A settlement"),
+    `was ${event.outcome}`,
+    "",
+  ],
+  hold_ordered: (event) => [
+    account(event.agency),
+    "ordered a hold on assets of",
+    account(event.owner),
+  ],
+  title_registered: (event) => [
+    account(event.registrar),
+    "registered the title",
+    assetLink(event.asset),
+  ],
+  title_bound: (event) => [
+    account(event.holder),
+    event.is_charge ? "holds a charge on" : "has a caveat on",
+    assetLink(event.asset),
+  ],
+  // The subject is the sender, because a registrar or two agencies can also remove an encumbrance.
+  title_freed: (event, transaction) => [
+    account(transaction.sender),
+    "removed a charge or caveat from",
+    assetLink(event.asset),
+  ],
+  anchored: (event) => [account(event.account), "recorded the document", event.reference],
+  organisation_changed: (event) => [
+    "The validators",
+    "updated",
+    organisationLink(event.organisation),
+  ],
+  network_changed: () => ["The validators", "changed the network configuration", ""],
 };
 
-/** What an operation does, where there is no event, or none with words. */
-const OPERATIONS = {
-  transfer: (o) => ["pay", account(o.to)],
-  mint: (o) => ["issue to", account(o.to)],
+/**
+ * The [verb, object] of an operation. These are used when no event describes the transaction, for
+ * example because it is pending or has failed. Other operations use their type as the verb.
+ */
+const OPERATION_PHRASES = {
+  transfer: (operation) => ["pay", account(operation.to)],
+  mint: (operation) => ["issue to", account(operation.to)],
 };
+const AUXILIARY_VERBS = { pending: "is waiting to", finalized: "did" };
 
-const ADDRESS = /^mbi1/;
-
-/** Accounts get their names when the sentence is written: they come with each answer. */
-const account = (address) => (parties) => html`<${Account} address=${address} parties=${parties}/>`;
-
-const deliveries = (item) => item.events.filter((one) => one.type === "delivered");
-
-/** The event that stands for all of a transaction. */
-export const mainEvent = (item) => deliveries(item)[0] ?? item.events[0];
-
-/** What a transaction did, as one line; further operations or deliveries are counted. */
-export function sentence(item, { isHeading = false } = {}) {
-  const event = mainEvent(item);
-  const operation = item.operations[0];
-  let [who, verb, whom] = [item.sender, "sent a transaction", ""];
-  if (event && EVENTS[event.type]) [who, verb, whom] = EVENTS[event.type](event, item);
-  else if (operation) {
-    who = operation.source ?? item.sender;
-    [verb, whom] = OPERATIONS[operation.type]?.(operation) ?? [operation.type.replaceAll("_", " "), ""];
-    verb = `${{ pending: "wants to", finalized: "did" }[item.status] ?? "could not"} ${verb}`;
-  }
-  const more = Math.max(deliveries(item).length, item.operations.length) - 1;
-  const act = isHeading ? verb : html`<a class="opens" href="/tx/${item.id}">${verb}</a>`;
-  const object = typeof whom === "function" ? whom(item.parties) : whom;
-  const subject = ADDRESS.test(who) ? account(who)(item.parties) : who;
-  return html`${subject} ${act} ${object}
-    ${more > 0 && !isHeading ? html` <span class="soft">and ${more} more</span>` : ""}`;
+/** Stand for an account in a sentence. The link is rendered once the account names are known. */
+function account(address) {
+  return (parties) => html`<${Account} address=${address} parties=${parties} />`;
 }
 
-/** The fields of an operation for people: accounts by name, amounts in units, lists as lists. */
-export const fields = (operation, item) => Object.entries(operation)
-  .filter(([name, value]) => name !== "type" && value !== null && value !== "")
-  .map(([name, value]) => [name.replace(/_ms$/, "").replaceAll("_", " "), shown(name, value, operation, item)]);
+function deliveries(transaction) {
+  return transaction.events.filter((event) => event.type === "delivered");
+}
 
-function shown(name, value, { asset }, item) {
-  if (ADDRESS.test(value)) return html`<${Account} address=${value} parties=${item.parties}/>`;
-  if (name === "amount" && asset) return html`<${Amount} amount=${value} asset=${asset} assets=${item.decimals}/>`;
-  if (name.endsWith("_ms")) return new Date(value).toLocaleString("en-GB");
-  if (Array.isArray(value)) {
-    return value.length ? html`<ol>${value.map((one) => html`<li>${shown("", one, {}, item)}</li>`)}</ol>` : "none";
-  }
-  if (typeof value === "object") return html`<${Facts} rows=${fields(value, item)}/>`;
-  return html`<span class="id">${typeof value === "boolean" ? (value ? "yes" : "no") : value}</span>`;
+/** Return the event that best summarizes a transaction, or undefined if it has no events. */
+function mainEvent(transaction) {
+  return deliveries(transaction)[0] ?? transaction.events[0];
+}
+
+/** Return the [subject, verb, object] that summarize a transaction. */
+function sentenceParts(transaction) {
+  const event = mainEvent(transaction);
+  const describeEvent = EVENT_SENTENCES[event?.type];
+  if (describeEvent) return describeEvent(event, transaction);
+
+  const [operation] = transaction.operations;
+  if (!operation) return [account(transaction.sender), "sent a transaction", ""];
+  const defaultPhrase = [operation.type.replaceAll("_", " "), ""];
+  const [verb, object] = OPERATION_PHRASES[operation.type]?.(operation) ?? defaultPhrase;
+  const auxiliary = AUXILIARY_VERBS[transaction.status] ?? "could not";
+  return [account(operation.source ?? transaction.sender), `${auxiliary} ${verb}`, object];
+}
+
+/**
+ * The summary of a transaction. In a list row (`isRow`), the verb links to the transaction, and
+ * further operations or deliveries are counted as "and 2 more".
+ */
+export function Sentence({ transaction, isRow = false }) {
+  const render = (part) => (typeof part === "function" ? part(transaction.parties) : part);
+  const [subject, verb, object] = sentenceParts(transaction).map(render);
+  if (!isRow) return html`${subject} ${verb} ${object}`;
+
+  const others = Math.max(deliveries(transaction).length, transaction.operations.length) - 1;
+  return html`
+    ${subject} <a class="row-link" href="/tx/${transaction.id}">${verb}</a> ${object}
+    ${others > 0 && html` <span class="muted">and ${others} more</span>`}`;
+}
+
+/** The amount that goes with the summary of a transaction, if it has one. */
+export function MainAmount({ transaction }) {
+  const lockEvent = transaction.events.find((event) => event.type === "set_aside");
+  const candidates = [mainEvent(transaction), lockEvent, ...transaction.operations];
+  const source = candidates.find((item) => item?.amount !== undefined && item.asset);
+  if (!source) return null;
+  return html`<${Amount} amount=${source.amount} asset=${source.asset} decimals=${transaction.decimals} />`;
 }

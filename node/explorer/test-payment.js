@@ -1,13 +1,22 @@
-// The test payment of a development network: an account of one's own, a little money, and a payment.
+// The "Send a test payment" button of development networks. It is a separate module so that the
+// signing code is downloaded only when the button is pressed.
 import { Client, newKey } from "./client/mbi.js";
 
+/** Fund this browser's test account from the faucet, pay bob, and return the payment's outcome. */
 export async function sendTestPayment() {
   const client = new Client();
   const key = await newKey(localStorage.getItem("test-key") ?? undefined);
   localStorage.setItem("test-key", key.secret);
-  const { address, asset } = await client.ask("/dev/faucet", { public_key: key.publicKey, amount: "10000" });
-  const { items } = await client.ask("/dev/accounts");
-  const bob = items.find((account) => account.name === "bob");
-  const payment = { type: "transfer", to: bob.address, asset, amount: "100" };
-  return client.submit(await client.sign(key, address, [payment], { memo: "A test payment" }));
+
+  // The faucet also registers the account the first time that it sees the key.
+  const funding = await client.request("/dev/faucet", {
+    public_key: key.publicKey,
+    amount: "10000",
+  });
+  const accounts = await client.request("/dev/accounts");
+  const bob = accounts.items.find((account) => account.name === "bob");
+
+  const payment = { type: "transfer", to: bob.address, asset: funding.asset, amount: "100" };
+  const signed = await client.sign(key, funding.address, [payment], { memo: "A test payment" });
+  return client.submit(signed);
 }

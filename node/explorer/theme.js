@@ -1,2 +1,3 @@
-// Loaded before anything is drawn, so that a chosen theme does not flash.
+// Applies the saved color theme. This script runs before the first paint, so that the page does not
+// flash in the default theme.
 document.documentElement.style.colorScheme = localStorage.getItem("theme") ?? "light dark";

@@ -1,41 +1,57 @@
-// Chromium, and pages that remember what goes wrong in them.
+// Shared set-up for the browser tests: starts Chromium and opens pages whose errors are recorded.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
 
 export const { accounts, nodes } = JSON.parse(readFileSync(process.env.NETWORK));
-export const keys = `${nodes[0].home}/../../accounts`;
-export const home = nodes[0].http;
-/** The same node by an address that is not this machine's: there, plain HTTP has no WebCrypto. */
-export const far = home.replace("127.0.0.1", "192.0.2.1");
-/** Errors of pages, and requests to anybody else. */
-export const complaints = [];
+export const keyDirectory = `${nodes[0].home}/../../accounts`;
+export const nodeUrl = nodes[0].http;
+/** The same node under a non-loopback address, where browsers disable WebCrypto on plain HTTP. */
+export const remoteUrl = nodeUrl.replace("127.0.0.1", "192.0.2.1");
+/** Script errors, console errors and requests to other origins, from all pages. */
+export const pageErrors = [];
 
 const args = ["--no-sandbox", "--host-resolver-rules=MAP 192.0.2.1 127.0.0.1"];
 const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args });
-export const end = () => browser.close();
+export const closeBrowser = () => browser.close();
 
-export async function open(url, options = {}) {
+/** Open a URL in a new page. The page's errors are added to `pageErrors`. */
+export async function openPage(url, options = {}) {
   const page = await browser.newPage({ viewport: { width: 1440, height: 900 }, ...options });
   page.setDefaultTimeout(120_000); // This only ends a hung test.
-  page.on("pageerror", (error) => complaints.push(error.message));
-  page.on("console", (message) => message.type() === "error" && complaints.push(message.text()));
+  page.on("pageerror", (error) => pageErrors.push(error.message));
+  page.on("console", (message) => {
+    if (message.type() === "error") pageErrors.push(message.text());
+  });
   page.on("request", (request) => {
-    if (new URL(request.url()).origin !== new URL(url).origin) complaints.push(`asks ${request.url()}`);
+    if (new URL(request.url()).origin !== new URL(url).origin)
+      pageErrors.push(`cross-origin request to ${request.url()}`);
   });
   await page.goto(url);
   return page;
 }
 
-/** Demand that what a page shows now is for everybody: wide and narrow, light and dark. */
+/**
+ * Assert that the page passes the axe accessibility checks and does not scroll sideways, both on a
+ * phone in dark mode and on a desktop in light mode.
+ */
 export async function assertAccessible(page) {
   await page.evaluate(axe.source);
-  for (const [width, colorScheme] of [[390, "dark"], [1440, "light"]]) {
+  for (const [width, colorScheme] of [
+    [390, "dark"],
+    [1440, "light"],
+  ]) {
     await page.setViewportSize({ width, height: 900 });
     await page.emulateMedia({ colorScheme, reducedMotion: "reduce" });
-    const { violations } = await page.evaluate(() => axe.run(document, { resultTypes: ["violations"] }));
-    assert.deepEqual(violations.map((one) => [one.id, one.nodes[0].html]), [], page.url());
+    const { violations } = await page.evaluate(() =>
+      axe.run(document, { resultTypes: ["violations"] }),
+    );
+    assert.deepEqual(
+      violations.map((violation) => [violation.id, violation.nodes[0].html]),
+      [],
+      page.url(),
+    );
     const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
     assert.ok(overflow <= 0, `${page.url()} is ${overflow} pixels wider than ${width}`);
   }

@@ -1,4 +1,4 @@
-// Clients that are generated from /openapi.json, and not changed by hand, pay and read.
+// Tests that unmodified clients generated from /openapi.json can submit a payment and read it back.
 import assert from "node:assert/strict";
 import { exec, spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -7,25 +7,37 @@ import { promisify } from "node:util";
 import { Client, newKey } from "../../clients/js/mbi.js";
 import { payAndRead } from "./generated.js";
 
-const { accounts: [alice, bob], nodes: [{ http: url }] } = JSON.parse(readFileSync(process.env.NETWORK));
+const { accounts, nodes } = JSON.parse(readFileSync(process.env.NETWORK));
+const [alice, bob] = accounts;
+const url = nodes[0].http;
 
-async function assertWorks(program) {
+async function assertPaysAndReads(program) {
   const client = new Client(url);
-  const { network } = await client.ask("/v1/status");
+  const { network } = await client.request("/v1/status");
   const payment = { type: "transfer", to: bob.address, asset: alice.asset, amount: "4200" };
-  const { id, tx } = await client.sign(await newKey(alice.private_key), alice.address, [payment], { validForMs: 300_000 });
+  const { id, tx } = await client.sign(await newKey(alice.private_key), alice.address, [payment], {
+    validForMs: 300_000,
+  });
   assert.deepEqual(await program(tx), { amount: "4200", last: id, transactions: 1, network });
 }
 
 const run = async (command, cwd) => (await promisify(exec)(command, { cwd })).stdout;
 
-test("TypeScript", async () => {
+test("a generated TypeScript client submits and reads a payment", async () => {
   await run(`npx openapi-typescript ${url}/openapi.json --output api.d.ts`);
-  await run("npx tsc --noEmit --strict --checkJs --skipLibCheck --module preserve --target es2022 generated.js");
-  await assertWorks((tx) => payAndRead(url, tx));
+  await run(
+    "npx tsc --noEmit --strict --checkJs --skipLibCheck --module preserve --target es2022 generated.js",
+  );
+  await assertPaysAndReads((tx) => payAndRead(url, tx));
 });
 
-test("Go", { skip: spawnSync("go", ["version"]).status !== 0 && "Go is not installed" }, async () => {
-  await run(`go tool oapi-codegen -generate types,client -package main -o api.go ${url}/openapi.json`, "go");
-  await assertWorks(async (tx) => JSON.parse(await run(`go run . ${url} ${tx}`, "go")));
+const hasGo = spawnSync("go", ["version"]).status === 0;
+const goOptions = { skip: hasGo ? false : "Go is not installed" };
+
+test("a generated Go client submits and reads a payment", goOptions, async () => {
+  await run(
+    `go tool oapi-codegen -generate types,client -package main -o api.go ${url}/openapi.json`,
+    "go",
+  );
+  await assertPaysAndReads(async (tx) => JSON.parse(await run(`go run . ${url} ${tx}`, "go")));
 });

@@ -1,85 +1,116 @@
-// Ten minutes of the first page under 500 payments a second, then a halt. Only on request: make web-test ARGS=load
+// A benchmark of the overview page: ten minutes at 500 payments per second, followed by a halt.
+// It runs only on request, with `make web-test ARGS=load`.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { dirname, join } from "node:path";
 import { after, test } from "node:test";
-import { complaints, end, home, keys, nodes, open } from "./browser.js";
+import { pageErrors, closeBrowser, nodeUrl, keyDirectory, nodes, openPage } from "./browser.js";
 
 const RATE = 500;
 const MINUTES = 10;
 
 const urls = nodes.filter((node) => node.chamber).flatMap((node) => ["--url", node.http]);
 const report = join(dirname(process.env.NETWORK), "report");
-const options = ["--rate", RATE, "--duration", 60 * (MINUTES + 2), "--key-dir", keys, "--report", report, ...urls];
+const options = [
+  "--rate",
+  RATE,
+  "--duration",
+  60 * (MINUTES + 2),
+  "--key-dir",
+  keyDirectory,
+  "--report",
+  report,
+  ...urls,
+];
 const load = spawn(process.env.MBI, ["bench", "run", ...options], { stdio: "inherit" });
 after(() => load.kill());
-after(end);
+after(closeBrowser);
 
-const page = await open(home);
-const tools = await page.context().newCDPSession(page);
+const page = await openPage(nodeUrl);
+const devTools = await page.context().newCDPSession(page);
 
-/** Returns once so many more payments are final: the load is this test's clock. */
-const afterPayments = (count) => page.evaluate((left) => new Promise((done) => {
-  const stream = new EventSource("/v1/events?topics=blocks");
-  stream.addEventListener("block", (event) => {
-    left -= JSON.parse(event.data).transaction_count;
-    if (left <= 0) done(stream.close());
-  });
-}), count);
+/** Wait until `count` more payments are final. The test measures its progress in payments. */
+const waitForPayments = (count) =>
+  page.evaluate(
+    (remaining) =>
+      new Promise((done) => {
+        const stream = new EventSource("/v1/events?topics=blocks");
+        stream.addEventListener("block", (event) => {
+          remaining -= JSON.parse(event.data).transaction_count;
+          if (remaining <= 0) done(stream.close());
+        });
+      }),
+    count,
+  );
 
-// A second tab, without a cache, which notes when it first has transactions to show.
-const visitor = await open("about:blank");
-visitor.removeAllListeners("request"); // the first tab answers for who is asked
-const visitorTools = await visitor.context().newCDPSession(visitor);
-await visitor.addInitScript(() => new MutationObserver(() => {
-  if (document.querySelector(".transactions li")) requestAnimationFrame(() => { window.shownMs ??= performance.now(); });
-}).observe(document, { childList: true, subtree: true }));
+// A second tab acts as a first-time visitor, and records when it first displays transactions.
+const visitor = await openPage("about:blank");
+visitor.removeAllListeners("request"); // The first tab already checks for cross-origin requests.
+const visitorDevTools = await visitor.context().newCDPSession(visitor);
+await visitor.addInitScript(() =>
+  new MutationObserver(() => {
+    if (document.querySelector(".transactions li"))
+      requestAnimationFrame(() => {
+        window.shownMs ??= performance.now();
+      });
+  }).observe(document, { childList: true, subtree: true }),
+);
 
+/** Measure how long the overview takes to load with an empty cache, in milliseconds. */
 async function loadMs() {
-  await visitorTools.send("Network.clearBrowserCache");
-  await visitor.goto(home);
+  await visitorDevTools.send("Network.clearBrowserCache");
+  await visitor.goto(nodeUrl);
   const ms = await (await visitor.waitForFunction(() => window.shownMs)).jsonValue();
   await visitor.goto("about:blank");
   return Math.round(ms);
 }
 
-/** Milliseconds from a key until the frame after it. */
+/** Measure the time from a key press to the next frame, in milliseconds. */
 async function keyMs() {
-  const began = Date.now();
+  const startMs = Date.now();
   await page.keyboard.press("/");
   await page.evaluate(() => new Promise(requestAnimationFrame));
-  const ms = Date.now() - began;
+  const ms = Date.now() - startMs;
   await page.keyboard.press("Escape");
   return ms;
 }
 
 async function memory() {
-  await tools.send("HeapProfiler.collectGarbage");
-  const { usedSize } = await tools.send("Runtime.getHeapUsage");
-  const counters = await tools.send("Memory.getDOMCounters");
+  await devTools.send("HeapProfiler.collectGarbage");
+  const { usedSize } = await devTools.send("Runtime.getHeapUsage");
+  const counters = await devTools.send("Memory.getDOMCounters");
   return { heapKiB: Math.round(usedSize / 1024), domNodes: counters.nodes };
 }
 
-test("the first page loads, answers and does not grow", { timeout: 2 * MINUTES * 60_000 }, async () => {
-  const minutes = [];
-  await afterPayments(5 * RATE); // the accounts are funded, and the load is signed
-  while (minutes.length < MINUTES) {
-    const began = Date.now();
-    await afterPayments(60 * RATE);
-    const rate = Math.round(60_000 * RATE / (Date.now() - began));
-    minutes.push({ rate, keyMs: await keyMs(), ...await memory(), loadMs: await loadMs() });
-    console.log(JSON.stringify(minutes.at(-1)));
-  }
-  assert.deepEqual(minutes.filter((one) => one.loadMs >= 1000 || one.keyMs >= 200), []);
-  for (const name of ["heapKiB", "domNodes"]) {
-    const least = (some) => Math.min(...some.map((one) => one[name])); // a single look may fall into a drawing
-    assert.ok(least(minutes.slice(-3)) < 1.2 * least(minutes.slice(1, 4)), name);
-  }
-  assert.deepEqual(complaints, []);
-});
+test(
+  "the overview stays responsive under load and does not leak memory",
+  { timeout: 2 * MINUTES * 60_000 },
+  async () => {
+    const minutes = [];
+    await waitForPayments(5 * RATE); // Skip the benchmark's set-up phase.
+    while (minutes.length < MINUTES) {
+      const startMs = Date.now();
+      await waitForPayments(60 * RATE);
+      const rate = Math.round((60_000 * RATE) / (Date.now() - startMs));
+      minutes.push({ rate, keyMs: await keyMs(), ...(await memory()), loadMs: await loadMs() });
+      console.log(JSON.stringify(minutes.at(-1)));
+    }
+    assert.deepEqual(
+      minutes.filter((minute) => minute.loadMs >= 1000 || minute.keyMs >= 200),
+      [],
+    );
+    for (const name of ["heapKiB", "domNodes"]) {
+      // Compare minimums, because a single sample can be taken in the middle of a redraw.
+      const least = (samples) => Math.min(...samples.map((sample) => sample[name]));
+      assert.ok(least(minutes.slice(-3)) < 1.2 * least(minutes.slice(1, 4)), name);
+    }
+    assert.deepEqual(pageErrors, []);
+  },
+);
 
-test("a halt is seen, with who is missing", async () => {
-  for (const { pid } of nodes.filter((node) => node.chamber === "commercial")) process.kill(pid, "SIGKILL");
+test("the explorer reports a halt and names the offline validators", async () => {
+  for (const { pid } of nodes.filter((node) => node.chamber === "commercial"))
+    process.kill(pid, "SIGKILL");
   await page.locator(".reason", { hasText: /com-1.*com-2/ }).waitFor();
   assert.equal(await page.locator(".state").textContent(), "Halted");
 });

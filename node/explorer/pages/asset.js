@@ -1,124 +1,231 @@
-// An asset or a title: what it is, who has it, what binds it, and what happened to it.
+// The page of an asset. The ledger stores three things as assets, and this page shows all of them:
+// divisible assets such as money, registers such as a land register, and the titles in a register.
 import { html, useState } from "../vendor/preact-htm.js";
-import { useAnswer, useList, useLive, useSecond } from "../live.js";
+import { usePagedList, useResource } from "../api.js";
 import { hashFile, hex } from "../client/mbi.js";
 import {
-  Account, Facts, Id, Missing, More, Part, Proof, REGISTERS, Table, Transactions, Until, capital, codeOf, day, number, units,
+  Account,
+  Expiry,
+  Facts,
+  Id,
+  LoadMore,
+  LoadingOrError,
+  ProofSection,
+  Section,
+  Table,
 } from "../components.js";
+import {
+  REGISTER_CLASSES,
+  assetCode,
+  capitalize,
+  formatAmount,
+  formatDate,
+  formatNumber,
+} from "../format.js";
+import { TransactionList, dateColumn } from "../lists.js";
+import { useRefreshKey } from "../live.js";
 
-export function asset({ id }) {
-  const second = useSecond(useLive().blocks[0]?.height);
-  const { data: found, error } = useAnswer(`/v1/assets/${id}`, second);
-  const history = useList(`/v1/history/asset/${encodeURIComponent(id)}?limit=20`, second);
-  const holders = useList(`/v1/assets/${encodeURIComponent(id)}/holders?limit=20`, second);
-  if (!found || !holders.items) return html`<${Missing} error=${error}/>`;
-  const { asset, parties } = found;
+/** The first byte of the state key of every asset (protocol section 6.2). */
+const ASSET_KEY_PREFIX = "\x03";
+
+export default function AssetPage({ id }) {
+  const refreshKey = useRefreshKey();
+  const encodedId = encodeURIComponent(id);
+  const { data, error } = useResource(`/v1/assets/${id}`, refreshKey);
+  const history = usePagedList(`/v1/history/asset/${encodedId}?limit=20`, refreshKey);
+  const holders = usePagedList(`/v1/assets/${encodedId}/holders?limit=20`, refreshKey);
+  if (!data || !holders.items) return html`<${LoadingOrError} error=${error} />`;
+
+  const { asset, parties } = data;
   const isTitle = asset.document !== null;
-  const bindings = asset.encumbrances.filter((one) => one.until_ms === null || one.until_ms >= Date.now());
-  const isRegister = !isTitle && REGISTERS.includes(asset.asset_class);
-  const lead = isTitle ? `A title in “${asset.name}”, registered by`
-    : isRegister ? "A register of titles, kept by" : `${capital(asset.asset_class.replace("_", "-"))}, issued by`;
+  const isRegister = !isTitle && REGISTER_CLASSES.includes(asset.asset_class);
+  const encumbrances = asset.encumbrances.filter(
+    ({ until_ms: untilMs }) => untilMs === null || untilMs >= Date.now(),
+  );
+
+  let introduction = `${capitalize(asset.asset_class.replace("_", "-"))}, issued by`;
+  if (isTitle) introduction = `A title in “${asset.name}”, registered by`;
+  if (isRegister) introduction = "A register of titles, kept by";
+  const emptyHistory = isRegister ? "Each title has its own history." : "No transactions yet.";
+  const titleStatus = isTitle && describeTitleStatus(asset, encumbrances, holders);
+
   return html`
-    ${isTitle && html`<${Verdict} supply=${asset.supply} bindings=${bindings} holders=${holders}/>`}
-    <h1>${isTitle ? codeOf(id) : asset.name}</h1>
-    <p class="lead">${lead} <${Account} address=${asset.issuer} parties=${parties}/>.</p>
-    <div class="columns"><div>
-      ${isRegister && html`<${Titles} register=${id} when=${second}/>`}
-      <${Holders} id=${id} asset=${asset} isTitle=${isTitle} ...${holders}/>
-      ${bindings.length > 0 && html`<${Part} title="Charges and caveats" note="in the order in which they rank">
-        <ol class="ranks">
-        ${bindings.map((one) => html`<li class=${one.is_charge ? "" : "stops"}>
-          <h3>${one.is_charge ? "Charge" : "Caveat"}</h3>
-          <p><${Account} address=${one.holder} parties=${parties}/> must sign before it changes hands.</p>
-          <p class="soft small">until ${one.until_ms ? html`<${Until} ms=${one.until_ms}/>` : "it is discharged"}</p></li>`)}</ol><//>`}
-      <${Part} title="History">
-        <${Transactions} items=${history.items ?? []}
-          last=${(item) => html`<time class="date">${day(item.time_ms)}</time>`}/>
-        ${history.items?.length === 0 && html`<p>${isRegister ? "Each title has its own." : "Nothing yet."}</p>`}
-        <${More} onClick=${history.more}>Earlier<//><//>
-    </div><aside>
-      ${isTitle && html`<${Proof} href="/v1/state/${hex(new TextEncoder().encode(`\x03${id}`))}/proof" name=${codeOf(id)}>
-        Shows all charges and caveats, and that there is no other, to whoever has the network's${" "}
-        <a href="/v1/genesis" download="genesis.json">genesis file</a>.<//>`}
-      ${isTitle && html`<${Compare} document=${asset.document}/>`}
-      <${Part} title="Details"><${Facts} rows=${isTitle ? [
-        ["Id", html`<${Id} value=${id} what="title id" whole=${true}/>`],
-        ["Shares", number(asset.supply)],
-        ["Document", html`<${Id} value=${asset.document} what="document hash"/>`],
-      ] : [
-        ["Id", html`<${Id} value=${id} what="asset id" whole=${true}/>`],
-        !isRegister && ["In all", units(asset.supply, asset.decimals)],
-        !isRegister && ["Decimals", asset.decimals],
-        ...rulesOf(asset),
-      ]}/><//>
-    </aside></div>`;
+    ${isTitle && html`<p class="status-line ${titleStatus.tone}">${titleStatus.text}</p>`}
+    <h1>${isTitle ? assetCode(id) : asset.name}</h1>
+    <p class="lead">${introduction} <${Account} address=${asset.issuer} parties=${parties} />.</p>
+    <div class="columns">
+      <div>
+        ${isRegister && html`<${RegisterTitles} register=${id} refreshKey=${refreshKey} />`}
+        <${Holders} asset=${asset} isTitle=${isTitle} holders=${holders} />
+        <${Encumbrances} encumbrances=${encumbrances} parties=${parties} />
+        <${Section} title="History">
+          <${TransactionList} transactions=${history.items} lastColumn=${dateColumn} />
+          ${history.items?.length === 0 && html`<p>${emptyHistory}</p>`}
+          <${LoadMore} onClick=${history.loadMore} label="Show earlier" />
+        <//>
+      </div>
+      <aside>
+        ${isTitle && html`<${TitleProof} id=${id} />`}
+        ${isTitle && html`<${DocumentCheck} registeredHash=${asset.document} />`}
+        <${Section} title="Details">
+          <${Facts} rows=${isTitle ? titleFacts(asset) : assetFacts(asset, isRegister)} />
+        <//>
+      </aside>
+    </div>`;
 }
 
-/** The first few titles of a register: whoever looks for one knows its number, and searches. */
-function Titles({ register, when }) {
-  const titles = useAnswer(`/v1/search?q=${encodeURIComponent(`${register}:`)}`, when).data?.items ?? [];
-  return html`<${Part} title="Titles" note="search finds each by the beginning of its id">
-    <${Facts} rows=${titles.map((one) => ["Title", html`<a href=${one.page}>${codeOf(one.name)}</a>`])}/>
-    ${!titles.length && html`<p>None yet.</p>`}<//>`;
+/** Say whether a title can be sold, as `text` with a CSS class (`tone`). */
+function describeTitleStatus(title, encumbrances, holders) {
+  if (title.supply === "0") return { tone: "bad", text: "No longer in the register" };
+
+  const caveats = encumbrances.filter((encumbrance) => !encumbrance.is_charge);
+  if (caveats.length > 0) {
+    const lastExpiryMs = Math.max(...caveats.map((caveat) => caveat.until_ms ?? Infinity));
+    const period = lastExpiryMs === Infinity ? "" : ` until ${formatDate(lastExpiryMs)}`;
+    return { tone: "bad", text: `Sale restricted by a caveat${period}` };
+  }
+
+  // Locked shares are not in any holding, so the holdings then add up to less than the supply.
+  const heldShares = holders.items.reduce((sum, holder) => sum + BigInt(holder.amount), 0n);
+  const areAllHoldersLoaded = holders.loadMore === null;
+  if (areAllHoldersLoaded && heldShares < BigInt(title.supply)) {
+    const extent = heldShares > 0n ? "Partly locked" : "Locked";
+    return { tone: "", text: `${extent} by a settlement or a court order` };
+  }
+
+  if (encumbrances.length > 0)
+    return { tone: "", text: "A sale needs the consent of the charge holder" };
+  return { tone: "good", text: "Free to be sold" };
 }
 
-/** Owners have parts of a title; holders have amounts, and what waits in settlements is nobody's. */
-function Holders({ id, asset, isTitle, items, more }) {
-  if (!items.length) return null;
-  const rows = items.map((one) => ({ cells: [
-    html`<span><${Account} address=${one.account} parties=${{ [one.account]: one }}/>
-      <span class="memo">${one.organisation_name}</span></span>`,
-    isTitle ? part(one.amount, asset.supply) : units(one.amount, asset.decimals),
-  ] }));
-  let left = 0;
-  const bars = items.map((one) => {
-    const width = Number(10000n * BigInt(one.amount) / BigInt(asset.supply)) / 100;
-    left += width;
-    return html`<rect x=${left - width} width=${Math.max(width - 0.5, 0.1)} height="8"/>`;
-  });
-  return html`<${Part} title=${isTitle ? "Owners" : "Holders"}>
-    ${isTitle && html`<svg class="shares" viewBox="0 0 100 8" preserveAspectRatio="none" aria-hidden="true">${bars}</svg>`}
-    <${Table} head=${[isTitle ? "Owner" : "Account", isTitle ? "Share" : codeOf(id)]} rows=${rows} isRight=${true}/>
-    <${More} onClick=${more}>More<//><//>`;
+/** The first few titles of a register. A register can be very large, so users search for the rest. */
+function RegisterTitles({ register, refreshKey }) {
+  const query = encodeURIComponent(`${register}:`);
+  const titles = useResource(`/v1/search?q=${query}`, refreshKey).data?.items ?? [];
+  const rows = titles.map((title) => [
+    "Title",
+    html`<a href=${title.page}>${assetCode(title.name)}</a>`,
+  ]);
+  return html`<${Section} title="Titles" note="use the search field to find titles not listed here">
+    <${Facts} rows=${rows} />
+    ${titles.length === 0 && html`<p>No titles are registered yet.</p>`}
+  <//>`;
 }
 
-/** Shares as a part of the whole: 3/5. */
-function part(shares, supply) {
-  const divisor = (a, b) => (b ? divisor(b, a % b) : a);
-  const [some, all] = [BigInt(shares), BigInt(supply)];
-  return some === all ? "all of it" : `${some / divisor(some, all)}/${all / divisor(some, all)}`;
+/** The owners of a title or the holders of an asset. Locked amounts are not included. */
+function Holders({ asset, isTitle, holders }) {
+  if (holders.items.length === 0) return null;
+  const columns = isTitle ? ["Owner", "Share"] : ["Account", assetCode(asset.id)];
+  const rows = holders.items.map((holder) => ({
+    cells: [
+      html`<span>
+        <${Account} address=${holder.account} parties=${{ [holder.account]: holder }} />
+        <span class="memo">${holder.organisation_name}</span>
+      </span>`,
+      isTitle
+        ? formatShare(holder.amount, asset.supply)
+        : formatAmount(holder.amount, asset.decimals),
+    ],
+  }));
+  return html`<${Section} title=${isTitle ? "Owners" : "Holders"}>
+    ${isTitle && html`<${ShareBar} owners=${holders.items} supply=${asset.supply} />`}
+    <${Table} columns=${columns} rows=${rows} alignLastRight />
+    <${LoadMore} onClick=${holders.loadMore} label="Show more" />
+  <//>`;
 }
 
-function Verdict({ supply, bindings, holders }) {
-  if (supply === "0") return html`<p class="verdict bad">No longer in the register</p>`;
-  const ends = bindings.filter((one) => !one.is_charge).map((one) => one.until_ms ?? Infinity);
-  if (ends.length) return html`<p class="verdict bad">
-    Cannot be sold ${Math.max(...ends) < Infinity ? `before ${day(Math.max(...ends))}` : "now"}</p>`;
-  const owned = holders.items.reduce((sum, one) => sum + BigInt(one.amount), 0n);
-  if (!holders.more && owned < BigInt(supply)) return html`<p class="verdict">
-    ${owned ? "Partly put" : "Put"} aside for a settlement or a court order</p>`;
-  if (bindings.length) return html`<p class="verdict">Sold only with the word of who holds a charge</p>`;
-  return html`<p class="verdict good">Free to be sold</p>`;
+/** A horizontal bar with one segment per owner, in proportion to the owner's shares. */
+function ShareBar({ owners, supply }) {
+  const segments = [];
+  let x = 0;
+  for (const owner of owners) {
+    const percent = Number((10_000n * BigInt(owner.amount)) / BigInt(supply)) / 100;
+    const widthWithoutGap = Math.max(percent - 0.5, 0.1);
+    segments.push(html`<rect x=${x} width=${widthWithoutGap} height="8" />`);
+    x += percent;
+  }
+  return html`<svg class="shares" viewBox="0 0 100 8" preserveAspectRatio="none" aria-hidden="true">
+    ${segments}
+  </svg>`;
 }
 
-const rulesOf = ({ policy, decimals }) => [
-  policy.holder_authorisation && ["Holders", "only with the issuer's word"],
-  policy.transfer_max && ["Per payment", `at most ${units(policy.transfer_max, decimals)}`],
-  policy.day_max && ["Per day", `at most ${units(policy.day_max, decimals)}`],
-  policy.memo_required && ["Memo", "required"],
-];
+function greatestCommonDivisor(a, b) {
+  return b === 0n ? a : greatestCommonDivisor(b, a % b);
+}
 
-/** Compare a file with the registered document; it never leaves this machine. */
-function Compare({ document }) {
-  const [said, setSaid] = useState(null);
-  const compare = async (event) => {
+/** Format a number of shares as a reduced fraction of the title, such as "3/5". */
+function formatShare(shares, supply) {
+  const numerator = BigInt(shares);
+  const denominator = BigInt(supply);
+  if (numerator === denominator) return "sole owner";
+  const divisor = greatestCommonDivisor(numerator, denominator);
+  return `${numerator / divisor}/${denominator / divisor}`;
+}
+
+function Encumbrances({ encumbrances, parties }) {
+  if (encumbrances.length === 0) return null;
+  function renderEncumbrance({ holder, is_charge: isCharge, until_ms: untilMs }) {
+    const end = untilMs ? html`<${Expiry} ms=${untilMs} />` : "it is discharged";
+    return html`<li class=${isCharge ? "" : "caveat"}>
+      <h3>${isCharge ? "Charge" : "Caveat"}</h3>
+      <p>A transfer needs the signature of <${Account} address=${holder} parties=${parties} />.</p>
+      <p class="muted small">In force until ${end}</p>
+    </li>`;
+  }
+  return html`<${Section} title="Charges and caveats" note="highest priority first">
+    <ol class="encumbrances">${encumbrances.map(renderEncumbrance)}</ol>
+  <//>`;
+}
+
+function TitleProof({ id }) {
+  const stateKey = hex(new TextEncoder().encode(ASSET_KEY_PREFIX + id));
+  return html`<${ProofSection}
+    href="/v1/state/${stateKey}/proof"
+    name=${assetCode(id)}
+    claim="the complete list of charges and caveats on this title"
+  />`;
+}
+
+/** Lets the user compare a local file with the hash of the title's registered document. */
+function DocumentCheck({ registeredHash }) {
+  const [result, setResult] = useState(null);
+  async function compare(event) {
     const [file] = event.target.files;
-    const isSame = (await hashFile(file)) === document;
-    setSaid({ isSame, text: isSame ? "This is the registered document."
-      : `${file.name} is not the registered document.` });
-  };
-  return html`<${Part} title="Document"><p>Is your copy the registered one? The file stays on your machine.</p>
-    <p><label class="button" for="file">Compare a file</label>
-      <input class="hidden" id="file" type="file" onChange=${compare}/></p>
-    <p class=${said && `small state ${said.isSame ? "good" : "bad"}`} role="status">${said?.text}</p><//>`;
+    if ((await hashFile(file)) === registeredHash) {
+      setResult({ tone: "good", text: "This is the registered document." });
+    } else {
+      setResult({ tone: "bad", text: `${file.name} is not the registered document.` });
+    }
+  }
+  return html`<${Section} title="Document">
+    <p>Check whether your copy matches the registered document. The file is not uploaded.</p>
+    <p>
+      <label class="button" for="file">Compare a file</label>
+      <input class="visually-hidden" id="file" type="file" onChange=${compare} />
+    </p>
+    <p class=${result && `small state ${result.tone}`} role="status">${result?.text}</p>
+  <//>`;
+}
+
+function titleFacts(title) {
+  return [
+    ["Id", html`<${Id} value=${title.id} label="title id" showAll />`],
+    ["Shares", formatNumber(title.supply)],
+    ["Document", html`<${Id} value=${title.document} label="document hash" />`],
+  ];
+}
+
+function assetFacts({ id, supply, decimals, policy }, isRegister) {
+  return [
+    ["Id", html`<${Id} value=${id} label="asset id" showAll />`],
+    !isRegister && ["Total supply", formatAmount(supply, decimals)],
+    !isRegister && ["Decimals", decimals],
+    policy.holder_authorisation && ["Holders", "must be authorised by the issuer"],
+    policy.transfer_max && [
+      "Per payment",
+      `at most ${formatAmount(policy.transfer_max, decimals)}`,
+    ],
+    policy.day_max && ["Per day", `at most ${formatAmount(policy.day_max, decimals)}`],
+    policy.memo_required && ["Memo", "required"],
+  ];
 }

@@ -1,82 +1,152 @@
-// One block: who signed it, what is in it, and a check that needs no trust in this node.
+// The page of one block: its signatures, which the browser can verify, and its transactions.
 import { html, useState } from "../vendor/preact-htm.js";
-import { ask, useAnswer, useList, useLive } from "../live.js";
-import {
-  CHAMBERS, Facts, Id, Missing, More, Part, Transactions, capital, count, day, membersOf, number, when,
-} from "../components.js";
+import { request, usePagedList, useResource } from "../api.js";
+import { BlockLink, Facts, Id, LoadMore, LoadingOrError, Section } from "../components.js";
+import { capitalize, formatCount, formatDate, formatNumber, formatTime } from "../format.js";
+import { TransactionList } from "../lists.js";
+import { useLive } from "../live.js";
+import { CHAMBERS, Seat, chamberMembers } from "../validators.js";
 
-export function block({ id }) {
-  const { blocks } = useLive();
-  const latest = blocks[0]?.height;
-  const { data, error } = useAnswer(`/v1/blocks/${id}`, id === "latest" ? latest : null);
-  if (!data) return html`<${Missing} error=${error}/>`;
-  const step = (height, rel, key, text) =>
-    html`<a class="button quiet" rel=${rel} href="/block/${height}" aria-keyshortcuts=${key}>${text}</a>`;
-  const hash = (name, value) => [name, html`<${Id} value=${value} what="${name} hash" whole=${true}/>`];
+export default function BlockPage({ id }) {
+  const latestHeight = useLive().blocks[0]?.height;
+  const refreshKey = id === "latest" ? latestHeight : null;
+  const { data: block, error } = useResource(`/v1/blocks/${id}`, refreshKey);
+  if (!block) return html`<${LoadingOrError} error=${error} />`;
+
+  const hashRow = (name, value) => [
+    name,
+    html`<${Id} value=${value} label="${name} hash" showAll />`,
+  ];
+  const hashes = [
+    hashRow("Block", block.hash),
+    hashRow("Parent", block.header.parent_hash),
+    hashRow("State root", block.state_root),
+  ];
   return html`
-    <nav class="steps" aria-label="Blocks">
-      ${data.height > 0 && step(data.height - 1, "prev", "ArrowLeft", `← ${number(data.height - 1)}`)}
-      ${data.height < latest && step(data.height + 1, "next", "ArrowRight", `${number(data.height + 1)} →`)}</nav>
-    <h1>Block ${number(data.height)}</h1>
-    <p class="lead">${leadOf(data)}</p>
-    ${data.certificate && html`<${Signatures} block=${data}/>`}
-    ${data.transaction_count > 0 && html`<${Inside} block=${data}/>`}
-    <section class="part"><details><summary>Hashes</summary><${Facts} rows=${[
-      hash("Block", data.hash), hash("Parent", data.header.parent_hash), hash("State after", data.state_root),
-    ]}/></details></section>`;
+    <${Navigation} height=${block.height} latestHeight=${latestHeight} />
+    <h1>Block ${formatNumber(block.height)}</h1>
+    <p class="lead">${summarize(block)}</p>
+    ${block.certificate && html`<${Signatures} block=${block} />`}
+    ${block.transaction_count > 0 && html`<${BlockTransactions} block=${block} />`}
+    <section class="section">
+      <details>
+        <summary>Hashes</summary>
+        <${Facts} rows=${hashes} />
+      </details>
+    </section>`;
 }
 
-function leadOf({ height, proposer, time_ms: time, transaction_count: transactions }) {
-  if (height === 0) return "The first block: what all members agreed on before the network began.";
-  return `Proposed by ${proposer} on ${day(time)} at ${when(time)}, with ${count(transactions, "transaction")}.`;
+function Navigation({ height, latestHeight }) {
+  const previous = html`
+    <a class="button quiet" rel="prev" href="/block/${height - 1}" aria-keyshortcuts="ArrowLeft">
+      ← ${formatNumber(height - 1)}
+    </a>`;
+  const next = html`
+    <a class="button quiet" rel="next" href="/block/${height + 1}" aria-keyshortcuts="ArrowRight">
+      ${formatNumber(height + 1)} →
+    </a>`;
+  return html`<nav class="block-navigation" aria-label="Blocks">
+    ${height > 0 && previous}
+    ${height < latestHeight && next}
+  </nav>`;
 }
 
-/** The certificate is full as soon as there is a quorum; who came later has signed too, but is not in it. */
+function summarize(block) {
+  if (block.height === 0) {
+    return "The genesis block. It holds the initial state that the founding members agreed on.";
+  }
+  const time = `${formatDate(block.time_ms)} at ${formatTime(block.time_ms)}`;
+  const contents = formatCount(block.transaction_count, "transaction");
+  return `Proposed by ${block.proposer} on ${time}, with ${contents}.`;
+}
+
+/**
+ * The signatures in the block's certificate. A certificate is complete as soon as it has a quorum,
+ * so a validator that is not in it may simply have signed later.
+ */
 function Signatures({ block }) {
   const { height, validators } = block.certificate;
-  const signed = validators.filter((one) => one.signature);
-  const note = height === block.height ? "enough: more than two thirds, and half of each chamber"
-    : html`in <a href="/block/${height}">block ${number(height)}</a>, which builds on this one`;
-  return html`<${Part} title="Final with ${signed.length} of ${validators.length} signatures" note=${note}>
-    <div class="halves">${CHAMBERS.map((chamber) => {
-      const members = membersOf(validators, chamber);
-      return members.length > 0 && html`<section class=${chamber}>
-        <header><h3>${capital(chamber)}</h3>
-          <span class="soft">${members.filter((one) => one.signature).length} of ${members.length}</span></header>
-        <ul class="signers">${members.map((one) => html`<li><i class="seat ${one.signature ? "" : "no"}"></i>
-          <a href="/organisations#${one.organisation}">${one.organisation_name}</a>
-          <span class="soft">${one.name === block.proposer ? "proposed" : one.signature ? "" : "not needed"}
-            </span></li>`)}</ul>
-      </section>`;
-    })}</div>
-    <${Verify} key=${block.hash} block=${block}/><//>`;
+  const signerCount = validators.filter((validator) => validator.signature).length;
+  const title = `Final with ${signerCount} of ${validators.length} signatures`;
+  const note =
+    height === block.height
+      ? "required: more than two thirds overall, and at least half of each chamber"
+      : html`the signatures are for <${BlockLink} height=${height} />, which builds on this block`;
+  const renderChamber = (chamber) =>
+    html`<${ChamberSigners} chamber=${chamber} validators=${validators} proposer=${block.proposer} />`;
+  return html`<${Section} title=${title} note=${note}>
+    <div class="halves">${CHAMBERS.map(renderChamber)}</div>
+    <${Verification} key=${block.hash} block=${block} />
+  <//>`;
 }
 
-/** Who the validators are is the node's word; a proof file needs not even that. */
-function Verify({ block }) {
-  const [said, setSaid] = useState(null);
-  const verify = async () => {
-    setSaid({ text: "Checking each signature…" });
+function ChamberSigners({ chamber, validators, proposer }) {
+  const members = chamberMembers(validators, chamber);
+  if (members.length === 0) return null;
+  const signerCount = members.filter((member) => member.signature).length;
+
+  function describeRole(member) {
+    if (member.name === proposer) return "proposer";
+    return member.signature ? "" : "signature not needed";
+  }
+  const renderMember = (member) => html`
+    <li>
+      <${Seat} isFilled=${Boolean(member.signature)} />
+      <a href="/organisations#${member.organisation}">${member.organisation_name}</a>
+      <span class="muted">${describeRole(member)}</span>
+    </li>`;
+
+  return html`<section class=${chamber}>
+    <header>
+      <h3>${capitalize(chamber)}</h3>
+      <span class="muted">${signerCount} of ${members.length}</span>
+    </header>
+    <ul class="signers">${members.map(renderMember)}</ul>
+  </section>`;
+}
+
+/**
+ * A button that verifies the certificate in the browser. The check still trusts the node for the
+ * list of validators. Only a proof file traces that list back to the genesis.
+ */
+function Verification({ block }) {
+  const [isStarted, setStarted] = useState(false);
+  const [result, setResult] = useState(null);
+
+  async function verify() {
+    setStarted(true);
     try {
       const { verifyBlock } = await import("../client/verify.js");
-      const blockAt = (height) => ask(`/v1/blocks/${height}`);
-      const { government, commercial } = await verifyBlock(block, (await ask("/v1/status")).chain_id, blockAt);
-      const text = `Verified here: ${government} government and ${commercial} commercial signatures are genuine.`;
-      setSaid({ kind: "state good", text: `${text} That is a quorum of both chambers.` });
+      const status = await request("/v1/status");
+      const fetchBlock = (height) => request(`/v1/blocks/${height}`);
+      const { government, commercial } = await verifyBlock(block, status.chain_id, fetchBlock);
+      const signatures = `${government} government and ${commercial} commercial signatures`;
+      setResult({ tone: "good", text: `Verified: ${signatures} are valid and form a quorum.` });
     } catch (error) {
-      setSaid({ kind: "state bad", text: error.message });
+      setResult({ tone: "bad", text: error.message });
     }
-  };
+  }
+
+  const button = html`
+    <button class="button primary" type="button" disabled=${isStarted} onClick=${verify}>
+      Verify in this browser
+    </button>`;
+  const hint = isStarted
+    ? "Checking the signatures…"
+    : "Checks every signature and the quorum on your own device.";
   return html`<div class="verify">
-    ${!said?.kind && html`<button class="button main" type="button" disabled=${said !== null} onClick=${verify}>
-      Verify in this browser</button>`}
-    <p class=${said?.kind ?? "soft"} role="status">
-      ${said?.text ?? "Checks every signature and both rules here, on your machine."}</p></div>`;
+    ${!result && button}
+    <p class=${result ? `state ${result.tone}` : "muted"} role="status">${result?.text ?? hint}</p>
+  </div>`;
 }
 
-function Inside({ block }) {
-  const { items, more } = useList(`/v1/blocks/${block.height}/transactions?order=asc&limit=20`);
-  return html`<${Part} title=${capital(count(block.transaction_count, "transaction"))}>
-    <${Transactions} items=${items ?? []} last=${(item) => number(item.index + 1)}/>
-    <${More} onClick=${more}>Next<//><//>`;
+function BlockTransactions({ block }) {
+  const { items, loadMore } = usePagedList(
+    `/v1/blocks/${block.height}/transactions?order=asc&limit=20`,
+  );
+  const positionColumn = (transaction) => formatNumber(transaction.index + 1);
+  return html`<${Section} title=${formatCount(block.transaction_count, "transaction")}>
+    <${TransactionList} transactions=${items} lastColumn=${positionColumn} />
+    <${LoadMore} onClick=${loadMore} label="Show more" />
+  <//>`;
 }

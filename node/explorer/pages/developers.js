@@ -1,79 +1,157 @@
-// For those who write programs: every route, with what it takes and a line to paste.
+// The API reference for developers. It is generated from the node's OpenAPI document.
 import { html, useState } from "../vendor/preact-htm.js";
-import { ask, useAnswer, useLive } from "../live.js";
-import { Account, Command, Facts, Id, Part } from "../components.js";
+import { request, useResource } from "../api.js";
+import { Account, Command, Facts, Id, Section } from "../components.js";
+import { useLive } from "../live.js";
 
-const plain = (text = "") => text.replaceAll("`", "");
+const FAUCET_AMOUNT = "10000";
+/** A response to "Try it" is cut off after this many characters. */
+const RESPONSE_CHARACTERS_MAX = 20_000;
 
-export function developers() {
+/** Remove the Markdown code marks from an OpenAPI description. */
+const plainText = (markdown = "") => markdown.replaceAll("`", "");
+
+export default function DevelopersPage() {
   const { status } = useLive();
-  const { data } = useAnswer("/openapi.json");
-  const accounts = useAnswer(status?.dev ? "/dev/accounts" : null).data;
-  if (!data) return null;
-  const routes = Object.entries(data.paths)
-    .flatMap(([path, methods]) => Object.entries(methods).map(([method, route]) => ({ path, method, ...route })))
-    .sort((a, b) => a.path.localeCompare(b.path));
-  return html`<h1>For programs</h1>
-    <p class="lead">${plain(data.info.description).split(". ").slice(0, 2).join(". ")}.${" "}
-      Generators read <a href="/openapi.json">/openapi.json</a>.</p>
-    ${accounts && html`<${Part} title="Development accounts" note="on this network only: their keys are no secret">
-      <${Facts} rows=${accounts.items.map((one) => [html`<a href="/account/${one.address}">${one.name}</a>`,
-        html`<${Id} value=${one.address} what="address" whole=${true}/>`])}/>
-      <${Faucet}/><//>`}
-    <${Part} title="Routes"><ol class="operations">${routes.map((route) => html`
-      <li key=${route.method + route.path}><${Route} ...${route} document=${data}/></li>`)}</ol><//>`;
+  const openapi = useResource("/openapi.json").data;
+  const accounts = useResource(status?.dev ? "/dev/accounts" : null).data;
+  if (!openapi) return null;
+
+  const renderRoute = (route) => html`
+    <li key=${route.method + route.path}>
+      <${Route} route=${route} schemas=${openapi.components.schemas} />
+    </li>`;
+  return html`
+    <h1>HTTP API</h1>
+    <p class="lead">
+      Amounts are strings of minor units, and times are milliseconds since the Unix epoch. To
+      generate a client, use <a href="/openapi.json">/openapi.json</a>.
+    </p>
+    ${accounts && html`<${DevelopmentAccounts} accounts=${accounts.items} />`}
+    <${Section} title="Routes">
+      <ol class="operations">${listRoutes(openapi).map(renderRoute)}</ol>
+    <//>`;
 }
 
-/** One field and one button; `onAsk` gets what was typed. */
-function Question({ label, first, button, onAsk }) {
-  const submit = (event) => {
+/** Return the OpenAPI operations, each with its `path` and `method`, sorted by path. */
+function listRoutes(openapi) {
+  const routes = [];
+  for (const [path, methods] of Object.entries(openapi.paths)) {
+    for (const [method, operation] of Object.entries(methods))
+      routes.push({ path, method, ...operation });
+  }
+  return routes.sort((a, b) => a.path.localeCompare(b.path));
+}
+
+function DevelopmentAccounts({ accounts }) {
+  const rows = accounts.map(({ name, address }) => [
+    html`<a href="/account/${address}">${name}</a>`,
+    html`<${Id} value=${address} label="address" showAll />`,
+  ]);
+  return html`<${Section} title="Development accounts" note="for testing only: their keys are not secret">
+    <${Facts} rows=${rows} />
+    <${Faucet} />
+  <//>`;
+}
+
+/** A form with one text field and one button. `onSubmit` receives the entered text. */
+function TextForm({ label, initialValue, buttonLabel, onSubmit }) {
+  function submit(event) {
     event.preventDefault();
-    onAsk(event.target.elements.text.value.trim());
-  };
+    onSubmit(event.target.elements.text.value.trim());
+  }
   return html`<form class="filters" onSubmit=${submit}>
-    <input class="field" name="text" aria-label=${label} placeholder=${label} defaultValue=${first} required/>
-    <button class="button">${button}</button></form>`;
+    <input
+      class="field"
+      name="text"
+      aria-label=${label}
+      placeholder=${label}
+      defaultValue=${initialValue}
+      required
+    />
+    <button class="button">${buttonLabel}</button>
+  </form>`;
 }
 
 function Faucet() {
-  const [said, setSaid] = useState("The faucet gives money for trying out, and opens the account of a new key.");
-  const give = async (who) => {
-    const body = JSON.stringify({ [who.startsWith("mbi1") ? "address" : "public_key"]: who, amount: "10000" });
-    const told = ({ address, outcome }) =>
-      html`The gift to <${Account} address=${address}/> is <a href="/tx/${outcome.id}">${outcome.status}</a>.`;
-    const headers = { "Content-Type": "application/json" };
-    setSaid(await ask("/dev/faucet", { method: "POST", headers, body }).then(told, (error) => error.message));
-  };
-  return html`<${Question} label="Public key or address" button="Ask the faucet" onAsk=${give}/>
-    <p class="small soft" role="status">${said}</p>`;
+  const [message, setMessage] = useState(
+    "The faucet sends test money. For a new public key, it also registers the account.",
+  );
+
+  async function requestFunds(recipient) {
+    const field = recipient.startsWith("mbi1") ? "address" : "public_key";
+    try {
+      const { address, outcome } = await request("/dev/faucet", {
+        method: "POST",
+        headers: { "Content-Type": "application/json" },
+        body: JSON.stringify({ [field]: recipient, amount: FAUCET_AMOUNT }),
+      });
+      const statusLink = html`<a href="/tx/${outcome.id}">${outcome.status}</a>`;
+      setMessage(html`Payment to <${Account} address=${address} />: ${statusLink}.`);
+    } catch (error) {
+      setMessage(error.message);
+    }
+  }
+
+  return html`
+    <${TextForm} label="Public key or address" buttonLabel="Get test money" onSubmit=${requestFunds} />
+    <p class="small muted" role="status">${message}</p>`;
 }
 
-function Route({ path, method, summary, parameters, requestBody, responses, document }) {
-  const [answer, setAnswer] = useState(null);
-  const isPost = method === "post";
-  const isRead = !isPost && responses["200"].content?.["application/json"];
-  const tryIt = async (typed) => setAnswer(JSON.stringify(await ask(typed).catch((error) => error.message), null, 2));
-  const shape = (content) => html`<${Shape} schema=${Object.values(content ?? {})[0]?.schema} document=${document}/>`;
-  return html`<details><summary><span class="id">${method.toUpperCase()} ${path}</span> <span class="soft">
-      ${plain(summary).split("\n")[0]}</span></summary>
-    <${Facts} rows=${parameters.map((one) => [one.name, one.description ?? one.schema.type ?? ""])}/>
-    <${Command}>curl ${isPost ? "-H 'Content-Type: application/json' -d @body.json " : ""}
-      '${location.origin}${path}'<//>
-    ${requestBody && shape(requestBody.content)}
-    ${shape(responses["200"].content)}
-    ${isRead && html`<${Question} label="Path" first=${path} button="Try it" onAsk=${tryIt}/>`}
-    ${answer && html`<pre class="id">${answer.slice(0, 20000)}</pre>`}</details>`;
+/** One route: its description, parameters and schemas, a curl command, and a form to try it. */
+function Route({ route, schemas }) {
+  const [responseText, setResponseText] = useState(null);
+  const { path, requestBody } = route;
+  const responseContent = route.responses["200"].content;
+  const isPost = route.method === "post";
+  const canTry = !isPost && responseContent?.["application/json"];
+  const curlOptions = isPost ? "-H 'Content-Type: application/json' -d @body.json " : "";
+  const parameterRows = route.parameters.map((parameter) => [
+    parameter.name,
+    plainText(parameter.description ?? parameter.schema.type),
+  ]);
+
+  async function tryPath(enteredPath) {
+    const result = await request(enteredPath).catch((error) => error.message);
+    setResponseText(JSON.stringify(result, null, 2).slice(0, RESPONSE_CHARACTERS_MAX));
+  }
+  function renderContent(content = {}) {
+    const [firstMediaType] = Object.values(content);
+    return html`<${Schema} schema=${firstMediaType?.schema} schemas=${schemas} />`;
+  }
+  const tryForm = html`<${TextForm} label="Path" initialValue=${path} buttonLabel="Try it" onSubmit=${tryPath} />`;
+
+  return html`<details>
+    <summary>
+      <span class="id">${route.method.toUpperCase()} ${path}</span>${" "}
+      <span class="muted">${plainText(route.summary)}</span>
+    </summary>
+    ${route.description && html`<p>${plainText(route.description)}</p>`}
+    <${Facts} rows=${parameterRows} />
+    <${Command} text="curl ${curlOptions}'${location.origin}${path}'" />
+    ${requestBody && renderContent(requestBody.content)}
+    ${renderContent(responseContent)}
+    ${canTry && tryForm}
+    ${responseText && html`<pre class="id">${responseText}</pre>`}
+  </details>`;
 }
 
-/** The fields of a record with their sentences; records in it open in turn. */
-function Shape({ schema, document }) {
+/** The fields of an object schema with their descriptions. Nested objects can be expanded in turn. */
+function Schema({ schema, schemas }) {
   const name = schema?.$ref?.split("/").at(-1);
-  const found = name ? document.components.schemas[name] : schema;
-  if (!found?.properties) return null;
-  const rows = Object.entries(found.properties).map(([field, value]) => {
-    const inner = [value, value.items, ...(value.anyOf ?? [])].find((one) => one?.$ref);
-    return [field, html`${plain(value.description)} ${inner ? html`<${Shape} schema=${inner} document=${document}/>`
-      : html`<span class="soft">${value.type}</span>`}`];
+  const properties = (name ? schemas[name] : schema)?.properties;
+  if (!properties) return null;
+
+  const rows = Object.entries(properties).map(([field, property]) => {
+    const candidates = [property, property.items, ...(property.anyOf ?? [])];
+    const reference = candidates.find((candidate) => candidate?.$ref);
+    const type = reference
+      ? html`<${Schema} schema=${reference} schemas=${schemas} />`
+      : html`<span class="muted">${[property.type].flat().join(" or ")}</span>`;
+    return [field, html`${plainText(property.description)} ${type}`];
   });
-  return html`<details><summary class="small">${name ?? "Body"}</summary><${Facts} rows=${rows}/></details>`;
+  return html`<details>
+    <summary class="small">${name ?? "Body"}</summary>
+    <${Facts} rows=${rows} />
+  </details>`;
 }

@@ -1,66 +1,145 @@
-// Who decides, who may do what, and how that changed.
+// The governance page: validators, member organisations, licences, assets and past epochs.
 import { html, useEffect } from "../vendor/preact-htm.js";
-import { useAnswer, useLive } from "../live.js";
+import { useResource } from "../api.js";
+import { BlockLink, Expiry, Section, Table } from "../components.js";
 import {
-  CHAMBERS, Part, RECORD, REGISTERS, Table, Until, Validators, codeOf, count, day, isTitle, membersOf, number, units,
-} from "../components.js";
+  REGISTER_CLASSES,
+  assetCode,
+  formatAmount,
+  formatCount,
+  formatDate,
+  isTitle,
+} from "../format.js";
+import { useLive } from "../live.js";
+import { CHAMBERS, PARTICIPATION_LEGEND, ValidatorTable } from "../validators.js";
 
-const words = (names) => names.map((name) => name.replaceAll("_", "-")).join(", ");
-/** Eleven words that say "everything" would hide who may do less. */
-const powersOf = ({ powers }) => (powers.includes("enforcement") && powers.length > 9
-  ? "all licences, and holds" : words(powers));
-
-export function organisations() {
+export default function OrganisationsPage() {
   const { network, blocks } = useLive();
-  const members = useAnswer("/v1/organisations?limit=100").data?.items;
-  const licences = useAnswer("/v1/licences?limit=100").data?.items;
-  const epochs = useAnswer("/v1/epochs?order=desc").data?.items;
-  const assets = useAnswer("/v1/assets?limit=100").data?.items;
-  const isReady = network && members && licences && epochs && assets;
+  const organisations = useResource("/v1/organisations?limit=100").data?.items;
+  const licences = useResource("/v1/licences?limit=100").data?.items;
+  const epochs = useResource("/v1/epochs?order=desc").data?.items;
+  const assets = useResource("/v1/assets?limit=100").data?.items;
+  const isLoaded = Boolean(network && organisations && licences && epochs && assets);
+  // The browser cannot scroll to /organisations#ID by itself, because the row does not exist yet.
   useEffect(() => {
-    if (isReady) document.getElementById(location.hash.slice(1))?.scrollIntoView();
-  }, [Boolean(isReady)]);
-  if (!isReady) return null;
+    if (isLoaded) document.getElementById(location.hash.slice(1))?.scrollIntoView();
+  }, [isLoaded]);
+  if (!isLoaded) return null;
+
   const { quorum, validators } = network;
-  const nameOf = (id) => members.find((one) => one.id === id)?.name ?? id;
+  const nameOf = (id) => organisations.find((organisation) => organisation.id === id)?.name ?? id;
+  const legend = html`<span class="wide-only">${PARTICIPATION_LEGEND}</span>`;
   return html`
-    <h1>${count(validators.length, "validator")} decide together</h1>
-    <p class="lead">A block is final when ${quorum.all.needed} of them sign it,
-      among them at least ${quorum.government.needed}
-      ${` government and ${quorum.commercial.needed} commercial. `}Neither chamber can act alone.</p>
-    <${Part} title="Validators" note=${html`<span class="wide">${RECORD}</span>`}><${Validators} blocks=${blocks}
-      chambers=${CHAMBERS.map((chamber) => [chamber, membersOf(validators, chamber)])}/><//>
-    <div class="columns"><div>
-      <${Part} title="Organisations"><${Table} head=${["Name", "Grants or orders", "Chamber"]}
-        rows=${members.map((one) => ({
-        id: one.id,
-        cells: [html`<span><a href="/account/${one.admin}">${one.name}</a> <span class="soft">${one.id}</span></span>`,
-          powersOf(one), one.kind],
-      }))}/><//>
-      <${Part} title="Licences"><${Table} head=${["Organisation", "May do", "Until"]}
-        rows=${grouped(licences).map((one) => ({
-        cells: [nameOf(one.holder),
-          html`<span>${words(one.classes)}${one.sandbox && ", in a sandbox"}<span class="memo">${one.scope === "genesis"
-            ? "since the network began" : `${one.scope && `${one.scope}, `}licensed by ${nameOf(one.regulator)}`}</span></span>`,
-          html`<${Until} ms=${one.until_ms}/>`],
-      }))}/><//>
-      <${Part} title="Assets and registers"><${Table} head=${["Name", "Issued by", "In all"]}
-        rows=${assets.filter((one) => !isTitle(one.id)).map((one) => ({
-        cells: [html`<span><a href="/asset/${one.id}">${one.name}</a> <span class="soft">${codeOf(one.id)}</span></span>`,
-          nameOf(one.id.split("/")[0]), REGISTERS.includes(one.asset_class) ? "titles" : units(one.supply, one.decimals)],
-      }))}/><//>
-    </div><aside><${Part} title="How it changed"><ol class="history">${epochs.map((epoch) => html`
-      <li><time>${day(epoch.time_ms)}</time><h3>${epoch.epoch ? "The validators changed" : "The network began"}</h3>
-        <p class="soft">${epoch.validators.map((one) => one.name).sort().join(", ")},${" "}
-          since <a href="/block/${epoch.height}">block ${number(epoch.height)}</a></p></li>`)}</ol><//></aside></div>`;
+    <h1>This network is run by ${formatCount(validators.length, "validator")}</h1>
+    <p class="lead">
+      Validators belong to the government chamber or the commercial chamber. A block is final when
+      it has ${formatCount(quorum.all.needed, "signature")}, including at least${" "}
+      ${quorum.government.needed} from the government chamber and ${quorum.commercial.needed} from
+      the commercial chamber.
+    </p>
+    <${Section} title="Validators" note=${legend}>
+      <${ValidatorTable} validators=${validators} chambers=${CHAMBERS} blocks=${blocks} />
+    <//>
+    <div class="columns">
+      <div>
+        <${Organisations} organisations=${organisations} />
+        <${Licences} licences=${licences} nameOf=${nameOf} />
+        <${Assets} assets=${assets} nameOf=${nameOf} />
+      </div>
+      <aside><${Epochs} epochs=${epochs} /></aside>
+    </div>`;
 }
 
-/** One row for all classes that an organisation has in the same way. */
-function grouped(licences) {
-  const found = new Map();
-  for (const { licence_class: kind, ...rest } of licences) {
-    const key = JSON.stringify([rest.holder, rest.regulator, rest.scope, rest.until_ms, rest.sandbox]);
-    found.set(key, { ...rest, classes: [...(found.get(key)?.classes ?? []), kind] });
+const formatClasses = (names) => names.map((name) => name.replaceAll("_", "-")).join(", ");
+
+/** List an organisation's powers. A long list is summarized, so that the short ones stand out. */
+function describePowers(powers) {
+  const hasAllPowers = powers.includes("enforcement") && powers.length > 9;
+  return hasAllPowers ? "all licences, and enforcement" : formatClasses(powers);
+}
+
+function Organisations({ organisations }) {
+  const rows = organisations.map(({ id, name, admin, powers, kind }) => ({
+    id,
+    cells: [
+      html`<span><a href="/account/${admin}">${name}</a> <span class="muted">${id}</span></span>`,
+      describePowers(powers),
+      kind,
+    ],
+  }));
+  return html`<${Section} title="Organisations">
+    <${Table} columns=${["Name", "Regulatory powers", "Chamber"]} rows=${rows} />
+  <//>`;
+}
+
+/** Merge licences that differ only in their class. Each result lists its `classes`. */
+function groupLicences(licences) {
+  const groups = new Map();
+  for (const { licence_class: licenceClass, ...terms } of licences) {
+    const key = JSON.stringify([
+      terms.holder,
+      terms.regulator,
+      terms.scope,
+      terms.until_ms,
+      terms.sandbox,
+    ]);
+    if (!groups.has(key)) groups.set(key, { ...terms, classes: [] });
+    groups.get(key).classes.push(licenceClass);
   }
-  return [...found.values()];
+  return [...groups.values()];
+}
+
+function Licences({ licences, nameOf }) {
+  function describeOrigin({ scope, regulator }) {
+    if (scope === "genesis") return "granted when the network started";
+    const grantor = `granted by ${nameOf(regulator)}`;
+    return scope ? `${scope}, ${grantor}` : grantor;
+  }
+  const rows = groupLicences(licences).map((licence) => ({
+    cells: [
+      nameOf(licence.holder),
+      html`<span>
+        ${formatClasses(licence.classes)}${licence.sandbox && ", in a regulatory sandbox"}
+        <span class="memo">${describeOrigin(licence)}</span>
+      </span>`,
+      html`<${Expiry} ms=${licence.until_ms} />`,
+    ],
+  }));
+  return html`<${Section} title="Licences">
+    <${Table} columns=${["Organisation", "Licensed for", "Valid until"]} rows=${rows} />
+  <//>`;
+}
+
+function Assets({ assets, nameOf }) {
+  function assetRow({ id, name, asset_class: assetClass, supply, decimals }) {
+    const [organisationId] = id.split("/");
+    const link = html`<a href="/asset/${id}">${name}</a>`;
+    return {
+      cells: [
+        html`<span>${link} <span class="muted">${assetCode(id)}</span></span>`,
+        nameOf(organisationId),
+        REGISTER_CLASSES.includes(assetClass)
+          ? "register of titles"
+          : formatAmount(supply, decimals),
+      ],
+    };
+  }
+  const rows = assets.filter((asset) => !isTitle(asset.id)).map(assetRow);
+  return html`<${Section} title="Assets and registers">
+    <${Table} columns=${["Name", "Issued by", "Total supply"]} rows=${rows} />
+  <//>`;
+}
+
+function Epochs({ epochs }) {
+  function renderEpoch({ epoch, height, time_ms: timeMs, validators }) {
+    const names = validators.map((validator) => validator.name).sort();
+    return html`<li>
+      <time>${formatDate(timeMs)}</time>
+      <h3>${epoch === 0 ? "The network started" : "Validators or limits changed"}</h3>
+      <p class="muted">${names.join(", ")}, since <${BlockLink} height=${height} /></p>
+    </li>`;
+  }
+  return html`<${Section} title="Validator history">
+    <ol class="epochs">${epochs.map(renderEpoch)}</ol>
+  <//>`;
 }

@@ -1,138 +1,291 @@
-// The first page: that the network lives, who runs it, and what happens on it, in ten seconds.
+// The home page: the state of the network, its validators, and the latest transactions and blocks.
 import { html, useRef, useState } from "../vendor/preact-htm.js";
-import { useAnswer, useLive, useSecond } from "../live.js";
+import { useResource } from "../api.js";
+import { Command, Section } from "../components.js";
+import { asSentence, capitalize, formatCount, formatNumber } from "../format.js";
+import { BlockList, TransactionList } from "../lists.js";
+import { useLive, useThrottled } from "../live.js";
 import {
-  Blocks, CHAMBERS, Command, Meter, Part, Plot, RECORD, Record, SEATS_MAX, Transactions, Validators,
-    asSentence, capital, count, membersOf, number,
-} from "../components.js";
+  CHAMBERS,
+  PARTICIPATION_LEGEND,
+  ParticipationChart,
+  QuorumMeter,
+  SEATS_MAX,
+  Seat,
+  ValidatorTable,
+  chamberMembers,
+  describeQuorum,
+} from "../validators.js";
 
-const LIST = 9; // rows that fit beside each other on a laptop
+/** The length of the transaction list and the block list, chosen to fit a laptop screen. */
+const LIST_ROWS = 9;
+/** The interval between two points of /v1/stats. */
+const STATS_INTERVAL_MS = 5000;
 
-export function overview() {
+export default function OverviewPage() {
   const { network, blocks, status } = useLive();
   const isHalted = network?.state === "halted";
-  // New transactions are asked for with new blocks, but never more than once a second.
-  const second = useSecond(isHalted ? Math.floor(Date.now() / 1000) : blocks[0]?.height);
-  const transactions = useAnswer(isHalted ? "/v1/mempool/transactions" : `/v1/transactions?limit=${LIST}`,
-    second).data?.items;
-  const stats = useAnswer("/v1/stats", Math.floor(Date.now() / 5000)).data;
-  const [isPaused, setPaused] = useState(false);
+  // A halted network makes no blocks, so the page polls the pending transactions every second instead.
+  const transactionsPath = isHalted
+    ? "/v1/mempool/transactions"
+    : `/v1/transactions?limit=${LIST_ROWS}`;
+  const refreshKey = useThrottled(isHalted ? Math.floor(Date.now() / 1000) : blocks[0]?.height);
+  const transactions = useResource(transactionsPath, refreshKey).data?.items;
+  const stats = useResource("/v1/stats", Math.floor(Date.now() / STATS_INTERVAL_MS)).data;
   if (!network || !status || !transactions) return null;
-  const isEmpty = !transactions.length && !isHalted;
-  const who = html`<${WhoRunsIt} network=${network} blocks=${blocks}/>`;
+
+  const isUnused = transactions.length === 0 && !isHalted;
+  const { title, lead } = headline({ network, status, isUnused, height: blocks[0]?.height ?? 0 });
+  const offersTestPayment = status.dev && !isUnused && !isHalted;
+  const activity = html`<${RecentActivity}
+    transactions=${transactions}
+    blocks=${blocks}
+    validators=${network.validators}
+    isHalted=${isHalted}
+  />`;
   return html`
-    <section class="now">
-      <${Headline} network=${network} status=${status} isEmpty=${isEmpty} height=${blocks[0]?.height}/>
-      ${!isEmpty && stats && html`<${Figures} stats=${stats} isHalted=${isHalted}/>`}
+    <section class="network-summary">
+      <div>
+        <h1>${title}</h1>
+        <p class="lead">${lead}</p>
+        ${offersTestPayment && html`<p class="actions"><${TestPayment} /></p>`}
+      </div>
+      ${!isUnused && stats && html`<${Statistics} stats=${stats} isHalted=${isHalted} />`}
     </section>
-    ${isEmpty ? html`<${First} isDevelopment=${status.dev}/>${who}` : html`${who}
-    <div class="lists">
-      <section class="part">
-        <header><h2>${isHalted ? "Waiting" : "Transactions"}</h2>
-          <button class="button quiet" type="button" aria-pressed=${isPaused} onClick=${() => setPaused(!isPaused)}>
-            ${isPaused ? "Continue" : "Pause"}</button></header>
-        <${Still} isPaused=${isPaused}><${Transactions} items=${transactions.slice(0, LIST)}/>
-          ${!transactions.length && html`<p>Nothing waits.</p>`}<//>
-      </section>
-      <${Part} title=${isHalted ? "Last blocks" : "Blocks"} note="filled: among the first to sign">
-        <${Still} isPaused=${isPaused}><${Blocks} items=${blocks.slice(0, LIST)} validators=${network.validators}/><//>
-      <//>
-    </div>`}`;
+    ${isUnused && html`<${GettingStarted} isDevelopment=${status.dev} />`}
+    <${Validators} network=${network} blocks=${blocks} />
+    ${!isUnused && activity}`;
 }
 
-/** A list that stands still while it is paused, under the pointer, or focused. */
-function Still({ isPaused, children }) {
-  const [isHeld, setHeld] = useState(false);
-  const shown = useRef(children);
-  if (!isPaused && !isHeld) shown.current = children;
-  return html`<div onMouseEnter=${() => setHeld(true)} onMouseLeave=${() => setHeld(false)}
-    onFocusIn=${() => setHeld(true)} onFocusOut=${() => setHeld(false)}>${shown.current}</div>`;
-}
-
-function Headline({ network, status, isEmpty, height }) {
-  const online = network.validators.filter((one) => one.connected).length;
-  const organisations = new Set(network.validators.map((one) => one.organisation)).size;
-  const [title, lead] = {
-    halted: [`${status.network} is halted`,
-      "Nothing becomes final until enough of the missing validators are back. What is final stays final."],
-    clock_wrong: [`${status.network} waits for the clock`, asSentence(network.reason)],
-    catching_up: ["This node is catching up", asSentence(network.reason)],
-  }[network.state] ?? (isEmpty
-    ? ["Your network is ready", `${count(online, "validator")} wait for work. A network without work makes no blocks.`]
-    : [`${status.network} is running`, `${count(organisations, "organisation")} run it together. `
-      + `What stands in block ${number(height ?? 0)} cannot be changed any more.`]);
-  return html`<div><h1>${title}</h1><p class="lead">${lead}</p>
-    ${status.dev && !isEmpty && network.state !== "halted" && html`<p class="more"><${TestPayment} kind=""/></p>`}</div>`;
-}
-
-function Figures({ stats, isHalted }) {
-  const points = stats.points.length > 1 ? stats.points.slice(0, -1) : stats.points; // the last is not over yet
-  const series = (name, scale = 1) => points.map((point) => point[name]).filter((one) => one !== null)
-    .map((one) => one / scale);
-  const figure = (name, unit, values) => {
-    const digits = Math.max(...values) < 10 ? 1 : 0;
-    const places = { minimumFractionDigits: digits, maximumFractionDigits: digits };
-    const shown = (value) => value.toLocaleString("en-MY", places);
-    const [low, high] = [shown(Math.min(...values)), shown(Math.max(...values))];
-    const range = values.length ? `5 min: ${low === high ? low : `${low} to ${high}`}` : "none in the last 5 min";
-    return html`<div>
-      <dt>${name}</dt><dd><strong>${values.length ? shown(values.at(-1)) : "–"}</strong> ${unit}</dd>
-      <dd><${Plot} values=${values} label="${name} ${unit}, ${range}"/></dd><dd class="small">${range}</dd></div>`;
+/** Return the page's heading (`title`) and the paragraph below it (`lead`). */
+function headline({ network, status, isUnused, height }) {
+  if (network.state === "halted") {
+    return {
+      title: `${status.network} is halted`,
+      lead:
+        "No new transactions can become final until enough validators are back online. " +
+        "Transactions that are already final are not affected.",
+    };
+  }
+  if (network.state === "clock_wrong")
+    return { title: "This node has a clock problem", lead: asSentence(network.reason) };
+  if (network.state === "catching_up")
+    return { title: "This node is catching up", lead: asSentence(network.reason) };
+  if (isUnused) {
+    const online = network.validators.filter((validator) => validator.connected);
+    return {
+      title: "Your network is ready",
+      lead:
+        `It has ${formatCount(online.length, "validator")} online. ` +
+        "Blocks are created only when there are transactions.",
+    };
+  }
+  const operators = new Set(network.validators.map((validator) => validator.organisation));
+  return {
+    title: `${status.network} is running`,
+    lead:
+      `It is operated by ${formatCount(operators.size, "organisation")}. ` +
+      `All transactions up to block ${formatNumber(height)} are final and cannot be changed.`,
   };
-  return html`<dl class="figures">
-    ${figure("Transactions", "per second", series("transactions_per_second"))}
-    ${figure("A block every", "seconds", series("block_interval_ms", 1000))}
-    ${isHalted ? html`<div><dt>Waiting</dt><dd><strong>${number(stats.pending)}</strong> for a block</dd></div>`
-      : figure("Final after", "milliseconds", series("finality_ms"))}</dl>`;
 }
 
-function WhoRunsIt({ network, blocks }) {
-  const { all } = network.quorum;
-  return html`<section class="part">
-    <header><h2>Who runs it</h2>
-      <span class="small soft">${all.present} of ${all.total} online, ${all.needed} needed</span>
-      ${blocks.length > 1 && html`<span class="small soft">last ${blocks.length} blocks, ${RECORD}</span>`}</header>
-    ${CHAMBERS.filter((name) => network.quorum[name].total).map((chamber) => {
-      const rule = network.quorum[chamber];
-      const members = membersOf(network.validators, chamber);
-      return html`<section class="chamber ${chamber}" aria-labelledby=${chamber}>
-        <header><h3 id=${chamber}>${capital(chamber)}</h3><${Meter} chamber=${chamber} ...${rule}/>
-          <p class="small ${rule.present < rule.needed ? "bad" : "soft"}">
-            ${rule.present} of ${rule.total} online, ${rule.needed} needed</p></header>
-        ${members.length > SEATS_MAX ? html`<${Validators} chambers=${[[chamber, members]]} blocks=${blocks}/>`
-          : html`<ol class="tiles">${members.map((one) =>
-            html`<${Tile} key=${one.name} one=${one} isLeader=${one.name === network.leader} blocks=${blocks}/>`)}</ol>`}
-      </section>`;
-    })}
+// --- Statistics ----------------------------------------------------------------------------------
+
+function Statistics({ stats, isHalted }) {
+  // The last point covers an interval that has not ended, so it is used only if there is no other.
+  const points = stats.points.length > 1 ? stats.points.slice(0, -1) : stats.points;
+  const series = (field) => points.map((point) => point[field]).filter((value) => value !== null);
+  const throughput = series("transactions_per_second");
+  const blockIntervals = series("block_interval_ms").map((ms) => ms / 1000);
+  const pending = html`<div>
+    <dt>Pending</dt>
+    <dd><strong>${formatNumber(stats.pending)}</strong> waiting for a block</dd>
+  </div>`;
+  const finality = html`<${Statistic} name="Time to finality" unit="milliseconds" values=${series("finality_ms")} />`;
+  return html`<dl class="figures">
+    <${Statistic} name="Transactions" unit="per second" values=${throughput} />
+    <${Statistic} name="Block interval" unit="seconds" values=${blockIntervals} />
+    ${isHalted ? pending : finality}
+  </dl>`;
+}
+
+/** The latest value of a series, with a chart and the range of the last five minutes. */
+function Statistic({ name, unit, values }) {
+  const digits = Math.max(...values) < 10 ? 1 : 0;
+  const format = (value) =>
+    value.toLocaleString("en-MY", { minimumFractionDigits: digits, maximumFractionDigits: digits });
+  let latest = "–";
+  let range = "Last 5 min: no data";
+  if (values.length > 0) {
+    const low = format(Math.min(...values));
+    const high = format(Math.max(...values));
+    latest = format(values.at(-1));
+    range = low === high ? `Last 5 min: ${low}` : `Last 5 min: ${low} to ${high}`;
+  }
+  return html`<div>
+    <dt>${name}</dt>
+    <dd><strong>${latest}</strong> ${unit}</dd>
+    <dd><${Sparkline} values=${values} label="${name}, ${unit}. ${range}" /></dd>
+    <dd class="small">${range}</dd>
+  </div>`;
+}
+
+/** A small line chart without axes. The vertical scale runs from zero to the largest value. */
+function Sparkline({ values, label }) {
+  if (values.length < 2) return null;
+  const largest = Math.max(...values, 1e-9); // Avoids a division by zero when all values are zero.
+  const points = values.map((value, index) => {
+    const x = (300 * index) / (values.length - 1);
+    const y = 42 - (38 * value) / largest;
+    return `${x.toFixed(1)} ${y.toFixed(1)}`;
+  });
+  const line = `M${points.join("L")}`;
+  return html`
+    <svg class="plot" viewBox="0 0 300 44" preserveAspectRatio="none" role="img" aria-label=${label}>
+      <path class="area" d="${line}L300 44L0 44Z" />
+      <path d=${line} />
+    </svg>`;
+}
+
+// --- Validators ----------------------------------------------------------------------------------
+
+function Validators({ network, blocks }) {
+  const chambers = CHAMBERS.filter((chamber) => network.quorum[chamber].total > 0);
+  const legend = `Last ${blocks.length} blocks (${PARTICIPATION_LEGEND})`;
+  const renderChamber = (chamber) =>
+    html`<${Chamber} chamber=${chamber} network=${network} blocks=${blocks} />`;
+  return html`<section class="section">
+    <header>
+      <h2>Validators</h2>
+      <span class="small muted">${describeQuorum(network.quorum.all)}</span>
+      ${blocks.length > 1 && html`<span class="small muted">${legend}</span>`}
+    </header>
+    ${chambers.map(renderChamber)}
   </section>`;
 }
 
-function Tile({ one, isLeader, blocks }) {
-  const note = !one.connected ? "missing" : isLeader ? "proposing" : null;
-  return html`<li class="tile ${isLeader ? "leader" : ""} ${one.connected ? "" : "gone"}">
-    <a href="/organisations#${one.organisation}">${one.organisation_name}</a>
-    <p class="small soft"><i class="seat ${one.connected ? "" : "no"}"></i> ${one.name}
-      ${note && html`<span class="note">${note}</span>`}</p>
-    ${blocks.length > 1 && html`<${Record} name=${one.name} blocks=${blocks}/>`}</li>`;
+/** One chamber, with a tile per validator, or with a table if the chamber is large. */
+function Chamber({ chamber, network, blocks }) {
+  const rule = network.quorum[chamber];
+  const members = chamberMembers(network.validators, chamber);
+  const renderTile = (member) => html`
+    <${ValidatorTile}
+      key=${member.name}
+      validator=${member}
+      isLeader=${member.name === network.leader}
+      blocks=${blocks}
+    />`;
+  const content =
+    members.length > SEATS_MAX
+      ? html`<${ValidatorTable} validators=${members} chambers=${[chamber]} blocks=${blocks} />`
+      : html`<ol class="tiles">${members.map(renderTile)}</ol>`;
+  return html`<section class="chamber ${chamber}" aria-labelledby=${chamber}>
+    <header>
+      <h3 id=${chamber}>${capitalize(chamber)}</h3>
+      <${QuorumMeter} chamber=${chamber} rule=${rule} />
+      <p class="small ${rule.present < rule.needed ? "bad" : "muted"}">${describeQuorum(rule)}</p>
+    </header>
+    ${content}
+  </section>`;
 }
 
-/** Of a development network, as often as one likes: there is always something to see happen. */
-function TestPayment({ kind }) {
-  const [said, setSaid] = useState(null);
-  const pay = async () => {
-    setSaid("Paying…");
-    await import("../test-payment.js").then(({ sendTestPayment }) => sendTestPayment())
-      .then(() => setSaid("Final."), (error) => setSaid(error.message));
-  };
-  return html`<button class="button ${kind}" type="button" disabled=${said === "Paying…"} onClick=${pay}>
-    Send a test payment</button> <span class="small soft" role="status">${said}</span>`;
+function ValidatorTile({ validator, isLeader, blocks }) {
+  let note = null;
+  if (!validator.connected) note = "offline";
+  else if (isLeader) note = "proposing";
+  return html`<li class="tile ${isLeader ? "leader" : ""} ${validator.connected ? "" : "offline"}">
+    <a href="/organisations#${validator.organisation}">${validator.organisation_name}</a>
+    <p class="small muted">
+      <${Seat} isFilled=${validator.connected} /> ${validator.name}
+      ${note && html`<span class="note">${note}</span>`}
+    </p>
+    ${blocks.length > 1 && html`<${ParticipationChart} name=${validator.name} blocks=${blocks} />`}
+  </li>`;
 }
 
-/** What to do first on a network that has nothing to show yet. */
-const First = ({ isDevelopment }) => html`<${Part} title="Make the first payment"><div class="first">
-  ${isDevelopment && html`
-    <p>This browser opens an account, gets a little money and pays bob.
-      You will see it here, final, within a second.</p>
-    <p><${TestPayment} kind="main"/></p>
-    <p class="soft">or in a terminal</p>`}
-  <${Command}>mbi tx send --from alice --to bob --asset issuer/MYR --amount 100 --wait<//></div><//>`;
+// --- Recent transactions and blocks --------------------------------------------------------------
+
+function RecentActivity({ transactions, blocks, validators, isHalted }) {
+  const [isPaused, setPaused] = useState(false);
+  const togglePause = () => setPaused(!isPaused);
+  return html`<div class="lists">
+    <section class="section">
+      <header>
+        <h2>${isHalted ? "Pending transactions" : "Latest transactions"}</h2>
+        <button class="button quiet" type="button" aria-pressed=${isPaused} onClick=${togglePause}>
+          ${isPaused ? "Resume" : "Pause"}
+        </button>
+      </header>
+      <${Pausable} isPaused=${isPaused}>
+        <${TransactionList} transactions=${transactions.slice(0, LIST_ROWS)} />
+        ${transactions.length === 0 && html`<p>No transactions are pending.</p>`}
+      <//>
+    </section>
+    <${Section} title="Latest blocks" note="filled marker: signed the certificate">
+      <${Pausable} isPaused=${isPaused}>
+        <${BlockList} blocks=${blocks.slice(0, LIST_ROWS)} validators=${validators} />
+      <//>
+    <//>
+  </div>`;
+}
+
+/** Freezes its content while it is paused, hovered or focused, so that rows do not move under the user. */
+function Pausable({ isPaused, children }) {
+  const [isInUse, setInUse] = useState(false);
+  const displayed = useRef(children);
+  if (!isPaused && !isInUse) displayed.current = children;
+  return html`<div
+    onMouseEnter=${() => setInUse(true)}
+    onMouseLeave=${() => setInUse(false)}
+    onFocusIn=${() => setInUse(true)}
+    onFocusOut=${() => setInUse(false)}
+  >
+    ${displayed.current}
+  </div>`;
+}
+
+// --- Test payments -------------------------------------------------------------------------------
+
+const SENDING = "Sending…";
+
+/** A button that sends a payment on a development network, so that there is activity to watch. */
+function TestPayment({ isPrimary = false }) {
+  const [message, setMessage] = useState(null);
+  async function pay() {
+    setMessage(SENDING);
+    try {
+      const { sendTestPayment } = await import("../test-payment.js");
+      const { status } = await sendTestPayment();
+      setMessage(status === "finalized" ? "The payment is final." : `Payment status: ${status}.`);
+    } catch (error) {
+      setMessage(error.message);
+    }
+  }
+  return html`
+    <button
+      class="button ${isPrimary ? "primary" : ""}"
+      type="button"
+      disabled=${message === SENDING}
+      onClick=${pay}
+    >
+      Send a test payment
+    </button>${" "}
+    <span class="small muted" role="status">${message}</span>`;
+}
+
+/** Instructions for a network that has no transactions yet. */
+function GettingStarted({ isDevelopment }) {
+  const browserInstructions = html`
+    <p>
+      This button creates a test account in your browser, funds it, and pays bob. The payment
+      appears on this page as soon as it is final.
+    </p>
+    <p><${TestPayment} isPrimary /></p>
+    <p class="muted">Or run this in a terminal:</p>`;
+  return html`<${Section} title="Make the first payment">
+    <div class="getting-started">
+      ${isDevelopment && browserInstructions}
+      <${Command} text="mbi tx send --from alice --to bob --asset issuer/MYR --amount 100 --wait" />
+    </div>
+  <//>`;
+}

@@ -1,17 +1,38 @@
-// What an error code means, and the page for addresses that lead nowhere.
+// The pages that explain error codes (/problems and /problems/CODE), and the page for unknown URLs.
 import { html } from "../vendor/preact-htm.js";
-import { useAnswer } from "../live.js";
-import { Missing, Table } from "../components.js";
+import { useResource } from "../api.js";
+import { LoadingOrError, Table } from "../components.js";
 
-export function problem({ id, kind }) {
-  const isKnown = kind === "problems";
-  const { data, error } = useAnswer(isKnown ? `/v1/problems${id && `/${id}`}` : null);
-  if (!isKnown) return html`<h1>No such page</h1><p class="lead">The <a href="/">overview</a> leads everywhere.</p>`;
-  if (!data) return html`<${Missing} error=${error}/>`;
-  if (id) return html`<p class="verdict">${data.code}</p><h1>${data.title}</h1><p class="lead">${data.advice}</p>
-    <p class="more"><a href="/problems">All codes</a></p>`;
-  return html`<h1>Error codes</h1><p class="lead">What a refusal means, and what to do about it.</p>
-    <${Table} head=${["Code", "Means"]} rows=${data.items.map((one) => ({
-      cells: [html`<a class="opens" href="/problems/${one.code}">${one.code}</a>`, one.title],
-    }))}/>`;
+export default function ProblemPage({ pageName, id }) {
+  if (pageName !== "problems") {
+    return html`
+      <h1>Page not found</h1>
+      <p class="lead">Check the address, or go to the <a href="/">overview</a>.</p>`;
+  }
+  return id ? html`<${ErrorCode} code=${id} />` : html`<${ErrorCodeList} />`;
+}
+
+function ErrorCode({ code }) {
+  const { data: problem, error } = useResource(`/v1/problems/${code}`);
+  if (!problem) return html`<${LoadingOrError} error=${error} />`;
+  return html`
+    <p class="status-line">${problem.code}</p>
+    <h1>${problem.title}</h1>
+    <p class="lead">${problem.advice}</p>
+    <p class="actions"><a href="/problems">All error codes</a></p>`;
+}
+
+function ErrorCodeList() {
+  const { data, error } = useResource("/v1/problems");
+  if (!data) return html`<${LoadingOrError} error=${error} />`;
+  const rows = data.items.map(({ code, title }) => ({
+    cells: [html`<a class="row-link" href="/problems/${code}">${code}</a>`, title],
+  }));
+  return html`
+    <h1>Error codes</h1>
+    <p class="lead">
+      A rejected request or a failed transaction has one of these codes. Select a code to see what
+      to do next.
+    </p>
+    <${Table} columns=${["Code", "Meaning"]} rows=${rows} />`;
 }

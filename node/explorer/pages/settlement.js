@@ -1,61 +1,130 @@
-// A settlement: everything moves at once when all have agreed, or goes back.
+// The page of a settlement: a set of transfers (legs) that all happen together once every party has
+// agreed. The ledger stores a court order as a settlement too, so this page also shows orders.
 import { html } from "../vendor/preact-htm.js";
-import { useAnswer, useList, useLive, useSecond } from "../live.js";
-import { Account, Amount, Facts, Id, Missing, Part, Transactions, Until, day } from "../components.js";
-import { ordersOf } from "./orders.js";
+import { usePagedList, useResource } from "../api.js";
+import { Account, Amount, Expiry, Facts, Id, LoadingOrError, Section } from "../components.js";
+import { TransactionList, dateColumn } from "../lists.js";
+import { useRefreshKey } from "../live.js";
+import { ordersIn } from "./orders.js";
 
-const ENDS = {
-  delivered: ["good", "Delivered", "All parts moved at once."],
-  cancelled: ["bad", "Cancelled", "Everything went back to who gave it."],
-};
+export default function SettlementPage({ id }) {
+  const refreshKey = useRefreshKey();
+  const { data, error } = useResource(`/v1/settlements/${id}`, refreshKey);
+  const historyPath = `/v1/history/settlement/${id}?order=asc&limit=100`;
+  const history = usePagedList(historyPath, refreshKey).items ?? [];
+  if (!data) return html`<${LoadingOrError} error=${error} />`;
 
-export function settlement({ id }) {
-  const second = useSecond(useLive().blocks[0]?.height);
-  const { data, error } = useAnswer(`/v1/settlements/${id}`, second);
-  const history = useList(`/v1/history/settlement/${id}?order=asc&limit=100`, second).items;
-  if (!data) return html`<${Missing} error=${error}/>`;
   const { settlement, parties, decimals } = data;
-  const { legs, waiting, witnesses, until_ms: until } = settlement;
   const isOpen = settlement.outcome === "open";
-  const givers = settlement.is_order ? [] : legs.map((leg) => leg.giver); // nobody asks the owner then
-  const people = [...new Set([...givers, ...witnesses, ...waiting])];
-  const others = settlement.is_order ? "agency" : "witness";
-  const roleOf = (who) => (givers.includes(who) ? "gives" : others);
-  const last = history?.at(-1); // what has ended keeps no legs: they are in its last transaction
-  const moved = last?.events.filter((one) => one.type === "delivered" && one.settlement === id)
-    .map((one) => ({ ...one, receiver: one.to }));
-  const order = history?.flatMap(ordersOf).find((one) => one.settlement === id);
-  const [kind, verdict, lead] = ENDS[settlement.outcome] ?? ["",
-    until < Date.now() ? "Ended: anybody may return it" : `${waiting.length} of ${people.length} still to agree`,
-    settlement.is_order ? "It is held until a second agency pays it out. Otherwise it goes back to its owner."
-      : "All of it happens at once, when everyone has agreed. Otherwise everything goes back."];
+  const isDelivered = settlement.outcome === "delivered";
+  const { tone, status, lead } = describeStatus(settlement);
+  const order = history.flatMap(ordersIn).find((candidate) => candidate.settlement === id);
+  const details = [
+    ["Id", html`<${Id} value=${id} label="settlement id" />`],
+    order?.basis && ["Legal basis", order.basis],
+    isOpen && ["Deadline", html`<${Expiry} ms=${settlement.until_ms} />`],
+    settlement.lock && ["Hash lock", "delivery requires a secret"],
+  ];
+  const plannedTransfers = html`
+    <${Section} title="Planned transfers" note="solid line: the assets are locked and ready">
+      <${Legs}
+        legs=${settlement.legs}
+        waiting=${settlement.waiting}
+        parties=${parties}
+        decimals=${decimals}
+      />
+    <//>`;
+
   return html`
-    <p class="verdict ${kind}">${verdict}</p>
+    <p class="status-line ${tone}">${status}</p>
     <h1>${settlement.is_order ? "Court order" : "Settlement"}</h1>
     <p class="lead">${lead}</p>
-    <div class="columns"><div>
-      ${isOpen && html`<${Part} title="What moves" note="solid line: put aside, ready to go">
-        <${Legs} legs=${legs} waiting=${waiting} parties=${parties} decimals=${decimals}/><//>`}
-      ${settlement.outcome === "delivered" && moved?.length > 0 && html`<${Part} title="What moved">
-        <${Legs} legs=${moved} waiting=${[]} parties=${last.parties} decimals=${last.decimals}/><//>`}
-      <${Part} title="History">
-        <${Transactions} items=${history ?? []}
-          last=${(item) => html`<time class="date">${day(item.time_ms)}</time>`}/><//>
-    </div><aside>
-      ${isOpen && html`<${Part} title="Who has agreed"><ul class="agreed">${people.map((who) => html`
-        <li class=${waiting.includes(who) ? "" : "yes"}><${Account} address=${who} parties=${parties}/>
-          <span class="soft">${waiting.includes(who) ? "not yet" : "agreed"}</span>
-          <span class="role">${roleOf(who)}</span></li>`)}</ul><//>`}
-      <${Part} title="Details"><${Facts} rows=${[
-        ["Id", html`<${Id} value=${id} what="settlement id"/>`],
-        order?.basis && ["Legal basis", order.basis],
-        isOpen && ["Ends", html`<${Until} ms=${until}/>`],
-        settlement.lock && ["Lock", "opens with a secret"],
-      ]}/><//>
-    </aside></div>`;
+    <div class="columns">
+      <div>
+        ${isOpen && plannedTransfers}
+        ${isDelivered && html`<${CompletedTransfers} id=${id} transaction=${history.at(-1)} />`}
+        <${Section} title="History">
+          <${TransactionList} transactions=${history} lastColumn=${dateColumn} />
+        <//>
+      </div>
+      <aside>
+        ${isOpen && html`<${Approvals} settlement=${settlement} parties=${parties} />`}
+        <${Section} title="Details"><${Facts} rows=${details} /><//>
+      </aside>
+    </div>`;
 }
 
-const Legs = ({ legs, waiting, parties, decimals }) => html`<ol class="legs">${legs.map((leg) => html`
-  <li class=${waiting.includes(leg.giver) ? "open" : ""}><${Account} address=${leg.giver} parties=${parties}/>
-    <span class="what"><${Amount} ...${leg} assets=${decimals}/></span>
-    <span class="to"><${Account} address=${leg.receiver} parties=${parties}/></span></li>`)}</ol>`;
+/** Return the accounts that give assets and must agree. A court order needs no consent from the owner. */
+function consentingGivers(settlement) {
+  return settlement.is_order ? [] : settlement.legs.map((leg) => leg.giver);
+}
+
+/** Return every account whose agreement is required, whether or not it has agreed yet. */
+function approvers(settlement) {
+  return [
+    ...new Set([...consentingGivers(settlement), ...settlement.witnesses, ...settlement.waiting]),
+  ];
+}
+
+/** Return the status line with its CSS class (`tone`), and the paragraph below the heading (`lead`). */
+function describeStatus(settlement) {
+  if (settlement.outcome === "delivered")
+    return { tone: "good", status: "Delivered", lead: "All transfers were made together." };
+  if (settlement.outcome === "cancelled")
+    return {
+      tone: "bad",
+      status: "Cancelled",
+      lead: "All locked assets were returned to their owners.",
+    };
+  const status =
+    settlement.until_ms < Date.now()
+      ? "Expired: anyone can now cancel it to return the assets"
+      : `${settlement.waiting.length} of ${approvers(settlement).length} still to agree`;
+  const lead = settlement.is_order
+    ? "The assets are locked until a second agency approves the payout or the order is lifted."
+    : "All transfers are made together once every party has agreed. If the settlement is " +
+      "cancelled, the locked assets return to their owners.";
+  return { tone: "", status, lead };
+}
+
+/** The ledger deletes the legs of an ended settlement, so they are read from its last transaction. */
+function CompletedTransfers({ id, transaction }) {
+  const legs = (transaction?.events ?? [])
+    .filter((event) => event.type === "delivered" && event.settlement === id)
+    .map(({ giver, to, asset, amount }) => ({ giver, receiver: to, asset, amount }));
+  if (legs.length === 0) return null;
+  return html`<${Section} title="Completed transfers">
+    <${Legs} legs=${legs} parties=${transaction.parties} decimals=${transaction.decimals} />
+  <//>`;
+}
+
+/** One arrow per leg. The arrow is dotted if the giver is in `waiting`, and so has not agreed yet. */
+function Legs({ legs, waiting = [], parties, decimals }) {
+  const renderLeg = (leg) => html`
+    <li class=${waiting.includes(leg.giver) ? "waiting" : ""}>
+      <${Account} address=${leg.giver} parties=${parties} />
+      <span class="leg-amount">
+        <${Amount} amount=${leg.amount} asset=${leg.asset} decimals=${decimals} />
+      </span>
+      <span class="leg-receiver"><${Account} address=${leg.receiver} parties=${parties} /></span>
+    </li>`;
+  return html`<ol class="legs">${legs.map(renderLeg)}</ol>`;
+}
+
+function Approvals({ settlement, parties }) {
+  function roleOf(address) {
+    if (settlement.is_order) return "agency";
+    return consentingGivers(settlement).includes(address) ? "gives assets" : "witness";
+  }
+  function renderApprover(address) {
+    const hasAgreed = !settlement.waiting.includes(address);
+    return html`<li class=${hasAgreed ? "agreed" : ""}>
+      <${Account} address=${address} parties=${parties} />
+      <span class="muted">${hasAgreed ? "agreed" : "not yet"}</span>
+      <span class="role">${roleOf(address)}</span>
+    </li>`;
+  }
+  return html`<${Section} title="Approvals">
+    <ul class="approvals">${approvers(settlement).map(renderApprover)}</ul>
+  <//>`;
+}

@@ -1,96 +1,254 @@
-// One transaction: what it says in one sentence, how far it has come, what changed, and the proof.
+// The page of one transaction: its status, its progress, its effects and its proof.
 import { html } from "../vendor/preact-htm.js";
-import { useAnswer, useLive, useSecond } from "../live.js";
+import { useResource } from "../api.js";
 import {
-  Account, Facts, Id, MainAmount, Missing, Part, Proof, Seats, Table,
-    asSentence, capital, change, day, exactly, number, span, when,
+  Account,
+  Amount,
+  BlockLink,
+  Facts,
+  Id,
+  LoadingOrError,
+  ProofSection,
+  Section,
+  Table,
 } from "../components.js";
-import { fields, sentence } from "../sentences.js";
+import {
+  asSentence,
+  capitalize,
+  formatChange,
+  formatDate,
+  formatDuration,
+  formatNumber,
+  formatPreciseTime,
+  formatTime,
+} from "../format.js";
+import { useLive, useRefreshKey } from "../live.js";
+import { MainAmount, Sentence } from "../sentences.js";
+import { SignerSeats } from "../validators.js";
 
-const VERDICTS = {
-  finalized: ["good", "Final"], pending: ["", "Pending"], failed: ["bad", "Failed"], expired: ["bad", "Expired"],
-  rejected: ["bad", "Refused"],
+/** The label and the CSS class (`tone`) for each transaction status. */
+const STATUSES = {
+  finalized: { tone: "good", label: "Final" },
+  pending: { tone: "", label: "Pending" },
+  failed: { tone: "bad", label: "Failed" },
+  expired: { tone: "bad", label: "Expired" },
+  rejected: { tone: "bad", label: "Rejected" },
 };
 
-export function transaction({ id }) {
-  const { blocks, network, status } = useLive();
-  const { data, error } = useAnswer(`/v1/transactions/${id}`, useSecond(blocks[0]?.height));
-  const block = useAnswer(data?.height == null ? null : `/v1/blocks/${data.height}`).data;
-  const problem = useAnswer(data?.code ? `/v1/problems/${data.code}` : null).data;
-  if (!data || !network || !status) return html`<${Missing} error=${error}/>`;
-  if (data.status === "unknown") return html`
-    <p class="verdict">Unknown</p>
-    <h1>This node has not seen this transaction</h1>
-    <p class="lead">It may be on its way, or it was never sent. Nothing with this id is final.</p>`;
-  const [kind, word] = VERDICTS[data.status];
+export default function TransactionPage({ id }) {
+  const { network, status: nodeStatus } = useLive();
+  const { data: transaction, error } = useResource(`/v1/transactions/${id}`, useRefreshKey());
+  const isInBlock = Number.isInteger(transaction?.height);
+  const block = useResource(isInBlock ? `/v1/blocks/${transaction.height}` : null).data;
+  const problem = useResource(transaction?.code ? `/v1/problems/${transaction.code}` : null).data;
+  if (!transaction || !network || !nodeStatus) return html`<${LoadingOrError} error=${error} />`;
+  if (transaction.status === "unknown") return html`<${UnknownTransaction} />`;
+
+  const { tone, label } = STATUSES[transaction.status];
+  // The node keeps only the outcome of a rejected or expired transaction, not its contents.
+  const heading = transaction.sender
+    ? html`<${Sentence} transaction=${transaction} />`
+    : "This transaction was not executed";
+  const timeline = html`<${Timeline}
+    transaction=${transaction}
+    block=${block}
+    network=${network}
+    nodeName=${nodeStatus.name}
+  />`;
+  const proof = html`<${ProofSection}
+    href="/v1/transactions/${id}/proof"
+    name=${id.slice(0, 8)}
+    claim="that this transaction is final, and what its outcome was"
+  />`;
+
   return html`
-    <p class="verdict ${kind}">${word}</p>
-    <h1>${data.sender ? sentence(data, { isHeading: true }) : "Nothing came of this transaction"}${" "}
-      <${MainAmount} item=${data}/></h1>
-    <p class="lead">${leadOf(data, problem, network)}</p>
-    ${(data.height !== null || data.status === "pending") && html`<section class="part">
-      <h2 class="hidden">How far it has come</h2>
-      <${Lifeline} item=${data} block=${block} network=${network} node=${status.name}/></section>`}
-    <div class="columns"><div>
-      ${data.changes.length > 0 && html`<${Part} title="What changed"><${Table} head=${["Account", "Asset", "Change"]}
-        rows=${data.changes.map((one) => ({ cells: [
-          html`<${Account} address=${one.account} parties=${data.parties}/>`,
-          html`<a href="/asset/${one.asset}">${one.asset}</a>`,
-          html`<b>${change(one.amount, data.decimals[one.asset])}</b>`,
-        ] }))}/><//>`}
-      ${data.operations.length > 0 && html`<${Part} title="Operations"><ol class="operations">
-        ${data.operations.map((one) => html`<li><details><summary>${capital(one.type.replaceAll("_", " "))}</summary>
-          <${Facts} rows=${fields(one, data)}/></details></li>`)}</ol><//>`}
-    </div><aside>
-      ${data.height !== null && html`<${Proof} href="/v1/transactions/${id}/proof" name=${id.slice(0, 8)}>
-        Whoever has the network's <a href="/v1/genesis" download="genesis.json">genesis file</a> can check this
-        offline, without trusting this page.<//>`}
-      <${Part} title="Details"><${Facts} rows=${[
-        ["Id", html`<${Id} value=${id} what="transaction id"/>`],
-        data.height !== null && block && ["Place",
-          `${number(data.index + 1)} of ${number(block.transaction_count)} in its block`],
-        data.code && ["Reason", html`<a href="/problems/${data.code}">${data.code}</a>`],
-        data.until_ms && ["Valid until", when(data.until_ms)],
-        data.wire && ["Size", `${number(data.wire.length / 2)} bytes`],
-      ]}/><//>
-    </aside></div>`;
+    <p class="status-line ${tone}">${label}</p>
+    <h1>${heading} <${MainAmount} transaction=${transaction} /></h1>
+    <p class="lead">${explainStatus(transaction, problem, network)}</p>
+    ${(isInBlock || transaction.status === "pending") && timeline}
+    <div class="columns">
+      <div>
+        <${BalanceChanges} transaction=${transaction} />
+        <${Operations} transaction=${transaction} />
+      </div>
+      <aside>
+        ${isInBlock && proof}
+        <${Details} transaction=${transaction} block=${block} />
+      </aside>
+    </div>`;
 }
 
-function leadOf(item, problem, network) {
-  const what = asSentence(item.detail ?? problem?.title);
-  return {
-    finalized: item.memo ? `“${item.memo}”` : "Nobody can change it any more.",
-    pending: `${asSentence(network.reason)} It becomes final with the next block, `
-      + `or expires at ${when(item.until_ms)}. `
-      + "Do not pay again before this page says “Expired”: both payments could go through.",
-    failed: `${what} Nothing moved. It cannot be tried again: mend the reason, then sign a new one.`,
-    expired: "It was in no block before its time was over. Nothing moved, and it is dead: you can sign a new one.",
-    rejected: `${what} Nothing moved. ${problem?.advice ?? ""}`,
-  }[item.status];
+function UnknownTransaction() {
+  return html`
+    <p class="status-line">Unknown</p>
+    <h1>This node has not seen this transaction</h1>
+    <p class="lead">
+      The transaction may not have reached this node yet, or it may never have been submitted. It is
+      not in any block that this node has.
+    </p>`;
 }
 
-/** Four steps, and the time between them. */
-function Lifeline({ item, block, network, node }) {
-  const { received_ms, proposed_ms, finalized_ms, executed_ms } = item.times;
-  const isFinal = item.height !== null;
-  const validators = block?.certificate?.validators ?? network.validators;
-  const certified = block?.signers.length
-    ? html`<${Seats} validators=${validators} signers=${block.signers}/>${" "}
-      ${block.signers.length} of ${validators.length}`
-    : "with a later block";
-  const steps = [
-    ["Received", received_ms, received_ms ? `by ${node}` : "by another node"],
-    ["Proposed", proposed_ms, block && `by ${block.proposer}`],
-    ["Certified", finalized_ms, block && certified],
-    [item.status === "failed" ? "Refused" : "Executed", executed_ms,
-      isFinal && html`in block <a href="/block/${item.height}">${number(item.height)}</a>`],
+/** Explain what the status means for the sender, and what to do next. */
+function explainStatus(transaction, problem, network) {
+  const cause = asSentence(transaction.detail ?? problem?.title);
+  switch (transaction.status) {
+    case "finalized":
+      return transaction.memo
+        ? `“${transaction.memo}”`
+        : "This transaction cannot be changed or reversed.";
+    case "pending":
+      return (
+        `${asSentence(network.reason)} This transaction is waiting for a block. ` +
+        `It expires at ${formatTime(transaction.until_ms)} if no block includes it. ` +
+        "Do not pay again unless this page says “Expired”, or both payments could go through."
+      );
+    case "failed":
+      return (
+        `${cause} No assets moved. This transaction cannot be retried: ` +
+        "fix the cause, then sign a new one."
+      );
+    case "expired":
+      return (
+        "This transaction expired before a block included it, so it can never be executed. " +
+        "No assets moved, and it is safe to sign a new one."
+      );
+    default:
+      return `${cause} No assets moved. ${problem?.advice ?? ""}`;
+  }
+}
+
+/** The four stages of a transaction, with the time that passed between them. */
+function Timeline({ transaction, block, network, nodeName }) {
+  const { times, height } = transaction;
+  const isFinal = height !== null;
+  const hasFailed = transaction.status === "failed";
+  // A pending transaction has completed the first stage and is waiting for the second.
+  const stages = [
+    {
+      name: "Received",
+      timeMs: times.received_ms,
+      state: "done",
+      detail: `by ${times.received_ms ? nodeName : "another node"}`,
+    },
+    {
+      name: "Proposed",
+      timeMs: times.proposed_ms,
+      state: isFinal ? "done" : "current",
+      detail: block && `by ${block.proposer}`,
+    },
+    {
+      name: "Finalized",
+      timeMs: times.finalized_ms,
+      state: isFinal ? "done" : "upcoming",
+      detail: block && html`<${Certification} block=${block} network=${network} />`,
+    },
+    {
+      name: "Executed",
+      timeMs: times.executed_ms,
+      state: isFinal ? "done" : "upcoming",
+      detail: html`in <${BlockLink} height=${height} />`,
+      ...(hasFailed && { name: "Failed", state: "failed" }),
+    },
   ];
-  return html`<ol class="lifeline">${steps.map(([name, ms, what], at) => {
-    const next = steps[at + 1]?.[1];
-    const isDone = isFinal || at === 0;
-    const state = at === 3 && item.status === "failed" ? "stop" : isDone ? "done" : at === 1 ? "now-here" : "";
-    return html`<li class=${state}><h3>${name}</h3>${ms && next && html`<span class="gap">${span(next - ms)}</span>`}
-      <p>${isDone ? what : "not yet"}</p>
-        <p class="soft small">${ms && (at ? exactly(ms) : `${day(ms)}, ${exactly(ms)}`)}</p></li>`;
-  })}</ol>`;
+
+  function renderStage({ name, timeMs, state, detail }, index) {
+    const isFirst = index === 0;
+    const nextTimeMs = stages[index + 1]?.timeMs;
+    const duration = timeMs && nextTimeMs && formatDuration(nextTimeMs - timeMs);
+    const date = isFirst && timeMs ? `${formatDate(timeMs)}, ` : "";
+    return html`<li class=${state}>
+      <h3>${name}</h3>
+      ${duration && html`<span class="duration">${duration}</span>`}
+      <p>${isFinal || isFirst ? detail : "not yet"}</p>
+      <p class="muted small">${timeMs && date + formatPreciseTime(timeMs)}</p>
+    </li>`;
+  }
+
+  return html`<section class="section">
+    <h2 class="visually-hidden">Progress</h2>
+    <ol class="timeline">${stages.map(renderStage)}</ol>
+  </section>`;
+}
+
+/** The signers of a block. A block without its own certificate is final through a later block. */
+function Certification({ block, network }) {
+  const { signers } = block;
+  if (signers.length === 0) return "together with a later block";
+  const validators = block.certificate?.validators ?? network.validators;
+  return html`
+    <${SignerSeats} validators=${validators} signers=${signers} />${" "}
+    ${signers.length} of ${validators.length} signed`;
+}
+
+function BalanceChanges({ transaction }) {
+  const { changes, parties, decimals } = transaction;
+  if (changes.length === 0) return null;
+  const rows = changes.map(({ account, asset, amount }) => ({
+    cells: [
+      html`<${Account} address=${account} parties=${parties} />`,
+      html`<a href="/asset/${asset}">${asset}</a>`,
+      html`<b>${formatChange(amount, decimals[asset])}</b>`,
+    ],
+  }));
+  return html`<${Section} title="Balance changes">
+    <${Table} columns=${["Account", "Asset", "Change"]} rows=${rows} />
+  <//>`;
+}
+
+function Operations({ transaction }) {
+  if (transaction.operations.length === 0) return null;
+  const renderOperation = (operation) => html`
+    <li>
+      <details>
+        <summary>${capitalize(operation.type.replaceAll("_", " "))}</summary>
+        <${Fields} record=${operation} transaction=${transaction} />
+      </details>
+    </li>`;
+  return html`<${Section} title="Operations">
+    <ol class="operations">${transaction.operations.map(renderOperation)}</ol>
+  <//>`;
+}
+
+/** The non-empty fields of an operation, or of a record inside an operation. */
+function Fields({ record, transaction }) {
+  const rows = Object.entries(record)
+    .filter(([name, value]) => name !== "type" && value !== null && value !== "")
+    .map(([name, value]) => [
+      name.replace(/_ms$/, "").replaceAll("_", " "),
+      html`<${FieldValue} name=${name} value=${value} asset=${record.asset} transaction=${transaction} />`,
+    ]);
+  return html`<${Facts} rows=${rows} />`;
+}
+
+/** One field value, formatted by the API's conventions for addresses, amounts and times. */
+function FieldValue({ name = "", value, asset, transaction }) {
+  if (Array.isArray(value)) {
+    const renderItem = (item) =>
+      html`<li><${FieldValue} value=${item} transaction=${transaction} /></li>`;
+    return value.length > 0 ? html`<ol>${value.map(renderItem)}</ol>` : "none";
+  }
+  if (typeof value === "object")
+    return html`<${Fields} record=${value} transaction=${transaction} />`;
+  if (typeof value === "boolean") return html`<span class="id">${value ? "yes" : "no"}</span>`;
+  if (String(value).startsWith("mbi1"))
+    return html`<${Account} address=${value} parties=${transaction.parties} />`;
+  if (name === "amount" && asset)
+    return html`<${Amount} amount=${value} asset=${asset} decimals=${transaction.decimals} />`;
+  if (name.endsWith("_ms")) return new Date(value).toLocaleString("en-GB");
+  return html`<span class="id">${value}</span>`;
+}
+
+function Details({ transaction, block }) {
+  const { id, index, code, until_ms: untilMs, wire } = transaction;
+  const rows = [
+    ["Id", html`<${Id} value=${id} label="transaction id" />`],
+    block && [
+      "Position",
+      `${formatNumber(index + 1)} of ${formatNumber(block.transaction_count)} in its block`,
+    ],
+    code && ["Error code", html`<a href="/problems/${code}">${code}</a>`],
+    untilMs && ["Valid until", formatTime(untilMs)],
+    wire && ["Size", `${formatNumber(wire.length / 2)} bytes`],
+  ];
+  return html`<${Section} title="Details"><${Facts} rows=${rows} /><//>`;
 }

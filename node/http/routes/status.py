@@ -217,7 +217,7 @@ class Quorum(ResponseModel):
 class Consensus(ResponseModel):
     """How the network is, as this node sees it."""
 
-    state: Literal["finalising", "ready", "catching_up", "halted", "clock_wrong"]
+    state: Literal["finalizing", "ready", "catching_up", "halted", "clock_wrong"]
     """ready: well, and without work, so without blocks."""
     reason: str | None
     """What is the matter: what is needed, and who is missing."""
@@ -253,7 +253,7 @@ async def consensus(node: Node) -> Consensus:
     """Say how the network is, who runs it, and who is missing."""
     engine, members = node.engine.status(), node.engine.config.validators
     failed = next((check for check in node.readiness.checks() if not check.ok), None)
-    state: Any = "finalising" if engine.active else "ready"
+    state: Any = "finalizing" if engine.active else "ready"
     if failed is not None:
         state = _STATES.get(failed.name, "halted")
     names = [member.name for member in members]

@@ -1,4 +1,5 @@
-// What a program does whose client, api.go, is generated from /openapi.json: go run . URL SIGNED_HEX
+// An example program that uses a client generated from /openapi.json (api.go). It submits a signed
+// payment and reads it back. Usage: go run . URL SIGNED_HEX
 package main
 
 import (

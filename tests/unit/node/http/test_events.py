@@ -86,7 +86,7 @@ def test_state_of_the_network_comes_first(served: Served) -> None:
     with stream(served, "topics=consensus") as news:
         event = next(news)
         assert event["event"] == "consensus"
-        assert event["data"]["state"] in ("ready", "finalising")
+        assert event["data"]["state"] in ("ready", "finalizing")
 
 
 def test_reader_that_falls_behind_is_told_where_to_resume(

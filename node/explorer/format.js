@@ -1,0 +1,99 @@
+// Functions that format numbers, amounts, times and identifiers as plain text.
+
+// --- Numbers and words ---------------------------------------------------------------------------
+
+/** Format an integer with thousands separators. */
+export const formatNumber = (value) => Number(value).toLocaleString("en-MY");
+
+/** Format a count with its noun: "no transactions", "1 transaction" or "2 transactions". */
+export function formatCount(count, noun) {
+  const quantity = count === 0 ? "no" : formatNumber(count);
+  const suffix = Number(count) === 1 ? "" : "s";
+  return `${quantity} ${noun}${suffix}`;
+}
+
+export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** Give a message from the node a capital letter and a full stop. A missing message becomes "". */
+export function asSentence(text) {
+  if (!text) return "";
+  return capitalize(text.endsWith(".") ? text : `${text}.`);
+}
+
+// --- Assets and amounts --------------------------------------------------------------------------
+
+/** The asset classes that are registers of titles, such as land, rather than divisible assets. */
+export const REGISTER_CLASSES = ["land", "property", "receivable", "goods"];
+
+/** Return whether an asset id names a title. Title ids have the form REGISTER:REFERENCE. */
+export const isTitle = (assetId) => assetId.includes(":");
+
+/** Return the last part of an asset id: "MYR" for "issuer/MYR". */
+export const assetCode = (assetId) => assetId.split(/[/:]/).at(-1);
+
+/**
+ * Format minor units with all decimal places: "1250" with 2 decimals becomes "12.50".
+ * Amounts can exceed 2^53, so they are never converted to floating point.
+ */
+export function formatAmount(minorUnits, decimals) {
+  const digits = String(minorUnits).padStart(decimals + 1, "0");
+  const whole = BigInt(digits.slice(0, digits.length - decimals)).toLocaleString("en-MY");
+  return decimals ? `${whole}.${digits.slice(-decimals)}` : whole;
+}
+
+/** Format a signed string of minor units, always with a plus or minus sign. */
+export function formatChange(minorUnits, decimals = 0) {
+  const sign = minorUnits.startsWith("-") ? "−" : "+";
+  return sign + formatAmount(minorUnits.replace("-", ""), decimals);
+}
+
+export const shortAddress = (address) => `${address.slice(0, 9)}…${address.slice(-4)}`;
+
+// --- Times ---------------------------------------------------------------------------------------
+// The arguments are milliseconds. Dates and times are shown in the browser's time zone.
+
+/** Format a time of day as "14:05:09". */
+export const formatTime = (ms) => new Date(ms).toLocaleTimeString("en-GB");
+
+/** Format a time of day as "14:05:09.120". */
+export function formatPreciseTime(ms) {
+  return `${formatTime(ms)}.${String(ms % 1000).padStart(3, "0")}`;
+}
+
+/** Format a date as "3 Jan 2027". */
+export function formatDate(ms) {
+  return new Date(ms).toLocaleDateString("en-GB", {
+    day: "numeric",
+    month: "short",
+    year: "numeric",
+  });
+}
+
+const TIME_UNITS = [
+  { symbol: "d", seconds: 86_400 },
+  { symbol: "h", seconds: 3600 },
+  { symbol: "min", seconds: 60 },
+  { symbol: "s", seconds: 1 },
+];
+
+/** Split a duration of at least one second into its largest unit and, unless it is zero, the next. */
+function durationParts(ms) {
+  const seconds = Math.round(ms / 1000);
+  const [major, minor] = TIME_UNITS.filter((unit) => unit.seconds <= seconds);
+  const parts = [`${Math.floor(seconds / major.seconds)} ${major.symbol}`];
+  const remainder = minor ? Math.floor((seconds % major.seconds) / minor.seconds) : 0;
+  if (remainder > 0) parts.push(`${remainder} ${minor.symbol}`);
+  return parts;
+}
+
+/** Format a duration as "120 ms", "45 s" or "2 h 5 min". */
+export function formatDuration(ms) {
+  if (ms < 1000) return `${Math.max(0, Math.round(ms))} ms`;
+  return durationParts(ms).join(" ");
+}
+
+/** Format the time that has passed since `ms` in a single unit: "now", "45 s" or "2 h". */
+export function formatAge(ms) {
+  const ageMs = Date.now() - ms;
+  return ageMs >= 1000 ? durationParts(ageMs)[0] : "now";
+}
