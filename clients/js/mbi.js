@@ -115,7 +115,8 @@ const TRUE = 0xc3;
 const MINUS_ONE = 0xff;
 
 // The encodings of each type. An integer or a length below `fixedLimit` is added to `fixedCode` and
-// takes one byte. A larger one follows a type code, and `codes` maps its width in bytes to that code.
+// takes one byte. A larger one follows a type code, and `codes` maps its width in bytes to that
+// code.
 const INTEGER = { fixedCode: 0x00, fixedLimit: 128, codes: { 1: 0xcc, 2: 0xcd, 4: 0xce, 8: 0xcf } };
 const BINARY = { fixedCode: 0x00, fixedLimit: 0, codes: { 1: 0xc4, 2: 0xc5, 4: 0xc6 } };
 const ARRAY = { fixedCode: 0x90, fixedLimit: 16, codes: { 2: 0xdc, 4: 0xdd } };

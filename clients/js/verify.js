@@ -267,7 +267,7 @@ async function verifyEpochs(chain, epochs, genesisMembers, checkpoints) {
     check(
       checkpoint === openingHash,
       "light_checkpoint_mismatch",
-      `The proof opens epoch ${epoch} with block ${openingHash}, but the checkpoint is ${checkpoint}.`,
+      `Epoch ${epoch} opens with block ${openingHash}, but the checkpoint is ${checkpoint}.`,
     );
     await verifyFinality(chain, header, members, readVotes(certificate, header, members));
     members = nextMembers;
@@ -310,7 +310,7 @@ async function verifyTransactionClaim(chain, header, claim) {
     "The transaction is not in the block.",
   );
 
-  // A transaction ends with its public keys and then its signatures, which sign all that precedes them.
+  // The last field holds the signatures over all other fields. The public keys come just before it.
   const body = unpack(wire);
   const signatures = body.pop();
   const publicKeys = body.at(-1);

@@ -46,13 +46,15 @@ const NETWORK_STATES = {
   clock_wrong: { tone: "bad", label: "Clock error" },
 };
 
-/** The label stays at "Finalizing" this long after a block, so it does not flicker between blocks. */
+/**
+ * The label stays at "Finalizing" this long after a block, so it does not flicker between blocks.
+ */
 const RECENT_BLOCK_MS = 5000;
 
 /** Return the `tone` and `label` of the status indicator, and a `reason` if something is wrong. */
 function describeNetwork({ network, blocks, isStale, lastEventMs }) {
   if (isStale && lastEventMs) {
-    const reason = `This page was last updated at ${formatTime(lastEventMs)}. Reconnecting to the node.`;
+    const reason = `Last updated at ${formatTime(lastEventMs)}. Reconnecting to the node.`;
     return { tone: "", label: "Disconnected", reason };
   }
   if (!network) return { tone: "", label: "Loading" };
@@ -94,7 +96,9 @@ function Brand({ status }) {
 
 function LatestHeight({ height }) {
   const text = formatNumber(height);
-  return html`<a class="height" href="/block/${height}" aria-label="Latest block, ${text}">${text}</a>`;
+  return html`<a class="height" href="/block/${height}" aria-label="Latest block, ${text}">
+    ${text}
+  </a>`;
 }
 
 /** The themes, each with its value for the CSS property `color-scheme`. */
@@ -135,7 +139,10 @@ function Footer() {
 
 // --- Routing -------------------------------------------------------------------------------------
 
-/** The whole document. For the path /asset/issuer/MYR, the page gets pageName "asset" and id "issuer/MYR". */
+/**
+ * The whole document. For the path /asset/issuer/MYR, the page gets pageName "asset" and id
+ * "issuer/MYR".
+ */
 function App({ path, Page }) {
   const { isStale } = useLive();
   const [pageName, ...idSegments] = path.slice(1).split("/").map(decodeURIComponent);

@@ -36,7 +36,8 @@ export function Expiry({ ms }) {
   const remainingMs = ms - Date.now();
   if (remainingMs <= 0) return `${formatDate(ms)} (expired)`;
   if (remainingMs > EXPIRY_NOTICE_MS) return formatDate(ms);
-  return html`${formatDate(ms)} <span class="expires-soon">in ${formatDuration(remainingMs)}</span>`;
+  const remaining = formatDuration(remainingMs);
+  return html`${formatDate(ms)} <span class="expires-soon">in ${remaining}</span>`;
 }
 
 /**
@@ -124,7 +125,9 @@ export function Section({ title, note, children }) {
   </section>`;
 }
 
-/** A list of [label, value] rows. Falsy rows are skipped, so a caller can write `condition && row`. */
+/**
+ * A list of [label, value] rows. Falsy rows are skipped, so a caller can write `condition && row`.
+ */
 export function Facts({ rows }) {
   const renderRow = ([label, value]) => html`<div><dt>${label}</dt><dd>${value}</dd></div>`;
   return html`<dl class="facts">${rows.filter(Boolean).map(renderRow)}</dl>`;
@@ -140,10 +143,11 @@ export function Table({ columns, rows, alignLastRight = columns.length > 2 }) {
     html`<th scope="col" class=${cellClass(index)}>${name}</th>`;
   const renderCell = (cell, index) =>
     html`<td data-label=${columns[index]} class=${cellClass(index)}>${cell}</td>`;
+  const renderRow = ({ id, cells }) => html`<tr id=${id}>${cells.map(renderCell)}</tr>`;
   return html`
     <table class="stacking">
       <thead><tr>${columns.map(renderHeading)}</tr></thead>
-      <tbody>${rows.map(({ id, cells }) => html`<tr id=${id}>${cells.map(renderCell)}</tr>`)}</tbody>
+      <tbody>${rows.map(renderRow)}</tbody>
     </table>
     ${rows.length === 0 && html`<p>There are no entries yet.</p>`}`;
 }
@@ -170,7 +174,9 @@ export function ProofSection({ href, name, claim }) {
   <//>`;
 }
 
-/** The content of a page that has no data: nothing while it is loading, or the error if that failed. */
+/**
+ * The content of a page that has no data: nothing while it is loading, or the error if that failed.
+ */
 export function LoadingOrError({ error }) {
   if (!error) return null;
   return html`

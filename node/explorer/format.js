@@ -76,7 +76,9 @@ const TIME_UNITS = [
   { symbol: "s", seconds: 1 },
 ];
 
-/** Split a duration of at least one second into its largest unit and, unless it is zero, the next. */
+/**
+ * Split a duration of at least one second into its largest unit and, unless it is zero, the next.
+ */
 function durationParts(ms) {
   const seconds = Math.round(ms / 1000);
   const [major, minor] = TIME_UNITS.filter((unit) => unit.seconds <= seconds);

@@ -22,7 +22,10 @@ export const live = {
   isStale: false,
 };
 
-/** One function for each mounted component that uses the live state. Calling it redraws the component. */
+/**
+ * One function for each mounted component that uses the live state. Calling it redraws the
+ * component.
+ */
 const subscribers = new Set();
 
 /** Return the live state, and redraw the calling component whenever it changes. */

@@ -59,11 +59,7 @@ const EVENT_SENTENCES = {
     event.has_agreed ? "agreed to" : "is a witness of",
     settlementLink(event.settlement),
   ],
-  set_aside: (event) => [
-    account(event.giver),
-    "locked assets for",
-    settlementLink(event.settlement),
-  ],
+  locked: (event) => [account(event.giver), "locked assets for", settlementLink(event.settlement)],
   delivered: (event) =>
     event.to === event.giver
       ? [account(event.giver), "got back", ""]
@@ -83,13 +79,13 @@ const EVENT_SENTENCES = {
     "registered the title",
     assetLink(event.asset),
   ],
-  title_bound: (event) => [
+  title_encumbered: (event) => [
     account(event.holder),
     event.is_charge ? "holds a charge on" : "has a caveat on",
     assetLink(event.asset),
   ],
   // The subject is the sender, because a registrar or two agencies can also remove an encumbrance.
-  title_freed: (event, transaction) => [
+  title_discharged: (event, transaction) => [
     account(transaction.sender),
     "removed a charge or caveat from",
     assetLink(event.asset),
@@ -158,9 +154,13 @@ export function Sentence({ transaction, isRow = false }) {
 
 /** The amount that goes with the summary of a transaction, if it has one. */
 export function MainAmount({ transaction }) {
-  const lockEvent = transaction.events.find((event) => event.type === "set_aside");
+  const lockEvent = transaction.events.find((event) => event.type === "locked");
   const candidates = [mainEvent(transaction), lockEvent, ...transaction.operations];
   const source = candidates.find((item) => item?.amount !== undefined && item.asset);
   if (!source) return null;
-  return html`<${Amount} amount=${source.amount} asset=${source.asset} decimals=${transaction.decimals} />`;
+  return html`<${Amount}
+    amount=${source.amount}
+    asset=${source.asset}
+    decimals=${transaction.decimals}
+  />`;
 }

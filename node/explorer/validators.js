@@ -47,7 +47,9 @@ export function SignerSeats({ validators, signers }) {
 export const describeQuorum = ({ present, total, needed }) =>
   `${present} of ${total} online, ${needed} needed`;
 
-/** One filled seat per online validator of a chamber, with a mark after the number that is needed. */
+/**
+ * One filled seat per online validator of a chamber, with a mark after the number that is needed.
+ */
 export function QuorumMeter({ chamber, rule }) {
   if (rule.total > SEATS_MAX) return null; // The text next to the meter gives the same numbers.
   const seats = Array.from(
@@ -77,12 +79,19 @@ export function ParticipationChart({ name, blocks }) {
     return `M${4 * index + 1} ${BAR_HEIGHTS.proposed - height}v${height}`;
   });
   return html`
-    <svg class="participation" viewBox="0 0 158 14" preserveAspectRatio="xMinYMid" aria-hidden="true">
+    <svg
+      class="participation"
+      viewBox="0 0 158 14"
+      preserveAspectRatio="xMinYMid"
+      aria-hidden="true"
+    >
       <path d=${bars.join("")} />
     </svg>`;
 }
 
-/** A table of the validators in the given chambers. Offline validators come first in each chamber. */
+/**
+ * A table of the validators in the given chambers. Offline validators come first in each chamber.
+ */
 export function ValidatorTable({ validators, chambers, blocks }) {
   function renderChamber(chamber) {
     const members = chamberMembers(validators, chamber).sort((a, b) => a.connected - b.connected);

@@ -127,7 +127,7 @@ test("the proof of a live payment verifies against the genesis", async () => {
   assert.deepEqual([facts.id, facts.height], [id, height]);
 });
 
-test("a block verifies with its derived or a later certificate, but not after tampering", async () => {
+test("a block verifies with its own or a later certificate, but not after tampering", async () => {
   const fetchBlock = (height) => client.request(`/v1/blocks/${height}`);
   const block = await fetchBlock(1);
   const verifyChanged = (changes) => verifyBlock({ ...block, ...changes }, chainId, fetchBlock);

@@ -19,7 +19,7 @@ export default function AccountPage({ id }) {
   );
   // The largest balance and the first locked amount are shown at the top, and the rest at the side.
   const [mainBalance, ...otherBalances] = balances;
-  const [firstLocked, ...otherLocked] = data.aside;
+  const [firstLocked, ...otherLocked] = data.locked;
   const isSuspended = account.status === "suspended";
 
   return html`

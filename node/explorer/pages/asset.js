@@ -98,7 +98,9 @@ function describeTitleStatus(title, encumbrances, holders) {
   return { tone: "good", text: "Free to be sold" };
 }
 
-/** The first few titles of a register. A register can be very large, so users search for the rest. */
+/**
+ * The first few titles of a register. A register can be very large, so users search for the rest.
+ */
 function RegisterTitles({ register, refreshKey }) {
   const query = encodeURIComponent(`${register}:`);
   const titles = useResource(`/v1/search?q=${query}`, refreshKey).data?.items ?? [];

@@ -73,7 +73,11 @@ function Signatures({ block }) {
       ? "required: more than two thirds overall, and at least half of each chamber"
       : html`the signatures are for <${BlockLink} height=${height} />, which builds on this block`;
   const renderChamber = (chamber) =>
-    html`<${ChamberSigners} chamber=${chamber} validators=${validators} proposer=${block.proposer} />`;
+    html`<${ChamberSigners}
+      chamber=${chamber}
+      validators=${validators}
+      proposer=${block.proposer}
+    />`;
   return html`<${Section} title=${title} note=${note}>
     <div class="halves">${CHAMBERS.map(renderChamber)}</div>
     <${Verification} key=${block.hash} block=${block} />

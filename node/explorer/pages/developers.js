@@ -48,7 +48,7 @@ function DevelopmentAccounts({ accounts }) {
     html`<a href="/account/${address}">${name}</a>`,
     html`<${Id} value=${address} label="address" showAll />`,
   ]);
-  return html`<${Section} title="Development accounts" note="for testing only: their keys are not secret">
+  return html`<${Section} title="Development accounts" note="their keys are not secret">
     <${Facts} rows=${rows} />
     <${Faucet} />
   <//>`;
@@ -94,7 +94,11 @@ function Faucet() {
   }
 
   return html`
-    <${TextForm} label="Public key or address" buttonLabel="Get test money" onSubmit=${requestFunds} />
+    <${TextForm}
+      label="Public key or address"
+      buttonLabel="Get test money"
+      onSubmit=${requestFunds}
+    />
     <p class="small muted" role="status">${message}</p>`;
 }
 
@@ -119,7 +123,12 @@ function Route({ route, schemas }) {
     const [firstMediaType] = Object.values(content);
     return html`<${Schema} schema=${firstMediaType?.schema} schemas=${schemas} />`;
   }
-  const tryForm = html`<${TextForm} label="Path" initialValue=${path} buttonLabel="Try it" onSubmit=${tryPath} />`;
+  const tryForm = html`<${TextForm}
+    label="Path"
+    initialValue=${path}
+    buttonLabel="Try it"
+    onSubmit=${tryPath}
+  />`;
 
   return html`<details>
     <summary>
@@ -136,7 +145,9 @@ function Route({ route, schemas }) {
   </details>`;
 }
 
-/** The fields of an object schema with their descriptions. Nested objects can be expanded in turn. */
+/**
+ * The fields of an object schema with their descriptions. Nested objects can be expanded in turn.
+ */
 function Schema({ schema, schemas }) {
   const name = schema?.$ref?.split("/").at(-1);
   const properties = (name ? schemas[name] : schema)?.properties;

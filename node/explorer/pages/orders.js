@@ -16,7 +16,7 @@ const OUTCOME_LABELS = { delivered: "paid out", cancelled: "lifted" };
 export function ordersIn(transaction) {
   const operations = transaction.operations.filter((operation) => operation.type === "order_hold");
   const orderEvents = transaction.events.filter((event) => event.type === "hold_ordered");
-  const lockEvents = transaction.events.filter((event) => event.type === "set_aside");
+  const lockEvents = transaction.events.filter((event) => event.type === "locked");
   return orderEvents.map((orderEvent, index) => {
     const lockEvent = lockEvents.find((event) => event.settlement === orderEvent.settlement);
     return { ...operations[index], ...orderEvent, amount: lockEvent?.amount ?? "0" };

@@ -25,7 +25,8 @@ const STATS_INTERVAL_MS = 5000;
 export default function OverviewPage() {
   const { network, blocks, status } = useLive();
   const isHalted = network?.state === "halted";
-  // A halted network makes no blocks, so the page polls the pending transactions every second instead.
+  // A halted network makes no blocks, so the page polls the pending transactions every second
+  // instead.
   const transactionsPath = isHalted
     ? "/v1/mempool/transactions"
     : `/v1/transactions?limit=${LIST_ROWS}`;
@@ -101,7 +102,11 @@ function Statistics({ stats, isHalted }) {
     <dt>Pending</dt>
     <dd><strong>${formatNumber(stats.pending)}</strong> waiting for a block</dd>
   </div>`;
-  const finality = html`<${Statistic} name="Time to finality" unit="milliseconds" values=${series("finality_ms")} />`;
+  const finality = html`<${Statistic}
+    name="Time to finality"
+    unit="milliseconds"
+    values=${series("finality_ms")}
+  />`;
   return html`<dl class="figures">
     <${Statistic} name="Transactions" unit="per second" values=${throughput} />
     <${Statistic} name="Block interval" unit="seconds" values=${blockIntervals} />
@@ -141,7 +146,13 @@ function Sparkline({ values, label }) {
   });
   const line = `M${points.join("L")}`;
   return html`
-    <svg class="plot" viewBox="0 0 300 44" preserveAspectRatio="none" role="img" aria-label=${label}>
+    <svg
+      class="plot"
+      viewBox="0 0 300 44"
+      preserveAspectRatio="none"
+      role="img"
+      aria-label=${label}
+    >
       <path class="area" d="${line}L300 44L0 44Z" />
       <path d=${line} />
     </svg>`;
@@ -229,7 +240,10 @@ function RecentActivity({ transactions, blocks, validators, isHalted }) {
   </div>`;
 }
 
-/** Freezes its content while it is paused, hovered or focused, so that rows do not move under the user. */
+/**
+ * Freezes its content while it is paused, hovered or focused, so that rows do not move under the
+ * user.
+ */
 function Pausable({ isPaused, children }) {
   const [isInUse, setInUse] = useState(false);
   const displayed = useRef(children);

@@ -54,7 +54,10 @@ export default function SettlementPage({ id }) {
     </div>`;
 }
 
-/** Return the accounts that give assets and must agree. A court order needs no consent from the owner. */
+/**
+ * Return the accounts that give assets and must agree. A court order needs no consent from the
+ * owner.
+ */
 function consentingGivers(settlement) {
   return settlement.is_order ? [] : settlement.legs.map((leg) => leg.giver);
 }
@@ -66,7 +69,9 @@ function approvers(settlement) {
   ];
 }
 
-/** Return the status line with its CSS class (`tone`), and the paragraph below the heading (`lead`). */
+/**
+ * Return the status line with its CSS class (`tone`), and the paragraph below the heading (`lead`).
+ */
 function describeStatus(settlement) {
   if (settlement.outcome === "delivered")
     return { tone: "good", status: "Delivered", lead: "All transfers were made together." };
@@ -87,7 +92,9 @@ function describeStatus(settlement) {
   return { tone: "", status, lead };
 }
 
-/** The ledger deletes the legs of an ended settlement, so they are read from its last transaction. */
+/**
+ * The ledger deletes the legs of an ended settlement, so they are read from its last transaction.
+ */
 function CompletedTransfers({ id, transaction }) {
   const legs = (transaction?.events ?? [])
     .filter((event) => event.type === "delivered" && event.settlement === id)
@@ -98,7 +105,9 @@ function CompletedTransfers({ id, transaction }) {
   <//>`;
 }
 
-/** One arrow per leg. The arrow is dotted if the giver is in `waiting`, and so has not agreed yet. */
+/**
+ * One arrow per leg. The arrow is dotted if the giver is in `waiting`, and so has not agreed yet.
+ */
 function Legs({ legs, waiting = [], parties, decimals }) {
   const renderLeg = (leg) => html`
     <li class=${waiting.includes(leg.giver) ? "waiting" : ""}>

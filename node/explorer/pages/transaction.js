@@ -215,7 +215,12 @@ function Fields({ record, transaction }) {
     .filter(([name, value]) => name !== "type" && value !== null && value !== "")
     .map(([name, value]) => [
       name.replace(/_ms$/, "").replaceAll("_", " "),
-      html`<${FieldValue} name=${name} value=${value} asset=${record.asset} transaction=${transaction} />`,
+      html`<${FieldValue}
+        name=${name}
+        value=${value}
+        asset=${record.asset}
+        transaction=${transaction}
+      />`,
     ]);
   return html`<${Facts} rows=${rows} />`;
 }

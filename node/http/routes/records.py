@@ -104,7 +104,7 @@ class AccountDetail(ResponseModel):
     account: Account
     balances: tuple[Balance, ...]
     """The first hundred; all are at /v1/accounts/ADDRESS/balances."""
-    aside: tuple[Aside, ...]
+    locked: tuple[Aside, ...]
     """Not in the balances: it goes to somebody else, or comes back. The first hundred."""
 
 
@@ -154,7 +154,7 @@ async def account(node: Node, address: Address) -> AccountDetail:
         height=node.progress.height,
         account=found,
         balances=tuple(_balances(node, address, PageRequest(), PAGE_ITEMS_MAX)),
-        aside=tuple(_aside(node, address)),
+        locked=tuple(_aside(node, address)),
     )
 
 

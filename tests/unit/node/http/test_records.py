@@ -87,7 +87,7 @@ def test_all_that_holders_have_is_the_supply(served: Served) -> None:
     settlement = served.submit(served.alice.sign([proposal]).wire)
 
     def aside() -> list[Any]:
-        found = served.api.get(f"/v1/accounts/{alice}")["aside"]
+        found = served.api.get(f"/v1/accounts/{alice}")["locked"]
         return [(one["settlement"], one["amount"], one["decimals"]) for one in found]
 
     events = served.api.get(f"/v1/transactions/{settlement['id']}")["events"]
