@@ -1,5 +1,22 @@
-"""What a valid transaction, block and state are: values, encoding, rules, execution and proofs.
+"""The rules of the ledger: valid transactions and blocks, their execution, and the state.
 
-The package is pure. It takes bytes, times and keys as arguments and returns values; it opens no
-socket, reads no clock and draws no randomness. It imports none of the other packages.
+The package performs no I/O, reads no clock and uses no randomness, so every node computes the same
+result from the same blocks. It imports none of the project's other packages.
+
+Each module imports only from the lines below it in this list:
+
+- ``execution``: executes finalized blocks. Start reading here.
+- ``genesis``: the genesis file and the initial state.
+- ``json_codec``, ``state``, ``block_rules``: the JSON form, the Merkle state, and body validation.
+- ``transaction``: signing, decoding and receipts.
+- ``registry``: lookup tables of all operation, event and record types.
+- ``instruments``: the operations, one module per subject (accounts, assets, titles and so on).
+- ``operation``: the base classes of operations and events.
+- ``context``: the view of the state that an operation reads and writes.
+- ``records``: the record types that all instruments share.
+- ``block``: block headers and bodies.
+- ``validators``, ``merkle``: validator sets and votes; Merkle trees.
+- ``crypto``, ``values``, ``errors``: signatures and hashes; basic types; error codes.
+
+``docs/protocol.md`` is the specification.
 """

@@ -1,8 +1,9 @@
-"""The records that one block has changed, with undo for a single transaction.
+"""The execution context: the view of the state that operations read and write.
 
-Writes stay here until the block is finished, and hide what the state has under their keys. Each is
-noted in a journal with what it replaced, so a transaction that fails is undone exactly, and one
-that succeeds can be checked for value that it made or lost.
+A context collects the writes of one block on top of the unchanged state. Reads see those writes.
+Each write of the current transaction is also recorded in a journal, together with the record that
+it replaced. The journal is used to roll back a failed transaction, and to check that a successful
+transaction did not create or destroy value.
 """
 
 from __future__ import annotations
@@ -20,59 +21,61 @@ from ledger.records import (
     Parameters,
     Record,
     ValidatorsRecord,
-    weight_of,
+    signed_weight,
 )
 from ledger.values import Address, Digest, Height, PublicKey, TimeMs, format_address
 
 
 class TransactionFields(Protocol):
-    """The parts of a transaction that operations read."""
+    """The fields of ``ledger.transaction.Transaction`` that operations may read."""
 
     @property
     def signers(self) -> tuple[PublicKey, ...]: ...
+
     @property
     def memo(self) -> str: ...
+
     @property
     def operations(self) -> Sized: ...
 
 
-class Records:
-    """Typed reads, the same of the state and of a draft."""
+class RecordReader:
+    """Typed lookups shared by ``State`` and ``ExecutionContext``, which implement ``record``."""
 
     def record(self, key: bytes, /) -> Any:
-        """Return the record under a key, or None; the key's first byte decides its type."""
+        """Return the record under a key, or None. The key's prefix determines the type."""
         raise NotImplementedError
 
     @property
     def parameters(self) -> Parameters:
-        """Limits of the network."""
-        found: Parameters = self.record(Parameters.prefix)
-        return found
+        """The network's current parameters."""
+        parameters: Parameters = self.record(Parameters.prefix)
+        return parameters
 
     @property
     def validators(self) -> ValidatorsRecord:
-        """Who votes on the next block, and what the next boundary block will bring."""
-        found: ValidatorsRecord = self.record(ValidatorsRecord.prefix)
-        return found
+        """The current and the scheduled validator set."""
+        validators: ValidatorsRecord = self.record(ValidatorsRecord.prefix)
+        return validators
 
     def account(self, address: Address) -> Account | None:
-        """Return an account, or None."""
-        found: Account | None = self.record(Account.prefix + address)
-        return found
+        """Return the account with this address, or None."""
+        account: Account | None = self.record(Account.prefix + address)
+        return account
 
-    def organisation(self, organisation: str) -> Organisation | None:
-        """Return an organisation, or None."""
-        found: Organisation | None = self.record(Organisation.key(organisation))
-        return found
+    def organisation(self, organisation_id: str) -> Organisation | None:
+        """Return the organisation with this id, or None."""
+        organisation: Organisation | None = self.record(Organisation.key(organisation_id))
+        return organisation
 
-    def asset(self, asset: str) -> Asset | None:
-        """Return an asset, or None."""
-        found: Asset | None = self.record(Asset.prefix + asset.encode())
-        return found
+    def asset(self, asset_id: str) -> Asset | None:
+        """Return the asset with this id, or None."""
+        asset: Asset | None = self.record(Asset.prefix + asset_id.encode())
+        return asset
 
 
-class ExecutionContext(Records):
-    """Records of the state as one block sees and changes them."""
+class ExecutionContext(RecordReader):
+    """The state during the execution of one block, with rollback for the current transaction."""
 
     def __init__(
         self,
@@ -81,69 +84,80 @@ class ExecutionContext(Records):
         height: Height,
         time_ms: TimeMs,
     ) -> None:
+        """Start a block with no writes.
+
+        Args:
+            load: Returns the record under a key in the state before the block, or None.
+            chain_id: The network's chain id, needed to verify signatures inside operations.
+            height: The height of the block.
+            time_ms: The time of the block. It is the only clock that operations can read.
+        """
         self._load = load
-        self.changed: dict[bytes, Any] = {}
-        """Records that were written, as they are now."""
-        self.journal: list[tuple[bytes, Record | None, Record]] = []
-        """Writes of the present transaction in order: key, what it replaced, what it wrote."""
         self.chain_id = chain_id
-        """Stands in what operations carry signatures of."""
         self.height = height
-        """Of the block being executed."""
-        self.transaction: TransactionFields
-        """The one being executed."""
         self.time_ms = time_ms
-        """Of the block being executed: the only clock that execution sees."""
+        self.changed: dict[bytes, Any] = {}
+        """The latest record under each key that the block has written."""
+        self.journal: list[tuple[bytes, Record | None, Record]] = []
+        """The current transaction's writes in order, as (key, old record, new record)."""
+        self.transaction: TransactionFields
+        """The current transaction. ``ledger.execution`` sets it before running any operation."""
 
     def record(self, key: bytes, /) -> Any:
         return self.changed.get(key) or self._load(key)
 
     def put(self, key: bytes, record: Record) -> None:
-        """Replace the record under ``key`` for the rest of the block, unless rolled back."""
+        """Write a record. Later reads in this block see it unless it is rolled back."""
         self.journal.append((key, self.changed.get(key) or self._load(key), record))
         self.changed[key] = record
 
     def commit(self) -> None:
-        """Keep what was written since the last commit or roll-back."""
+        """Keep the writes made since the last commit or rollback."""
         self.journal.clear()
 
     def roll_back(self) -> None:
-        """Undo what was written since the last commit or roll-back."""
+        """Undo the writes made since the last commit or rollback."""
         while self.journal:
-            key, before, _ = self.journal.pop()
-            self.changed[key] = before
-            if before == self._load(key):
-                del self.changed[key]
-
-    # --- Typed reads ---
+            key, old_record, _ = self.journal.pop()
+            if old_record == self._load(key):
+                self.changed.pop(key, None)
+            else:
+                self.changed[key] = old_record
 
     def require_account(self, address: Address) -> Account:
-        """Return an account; raises AccountUnknown."""
+        """Return the account with this address, or raise AccountUnknown."""
         account = self.account(address)
         if account is None:
             raise AccountUnknown(f"account {format_address(address)} is not registered")
         return account
 
-    def has_signed(self, address: Address, *, as_admin: bool = False) -> bool:
-        """Return whether an account has signed this transaction; it need not act or be active."""
-        account = self.require_account(address)
-        weight = weight_of(account, self.transaction.signers)
-        return weight >= (account.admin_threshold if as_admin else account.transfer_threshold)
+    def require_organisation(self, organisation_id: str) -> Organisation:
+        """Return the organisation with this id, or raise OrganisationUnknown."""
+        organisation = self.organisation(organisation_id)
+        if organisation is None:
+            raise OrganisationUnknown(f"organisation {organisation_id} does not exist")
+        return organisation
 
-    def require_organisation(self, organisation: str) -> Organisation:
-        """Return an organisation; raises OrganisationUnknown."""
-        record = self.organisation(organisation)
-        if record is None:
-            raise OrganisationUnknown(f"no organisation {organisation}")
-        return record
-
-    def require_asset(self, asset: str) -> Asset:
-        """Return an asset; raises AssetUnknown."""
-        record = self.asset(asset)
-        if record is None:
-            raise AssetUnknown(f"no asset {asset!r}")
-        return record
+    def require_asset(self, asset_id: str) -> Asset:
+        """Return the asset with this id, or raise AssetUnknown."""
+        asset = self.asset(asset_id)
+        if asset is None:
+            raise AssetUnknown(f"asset {asset_id!r} does not exist")
+        return asset
 
     def holding(self, key: bytes) -> Holding:
-        """Return the holding under its key; an account holds nothing of what it never received."""
+        """Return the holding under a ``Holding.key``, or an empty holding if there is none."""
         return self.changed.get(key) or self._load(key) or EMPTY_HOLDING
+
+    def has_signed(self, address: Address, *, as_admin: bool = False) -> bool:
+        """Return whether the current transaction's signatures reach an account's threshold.
+
+        The account may be suspended, and it does not have to be the sender or a source. The
+        threshold is the admin threshold if ``as_admin`` is set, or else the transfer threshold.
+
+        Raises:
+            AccountUnknown: The account is not registered.
+        """
+        account = self.require_account(address)
+        threshold = account.admin_threshold if as_admin else account.transfer_threshold
+        return signed_weight(account, self.transaction.signers) >= threshold

@@ -1,17 +1,19 @@
-"""Errors of the ledger: expected outcomes of bad input, each with a stable code.
+"""Errors that the ledger raises for bad input. Each has a stable code.
 
     LedgerError
-    ├── EncodingError          bytes that are not the one encoding of a value
-    ├── InvalidValueError         keys, names, text, JSON fields, validator sets in a wrong form
-    ├── TransactionError       a transaction that no state could make acceptable now
-    ├── ExecutionError         a transaction that this state refuses; recorded in a failed receipt
-    ├── BlockError             a block that is invalid whatever the state is
-    └── GenesisError           a genesis file that describes no network
+    ├── EncodingError       bytes that are not the canonical encoding of a value
+    ├── InvalidValueError   a malformed key, name, text, JSON field or validator set
+    ├── TransactionError    a transaction that is invalid regardless of the state
+    ├── ExecutionError      a transaction that fails in this state; its receipt records the code
+    ├── BlockError          a block that is invalid regardless of the state
+    └── GenesisError        an invalid genesis file
 
-The code of ``AssetUnknown`` is ``asset_unknown``, and receipts hold it: such a name is protocol.
-``permanent`` tells whether the same bytes can never become acceptable. ``InvariantViolation`` is
-not in the tree: it means the node itself is wrong, is never caught, and stops the process. The
-table of codes is normative: ``docs/protocol.md``, Error codes.
+An error's code is derived from its class name: ``AssetUnknown`` has the code ``asset_unknown``.
+Codes are hashed into receipts, so renaming an error class changes the protocol. Errors that belong
+to a single instrument are defined in its module. Protocol section 6.7 lists all codes.
+
+``InvariantViolation`` and ``StateUnreadable`` are outside this hierarchy, because they report a
+fault in the node and not in its input.
 """
 
 from __future__ import annotations
@@ -21,107 +23,110 @@ from typing import ClassVar
 
 
 def name_of(kind: type) -> str:
-    """Return the name of a class in JSON, on the command line and in the documents."""
+    """Return a class's name in snake case, as used in JSON, commands and documents."""
     return re.sub(r"(?<!^)(?=[A-Z])", "_", kind.__name__).lower()
 
 
 class LedgerError(Exception):
-    """Expected refusal of an input; ``code`` is stable and documented, the message explains."""
+    """An input was rejected. Programs should use ``code``; the message is for people."""
 
     code: ClassVar[str] = "ledger_error"
+    """The stable identifier of the error."""
     permanent: ClassVar[bool] = True
+    """Whether the same input will always be rejected, so that a retry is pointless."""
 
-    def __init_subclass__(cls) -> None:
-        """Make the name the code, unless the class states one or is a branch of the tree."""
-        if "code" not in vars(cls) and not cls.__name__.endswith("Error"):
+    def __init_subclass__(cls, *, is_category: bool = False) -> None:
+        """Derive the code from the class name, unless the class sets one or only groups errors."""
+        if not is_category and "code" not in vars(cls):
             cls.code = name_of(cls)
 
 
 class InvariantViolation(Exception):
-    """A rule that the code itself guarantees is broken: stop the node at once, never continue."""
+    """An internal guarantee of the node was broken. The process must stop immediately."""
 
     def __init__(self, invariant: str, detail: str = "") -> None:
         super().__init__(f"invariant {invariant} is broken: {detail}" if detail else invariant)
 
 
 class StateUnreadable(Exception):
-    """Root of what a reader of stored state raises: says something about this node's disk only.
+    """Base class of the errors raised when this node cannot read its stored state.
 
-    Execution lets it pass, because a receipt must not depend on the disk of one node.
+    Execution does not turn these into failed receipts, because a receipt must be the same on every
+    node and cannot depend on one node's disk.
     """
 
 
 # --- Encoding -------------------------------------------------------------------------------------
 
 
-class EncodingError(LedgerError):
-    """The bytes are not an encoding of the expected type."""
+class EncodingError(LedgerError, is_category=True):
+    """The bytes are not a valid encoding of the expected type."""
 
 
 class MalformedEncoding(EncodingError):
-    """Not msgpack, or not of the expected type, length or range."""
+    """The bytes are not msgpack, or a value has the wrong type, length or range."""
 
 
 class NonCanonicalEncoding(EncodingError):
-    """Decodes, but differs from the one canonical encoding of its value."""
+    """The bytes can be decoded, but they are not the canonical encoding of their value."""
 
 
 class TooLarge(EncodingError):
-    """Longer than the limit; refused before decoding."""
+    """The input is larger than the size limit."""
 
 
-# --- Forms of single values -----------------------------------------------------------------------
+# --- Single values --------------------------------------------------------------------------------
 
 
-class InvalidValueError(LedgerError):
-    """One value is not in its form."""
+class InvalidValueError(LedgerError, is_category=True):
+    """A single value is malformed."""
 
 
 class WeakPublicKey(InvalidValueError):
-    """Not the canonical encoding of an Ed25519 point of prime order."""
+    """The public key is not the canonical encoding of an Ed25519 point of prime order."""
 
 
 class InvalidAddress(InvalidValueError):
-    """Not the text form of an address."""
+    """The text is not a valid address."""
 
 
 class InvalidText(InvalidValueError):
-    """Free text that is too long, not NFC, or holds characters that cannot be shown safely."""
+    """The text is too long, is not in Unicode NFC, or has characters that are unsafe to display."""
 
 
 class InvalidName(InvalidValueError):
-    """An identifier of an organisation or asset outside its alphabet."""
+    """An organisation id, asset id or reference does not match its required pattern."""
 
 
 class InvalidField(InvalidValueError):
-    """A JSON field of the wrong type, range or name; the message names its path."""
+    """A JSON field has the wrong name, type or range; the message gives its path."""
 
 
 class InvalidValidatorSet(InvalidValueError):
-    """The members cannot form a validator set."""
+    """The validator set is empty, is too large, or contains a key twice."""
 
 
 class InvalidEvidence(InvalidValueError):
-    """The two votes do not prove a fault."""
+    """The two votes do not prove that a validator signed conflicting votes."""
 
 
 # --- Transactions ---------------------------------------------------------------------------------
 
 
-class TransactionError(LedgerError):
+class TransactionError(LedgerError, is_category=True):
     """The transaction breaks a rule that does not depend on the state."""
 
 
 class UnsupportedVersion(TransactionError):
-    """The version of the transaction is not one that this protocol knows."""
+    """The transaction's version is not supported."""
 
 
 class InvalidSigners(TransactionError):
-    """The signers are not in strictly ascending order, or not each has one signature."""
+    """The signers are not in strictly ascending order, or do not have one signature each."""
 
 
 class InvalidSignature(TransactionError):
-    """A signature does not verify."""
+    """A signature failed verification."""
 
 
 class InvalidOperation(TransactionError):
@@ -129,11 +134,11 @@ class InvalidOperation(TransactionError):
 
 
 class Expired(TransactionError):
-    """A final block is later than ``until_ms``."""
+    """The time of a finalized block is already later than the transaction's ``until_ms``."""
 
 
 class ValidUntilTooFar(TransactionError):
-    """``until_ms`` is further ahead than the validity window."""
+    """The transaction's ``until_ms`` is further ahead than the validity window allows."""
 
     permanent = False
 
@@ -141,22 +146,22 @@ class ValidUntilTooFar(TransactionError):
 # --- Execution ------------------------------------------------------------------------------------
 
 
-class ExecutionError(LedgerError):
-    """The state refuses the transaction; another state may accept the same bytes."""
+class ExecutionError(LedgerError, is_category=True):
+    """The transaction fails in the current state, but might succeed in another state."""
 
     permanent = False
 
 
 class AccountUnknown(ExecutionError):
-    """An account that acts or is named is not registered."""
+    """An account that the transaction uses is not registered."""
 
 
 class AccountSuspended(ExecutionError):
-    """A suspended account neither acts nor receives."""
+    """The account is suspended, so it can neither act nor receive assets."""
 
 
 class InsufficientSignatures(ExecutionError):
-    """The signing keys weigh less than the threshold of an acting account."""
+    """The total weight of the signing keys is below the account's threshold."""
 
 
 class OrganisationUnknown(ExecutionError):
@@ -164,19 +169,19 @@ class OrganisationUnknown(ExecutionError):
 
 
 class NotOrganisationAdmin(ExecutionError):
-    """Only the organisation's admin account may do this."""
+    """Only the organisation's admin account may perform this operation."""
 
 
 class NotIssuer(ExecutionError):
-    """Only the asset's issuer may do this."""
+    """Only the asset's issuer may perform this operation."""
 
 
 class LicenceMissing(ExecutionError):
-    """The organisation holds no licence of this class, or it has ended."""
+    """The organisation has no licence of the required class, or the licence has expired."""
 
 
 class AdminLockout(ExecutionError):
-    """The change would leave an organisation without a working admin account."""
+    """The change would leave an organisation without an active admin account."""
 
 
 class AssetUnknown(ExecutionError):
@@ -184,24 +189,24 @@ class AssetUnknown(ExecutionError):
 
 
 class InsufficientBalance(ExecutionError):
-    """The account holds less of the asset than the operation takes."""
+    """The account's balance is lower than the amount that the operation needs."""
 
 
 # --- Blocks ---------------------------------------------------------------------------------------
 
 
-class BlockError(LedgerError):
-    """The block is invalid for every node, whatever its state."""
+class BlockError(LedgerError, is_category=True):
+    """The block is invalid on every node, regardless of the state."""
 
 
 class BodyMismatch(BlockError):
-    """Count, size or root in the header do not match the transactions."""
+    """The transaction count, size or root in the header does not match the block's body."""
 
 
 # --- Genesis --------------------------------------------------------------------------------------
 
 
 class GenesisError(LedgerError):
-    """The genesis breaks a rule; the message names the JSON path and what is allowed."""
+    """The genesis file is invalid; the message identifies the field or record at fault."""
 
     code = "invalid_genesis"

@@ -1,20 +1,25 @@
-"""The human form of ledger values: JSON with one text for each value.
+"""Conversion between ledger values and JSON.
 
-Amounts and nonces are decimal strings, because many JSON readers lose integers above 2^53;
-addresses are bech32m, keys and hashes lower-case hex, enumerations lower-case names, times
-integer milliseconds. The conversion follows the type annotations of the structures, so a new
-operation needs no code here. Reading is strict: unknown, missing or mistyped fields are refused
-with their path and what is allowed. Normative text: ``docs/protocol.md`` section 2, JSON form.
+Each value has exactly one JSON representation:
+
+- Amounts and nonces are decimal strings, because many JSON parsers round integers above 2^53.
+- Addresses are bech32m text, and keys, hashes and signatures are lower-case hex.
+- Enumeration members are their lower-case names, and times are integer milliseconds.
+- Structures are objects. A member of a union, such as an operation, has its name in ``type``.
+
+Codecs are derived from type annotations, so a new operation needs no code here. Reading is strict:
+an unknown or invalid field is rejected, and the error gives its path, such as ``$.legs[0].amount``.
+A field may be omitted only if it has a default or is optional. See protocol section 2.6.
 """
 
 from __future__ import annotations
 
 import json
 import re
-import types
 from collections.abc import Callable, Mapping
 from enum import IntEnum
 from functools import cache
+from types import NoneType, UnionType
 from typing import (
     Annotated,
     Any,
@@ -30,6 +35,7 @@ from typing import (
 )
 
 from msgspec import Meta, Struct
+from msgspec.structs import fields
 
 from ledger.errors import InvalidAddress, InvalidField, TooLarge
 from ledger.operation import Operation
@@ -52,286 +58,111 @@ from ledger.values import (
 
 S = TypeVar("S", bound=Struct)
 
-_DECIMAL = re.compile(r"0|[1-9][0-9]{0,19}", re.ASCII)  # bounded: longer text is refused unread
+_DECIMAL = re.compile(r"0|[1-9][0-9]{0,19}", re.ASCII)
 _HEX = re.compile(r"(?:[0-9a-f]{2})*", re.ASCII)
-_SHOWN_CHARACTERS: Final = 64
-"""Of a refused text in an error message."""
 
-_DECIMAL_LENGTH_MAX: Final = 20
-"""Digits of 2^64 - 1; a longer number is refused before it is converted."""
+_QUOTED_CHARACTERS_MAX: Final = 64
+"""The length at which a rejected string is cut off in an error message."""
 
-# Values of every field type pass through forms: that is why they are typed Any.
-FromJson = Callable[[Any, str], Any]
+_INTEGER_DIGITS_MAX: Final = 20
+"""The number of digits of 2^64 - 1. Longer numbers are rejected before the slow conversion."""
+
+_SAFE_INTEGER_MAX: Final = 2**53 - 1
+"""The largest integer that all JSON parsers read exactly."""
+
+_KEY_PART_BYTES: Final[dict[Any, int]] = {Address: ADDRESS_BYTES, Digest: DIGEST_BYTES}
+"""The sizes of the fixed-length types in state keys."""
 
 
-class _Form(NamedTuple):
-    """How values of one type are written and read."""
+class Codec(NamedTuple):
+    """The JSON conversion of one type."""
 
     write: Callable[[Any], Any]
-    read: FromJson
+    """Converts a value to its JSON representation."""
+    read: Callable[[Any, str], Any]
+    """Converts a JSON value back, or raises InvalidField. The second argument is its path."""
+    description: str
+    """A phrase that describes the accepted JSON values, for help texts and error messages."""
 
 
-def _refuse(path: str, expected: str, value: object) -> NoReturn:
-    # Containers and large numbers are named, not shown: their text could be of any size and depth.
-    if isinstance(value, str):
-        shown = repr(value[:_SHOWN_CHARACTERS])
-    elif value is None or (isinstance(value, int) and abs(value) < 2**64):
-        shown = repr(value)
-    else:
-        shown = type(value).__name__
-    raise InvalidField(f"{path}: expected {expected}, got {shown}")
-
-
-def parse_decimal(text: object, path: str, minimum: int = 0, maximum: int = UINT64_MAX) -> int:
-    """Return the integer of a decimal string: ASCII digits only, no sign, no leading zero."""
-    if type(text) is str and _DECIMAL.fullmatch(text):
-        number = int(text)
-        if minimum <= number <= maximum:
-            return number
-    _refuse(path, f"a decimal string from {minimum} to {maximum}", text)
-
-
-def parse_hex(text: object, path: str, size: int) -> bytes:
-    """Return the bytes that exactly ``2 * size`` lower-case hex digits name."""
-    if type(text) is str and len(text) == 2 * size and _HEX.fullmatch(text):
-        return bytes.fromhex(text)
-    _refuse(path, f"{2 * size} lower-case hex digits", text)
-
-
-def load_json(data: bytes, bytes_max: int) -> Any:  # JSON is whatever the sender wrote
-    """Return the document in ``data``; raises TooLarge or InvalidField, never anything else.
-
-    Refuses everything that two readers could understand differently: duplicate keys, fractions,
-    NaN and infinities, encodings other than UTF-8, halves of characters, and byte order marks.
-    """
-    if len(data) > bytes_max:
-        raise TooLarge(f"expected at most {bytes_max} bytes of JSON, got {len(data)}")
-    try:
-        document = json.loads(
-            data.decode("utf-8"),
-            object_pairs_hook=_distinct_keys,
-            parse_float=_refuse_number,
-            parse_constant=_refuse_number,
-            parse_int=_parse_integer,
-        )
-        if b"\\u" in data:  # only an escape brings half a character, which no encoder takes
-            json.dumps(document, ensure_ascii=False).encode()
-    except (ValueError, RecursionError) as error:
-        raise InvalidField(f"$: not JSON: {error}") from error
-    return document
-
-
-def _distinct_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    result = dict(pairs)
-    if len(result) != len(pairs):
-        raise InvalidField("$: expected distinct keys in every object, got a duplicate")
-    return result
-
-
-def _refuse_number(text: str) -> NoReturn:
-    raise InvalidField(f"$: expected integers only, got the number {text[:32]}")
-
-
-def _parse_integer(text: str) -> int:
-    if len(text) > _DECIMAL_LENGTH_MAX:
-        raise InvalidField(f"$: expected integers of at most {_DECIMAL_LENGTH_MAX} digits")
-    return int(text)
-
-
-# --- Forms of single types ------------------------------------------------------------------------
-
-
-def _hex_form(size: int) -> _Form:
-    return _Form(lambda value: value.hex(), lambda value, path: parse_hex(value, path, size))
-
-
-def _read_address(value: object, path: str) -> Address:
-    if type(value) is not str:
-        _refuse(path, "an address mbi1...", value)
-    try:
-        return parse_address(value)
-    except InvalidAddress as error:
-        raise InvalidField(f"{path}: {error}") from error
-
-
-def _decimal_form(meta: Meta) -> _Form:
-    low, high = int(meta.ge or 0), int(meta.le or UINT64_MAX)
-    return _Form(str, lambda value, path: parse_decimal(value, path, low, high))
-
-
-def _plain_form(kind: type, expected: str, fits: Callable[[Any], bool] = lambda _: True) -> _Form:
-    """Return the form of values that are in JSON what they are here."""
-
-    def read(value: object, path: str) -> object:
-        if type(value) is not kind or not fits(value):
-            _refuse(path, expected, value)
-        return value
-
-    return _Form(kind, read)
-
-
-def _integer_form(meta: Meta) -> _Form:
-    low, high = int(meta.ge or 0), int(meta.le or 2**53 - 1)
-    return _plain_form(int, f"an integer from {low} to {high}", lambda value: low <= value <= high)
-
-
-def _sized_form(kind: type, what: str, meta: Meta) -> _Form:
-    low, high = meta.min_length or 0, meta.max_length or UINT64_MAX
-    return _plain_form(kind, what.format(low, high), lambda value: low <= len(value) <= high)
-
-
-def _choice(choices: Mapping[str, Any]) -> FromJson:
-    name = _plain_form(str, "one of " + ", ".join(choices), lambda value: value in choices)
-    return lambda value, path: choices[name.read(value, path)]
-
-
-def _enum_form(enum: type[IntEnum]) -> _Form:
-    names = {member.name.lower(): member for member in enum}
-    return _Form(lambda value: enum(value).name.lower(), _choice(names))
-
-
-def _list_form(item: _Form, meta: Meta) -> _Form:
-    whole = _sized_form(list, "a list of {} to {} items", meta)
-
-    def read(value: object, path: str) -> tuple[Any, ...]:
-        entries = enumerate(whole.read(value, path))
-        return tuple(item.read(entry, f"{path}[{index}]") for index, entry in entries)
-
-    return _Form(lambda value: [item.write(entry) for entry in value], read)
-
-
-def _optional_form(form: _Form) -> _Form:
-    return _Form(
-        lambda value: None if value is None else form.write(value),
-        lambda value, path: None if value is None else form.read(value, path),
-    )
-
-
-def union_members(annotation: Any) -> list[Any]:
-    """Return the members of a union except None; of any other type, nothing."""
-    is_union = get_origin(annotation) in (types.UnionType, Union)
-    return [one for one in get_args(annotation) if is_union and one is not type(None)]
-
-
-@cache
-def field_types(structure: type[Struct]) -> Mapping[str, Any]:
-    """Return the type of each field, in their order."""
-    hints = get_type_hints(structure, include_extras=True)
-    return {name: hints[name] for name in structure.__struct_fields__}
-
-
-def codec_for(annotation: Any) -> _Form:  # annotations are run-time objects of many types
-    """Return the form of a field's type."""
-    meta = Meta()
-    if get_origin(annotation) is Annotated:
-        annotation, meta = get_args(annotation)
-    if annotation is Address:
-        return _Form(format_address, _read_address)
-    if annotation in (Amount, Nonce):
-        return _decimal_form(meta)
-    if annotation in (int, TimeMs):
-        return _integer_form(meta)
-    if isinstance(annotation, NewType):
-        return codec_for(annotation.__supertype__)
-    if get_origin(annotation) is tuple:
-        return _list_form(codec_for(get_args(annotation)[0]), meta)
-    if members := union_members(annotation):
-        return _optional_form(codec_for(members[0])) if len(members) == 1 else _union_form(members)
-    if annotation is bytes and meta.max_length is not None:
-        return _hex_form(meta.max_length)
-    if annotation is bool:
-        return _plain_form(bool, "true or false")
-    if annotation is str:
-        return _sized_form(str, "text of {} to {} characters", meta)
-    if issubclass(annotation, IntEnum):
-        return _enum_form(annotation)
-    return _struct_form(annotation)
-
-
-@cache
-def _struct_form(structure: type[Struct]) -> _Form:
-    forms = {name: codec_for(kind) for name, kind in field_types(structure).items()}
-
-    def write(value: Struct) -> dict[str, Any]:
-        return {name: form.write(getattr(value, name)) for name, form in forms.items()}
-
-    def read(value: object, path: str) -> Struct:
-        if type(value) is not dict:
-            _refuse(path, "an object with " + ", ".join(forms), value)
-        unknown = sorted(set(value) - set(forms))
-        if unknown:
-            raise InvalidField(f"{path}.{unknown[0]}: unknown field; allowed: " + ", ".join(forms))
-        return structure(
-            **{name: form.read(value.get(name), f"{path}.{name}") for name, form in forms.items()}
-        )
-
-    return _Form(write, read)
-
-
-def _union_form(members: list[type[Struct]]) -> _Form:
-    read_type = _choice({name_of(member): member for member in members})
-
-    def write(value: Struct) -> dict[str, Any]:
-        return {"type": name_of(type(value)), **_struct_form(type(value)).write(value)}
-
-    def read(value: object, path: str) -> Any:
-        if type(value) is not dict:
-            _refuse(path, "an object with a type", value)
-        kind = read_type(value.get("type"), f"{path}.type")
-        rest = {key: item for key, item in value.items() if key != "type"}
-        return _struct_form(kind).read(rest, path)
-
-    return _Form(write, read)
-
-
-# --- What others use ------------------------------------------------------------------------------
+# --- Structures, records, operations and transactions ---------------------------------------------
 
 
 def to_json(value: Struct) -> dict[str, Any]:
-    """Return the JSON object of any ledger structure that is not a tagged union."""
-    result: dict[str, Any] = _struct_form(type(value)).write(value)
+    """Convert a structure to a JSON object with one member per field, without a ``type``."""
+    result: dict[str, Any] = _struct_codec(type(value)).write(value)
     return result
 
 
 def from_json(structure: type[S], value: object, path: str = "$") -> S:
-    """Return the structure that a JSON object describes; raises InvalidField with the path."""
-    result: S = _struct_form(structure).read(value, path)
+    """Convert a JSON object to a structure.
+
+    Args:
+        structure: The type to build.
+        value: The parsed JSON value.
+        path: The location of the value in its document, for error messages.
+
+    Returns:
+        The structure. An omitted field gets its default, or None if it is optional.
+
+    Raises:
+        InvalidField: A field is unknown, missing or invalid.
+    """
+    result: S = _struct_codec(structure).read(value, path)
     return result
 
 
 def record_to_json(key: bytes, record: Record) -> dict[str, Any]:
-    """Return the JSON object of a record of the state, with what only its key names."""
-    names: dict[str, Any] = {}
-    rest = key[1:]
-    for name, kind in record.key_only_fields:
-        size = {Address: ADDRESS_BYTES, Digest: DIGEST_BYTES}.get(kind, len(rest))
-        names[name] = codec_for(kind).write(rest[:size] if kind is not str else rest.decode())
-        rest = rest[size:]
-    return {**names, **to_json(record)}
+    """Convert a state record to a JSON object, including the fields that only its key contains."""
+    key_values: dict[str, Any] = {}
+    remaining = key[1:]
+    for name, field_type in record.key_only_fields:
+        if field_type is str:
+            key_values[name] = remaining.decode()
+        else:
+            size = _KEY_PART_BYTES[field_type]
+            key_values[name] = codec_for(field_type).write(remaining[:size])
+            remaining = remaining[size:]
+    return {**key_values, **to_json(record)}
 
 
-def record_from_json(kind: type[Record], value: object, path: str) -> tuple[bytes, Record]:
-    """Return key and record of what ``record_to_json`` wrote; raises InvalidField."""
+def record_from_json(record_type: type[Record], value: object, path: str) -> tuple[bytes, Record]:
+    """Convert a JSON object to a state record. This is the inverse of ``record_to_json``.
+
+    Args:
+        record_type: The type of the record.
+        value: The parsed JSON value.
+        path: The location of the value in its document, for error messages.
+
+    Returns:
+        The state key and the record.
+
+    Raises:
+        InvalidField: A field is unknown, missing or invalid.
+    """
     if type(value) is not dict:
-        _refuse(path, f"an object of {name_of(kind)}", value)
-    names = [
-        codec_for(hint).read(value.get(name), f"{path}.{name}")
-        for name, hint in kind.key_only_fields
+        _reject(path, f"an object of type {name_of(record_type)}", value)
+    members = dict(value)
+    key_parts = [
+        codec_for(field_type).read(members.pop(name, None), f"{path}.{name}")
+        for name, field_type in record_type.key_only_fields
     ]
-    outside = {name for name, _ in kind.key_only_fields}
-    record = from_json(kind, {k: v for k, v in value.items() if k not in outside}, path)
-    return kind.key(*names, *(getattr(record, name) for name in kind.key_fields)), record
+    record = from_json(record_type, members, path)
+    key_parts += [getattr(record, name) for name in record_type.key_fields]
+    return record_type.key(*key_parts), record
 
 
 def operation_to_json(operation: Operation) -> dict[str, Any]:
-    """Return ``{"type": name, ...fields}`` of an operation."""
+    """Convert an operation to a JSON object that has the operation's name in ``type``."""
     return {"type": name_of(type(operation)), **to_json(operation)}
 
 
 def operation_from_json(value: object, path: str = "$") -> Operation:
-    """Return the operation that a JSON object describes; an absent optional field is None.
+    """Convert a JSON object with a ``type`` to an operation, and validate it.
 
-    Raises InvalidField, or what the operation's own validation raises.
+    Raises:
+        InvalidField: The type or a field is unknown, missing or invalid.
+        LedgerError: The operation's ``validate`` method rejects it.
     """
     operation: Operation = codec_for(AnyOperation).read(value, path)
     operation.validate()
@@ -339,9 +170,308 @@ def operation_from_json(value: object, path: str = "$") -> Operation:
 
 
 def transaction_to_json(decoded: DecodedTransaction) -> dict[str, Any]:
-    """Return the JSON object of a transaction with its id and wire hash."""
+    """Convert a transaction to a JSON object that also has its id and wire hash."""
     return {
         "id": decoded.id.hex(),
         "wire_hash": decoded.wire_hash.hex(),
         **to_json(decoded.transaction),
     }
+
+
+# --- Parsing --------------------------------------------------------------------------------------
+
+
+def load_json(data: bytes, bytes_max: int) -> Any:
+    """Parse untrusted JSON, rejecting everything that two parsers could interpret differently.
+
+    That covers duplicate keys, fractions, NaN, infinities, encodings other than UTF-8, unpaired
+    surrogates and byte order marks.
+
+    Raises:
+        TooLarge: The data is longer than ``bytes_max``.
+        InvalidField: The data is not acceptable JSON.
+    """
+    if len(data) > bytes_max:
+        raise TooLarge(f"expected at most {bytes_max} bytes of JSON, got {len(data)}")
+    try:
+        document = json.loads(
+            data.decode("utf-8"),
+            object_pairs_hook=_build_object,
+            parse_float=_reject_non_integer,
+            parse_constant=_reject_non_integer,
+            parse_int=_parse_integer,
+        )
+        if b"\\u" in data:
+            # An escape can produce an unpaired surrogate, and encoding one raises ValueError.
+            json.dumps(document, ensure_ascii=False).encode()
+    except (ValueError, RecursionError) as error:
+        raise InvalidField(f"$: not JSON: {error}") from error
+    return document
+
+
+def _build_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    result = dict(members)
+    if len(result) != len(members):
+        raise InvalidField("$: expected distinct keys in every object, got a duplicate")
+    return result
+
+
+def _reject_non_integer(text: str) -> NoReturn:
+    raise InvalidField(f"$: expected integers only, got the number {text[:32]}")
+
+
+def _parse_integer(text: str) -> int:
+    if len(text) > _INTEGER_DIGITS_MAX:
+        raise InvalidField(f"$: expected integers of at most {_INTEGER_DIGITS_MAX} digits")
+    return int(text)
+
+
+def parse_decimal(text: object, path: str, minimum: int = 0, maximum: int = UINT64_MAX) -> int:
+    """Parse a string of ASCII digits that has no sign and no leading zeros.
+
+    Args:
+        text: The value to parse.
+        path: The name or location of the value, for error messages.
+        minimum: The smallest accepted number.
+        maximum: The largest accepted number.
+
+    Returns:
+        The number.
+
+    Raises:
+        InvalidField: The value is not such a string, or the number is out of range.
+    """
+    if type(text) is str and _DECIMAL.fullmatch(text):
+        number = int(text)
+        if minimum <= number <= maximum:
+            return number
+    _reject(path, _describe_decimal(minimum, maximum), text)
+
+
+def parse_hex(text: object, path: str, size: int) -> bytes:
+    """Parse a string of lower-case hex digits with a fixed length.
+
+    Args:
+        text: The value to parse.
+        path: The name or location of the value, for error messages.
+        size: The required number of bytes, which is half the number of digits.
+
+    Returns:
+        The bytes.
+
+    Raises:
+        InvalidField: The value is not such a string.
+    """
+    if type(text) is str and len(text) == 2 * size and _HEX.fullmatch(text):
+        return bytes.fromhex(text)
+    _reject(path, _describe_hex(size), text)
+
+
+def _describe_decimal(minimum: int, maximum: int) -> str:
+    return f"a decimal string from {minimum} to {maximum}"
+
+
+def _describe_hex(size: int) -> str:
+    return f"{2 * size} lower-case hex digits"
+
+
+def _reject(path: str, expected: str, value: object) -> NoReturn:
+    # Containers and huge numbers are shown by type only, because their text could be of any length.
+    if isinstance(value, str):
+        shown = repr(value[:_QUOTED_CHARACTERS_MAX])
+    elif value is None or (isinstance(value, int) and abs(value) <= UINT64_MAX):
+        shown = repr(value)
+    else:
+        shown = type(value).__name__
+    raise InvalidField(f"{path}: expected {expected}, got {shown}")
+
+
+# --- Deriving codecs from type annotations --------------------------------------------------------
+
+
+def union_members(annotation: Any) -> list[Any]:
+    """Return the members of a union type other than None, or an empty list for any other type."""
+    if get_origin(annotation) not in (UnionType, Union):
+        return []
+    return [member for member in get_args(annotation) if member is not NoneType]
+
+
+@cache
+def field_types(structure: type[Struct]) -> Mapping[str, Any]:
+    """Return the type annotation of each field of a structure, in wire order."""
+    hints = get_type_hints(structure, include_extras=True)
+    return {name: hints[name] for name in structure.__struct_fields__}
+
+
+def codec_for(annotation: Any) -> Codec:
+    """Return the codec for a type annotation. It enforces the limits in a ``msgspec.Meta``."""
+    limits = Meta()
+    if get_origin(annotation) is Annotated:
+        annotation, limits = get_args(annotation)
+    if annotation is Address:
+        return _ADDRESS_CODEC
+    if annotation in (Amount, Nonce):
+        return _decimal_codec(limits)
+    if annotation in (int, TimeMs):
+        return _integer_codec(limits)
+    if isinstance(annotation, NewType):
+        return codec_for(annotation.__supertype__)
+    if get_origin(annotation) is tuple:
+        return _list_codec(codec_for(get_args(annotation)[0]), limits)
+    members = union_members(annotation)
+    if len(members) == 1:
+        return _optional_codec(codec_for(members[0]))
+    if members:
+        return _union_codec(members)
+    if annotation is bytes and limits.max_length is not None:
+        return _hex_codec(limits.max_length)
+    if annotation is bool:
+        return _native_codec(bool, "true or false")
+    if annotation is str:
+        return _sized_codec(str, "text of {} to {} characters", limits)
+    if issubclass(annotation, IntEnum):
+        return _enum_codec(annotation)
+    return _struct_codec(annotation)
+
+
+def _read_address(value: object, path: str) -> Address:
+    if type(value) is not str:
+        _reject(path, _ADDRESS_CODEC.description, value)
+    try:
+        return parse_address(value)
+    except InvalidAddress as error:
+        raise InvalidField(f"{path}: {error}") from error
+
+
+_ADDRESS_CODEC: Final = Codec(
+    write=format_address, read=_read_address, description="an address mbi1..."
+)
+
+
+def _hex_codec(size: int) -> Codec:
+    return Codec(
+        write=lambda value: value.hex(),
+        read=lambda value, path: parse_hex(value, path, size),
+        description=_describe_hex(size),
+    )
+
+
+def _decimal_codec(limits: Meta) -> Codec:
+    minimum = int(limits.ge or 0)
+    maximum = int(limits.le or UINT64_MAX)
+    return Codec(
+        write=str,
+        read=lambda value, path: parse_decimal(value, path, minimum, maximum),
+        description=_describe_decimal(minimum, maximum),
+    )
+
+
+def _native_codec(
+    json_type: type, description: str, is_valid: Callable[[Any], bool] = lambda _: True
+) -> Codec:
+    """Return a codec for values that JSON represents directly, so they need only be checked."""
+
+    def read(value: object, path: str) -> object:
+        if type(value) is not json_type or not is_valid(value):
+            _reject(path, description, value)
+        return value
+
+    return Codec(write=json_type, read=read, description=description)
+
+
+def _integer_codec(limits: Meta) -> Codec:
+    minimum = int(limits.ge or 0)
+    maximum = int(limits.le or _SAFE_INTEGER_MAX)
+    description = f"an integer from {minimum} to {maximum}"
+    return _native_codec(int, description, lambda value: minimum <= value <= maximum)
+
+
+def _sized_codec(json_type: type, description_template: str, limits: Meta) -> Codec:
+    """Return a codec that checks the length of a string or list."""
+    minimum = limits.min_length or 0
+    maximum = limits.max_length or UINT64_MAX
+    description = description_template.format(minimum, maximum)
+    return _native_codec(json_type, description, lambda value: minimum <= len(value) <= maximum)
+
+
+def _name_codec(choices: Mapping[str, Any]) -> Codec:
+    """Return a codec for a string that must be one of the keys of ``choices``."""
+    return _native_codec(str, "one of " + ", ".join(choices), lambda value: value in choices)
+
+
+def _enum_codec(enum: type[IntEnum]) -> Codec:
+    members = {member.name.lower(): member for member in enum}
+    name_codec = _name_codec(members)
+    return Codec(
+        write=lambda value: enum(value).name.lower(),
+        read=lambda value, path: members[name_codec.read(value, path)],
+        description=name_codec.description,
+    )
+
+
+def _list_codec(item_codec: Codec, limits: Meta) -> Codec:
+    length_codec = _sized_codec(list, "a list of {} to {} items", limits)
+
+    def write(items: tuple[Any, ...]) -> list[Any]:
+        return [item_codec.write(item) for item in items]
+
+    def read(value: object, path: str) -> tuple[Any, ...]:
+        items = length_codec.read(value, path)
+        return tuple(item_codec.read(item, f"{path}[{index}]") for index, item in enumerate(items))
+
+    return Codec(write=write, read=read, description=length_codec.description)
+
+
+def _optional_codec(codec: Codec) -> Codec:
+    """Extend a codec to None. Its description still covers only the other values."""
+    return Codec(
+        write=lambda value: None if value is None else codec.write(value),
+        read=lambda value, path: None if value is None else codec.read(value, path),
+        description=codec.description,
+    )
+
+
+@cache
+def _struct_codec(structure: type[Struct]) -> Codec:
+    codecs = {name: codec_for(annotation) for name, annotation in field_types(structure).items()}
+    fields_with_default = {field.name for field in fields(structure) if not field.required}
+    field_names = ", ".join(codecs)
+    description = f"an object with {field_names}"
+
+    def write(value: Struct) -> dict[str, Any]:
+        return {name: codec.write(getattr(value, name)) for name, codec in codecs.items()}
+
+    def read(value: object, path: str) -> Struct:
+        if type(value) is not dict:
+            _reject(path, description, value)
+        unknown = sorted(value.keys() - codecs.keys())
+        if unknown:
+            raise InvalidField(f"{path}.{unknown[0]}: unknown field; allowed: {field_names}")
+        arguments = {}
+        for name, codec in codecs.items():
+            if name not in value and name in fields_with_default:
+                continue
+            # Any other omitted field is read as null, which only an optional field accepts.
+            arguments[name] = codec.read(value.get(name), f"{path}.{name}")
+        return structure(**arguments)
+
+    return Codec(write=write, read=read, description=description)
+
+
+def _union_codec(members: list[type[Struct]]) -> Codec:
+    """Return a codec for a union of structures, which the JSON member ``type`` tells apart."""
+    members_by_name = {name_of(member): member for member in members}
+    type_codec = _name_codec(members_by_name)
+    description = "an object with a type"
+
+    def write(value: Struct) -> dict[str, Any]:
+        return {"type": name_of(type(value)), **_struct_codec(type(value)).write(value)}
+
+    def read(value: object, path: str) -> Any:
+        if type(value) is not dict:
+            _reject(path, description, value)
+        other_members = dict(value)
+        name = type_codec.read(other_members.pop("type", None), f"{path}.type")
+        return _struct_codec(members_by_name[name]).read(other_members, path)
+
+    return Codec(write=write, read=read, description=description)

@@ -1,16 +1,16 @@
-"""Merkle trees of one dense shape: arity 16, leaves numbered from 0 without gaps.
+"""Merkle trees for the transactions, the receipts, the state and the block history.
 
-Level 0 holds the leaf digests in order. A node of the next level hashes the up to 16 digests
-below it, so the tree over n leaves has exactly one shape, and the path from leaf i follows from i
-and n alone: a right digest at a wrong place cannot pass. The root also binds the number of
-leaves. Blocks use the tree for transactions, receipts, state and history; leaves of each kind
-have their own domain tag. The wide nodes are what makes this fast: hashing is dominated by the
-number of calls.
+All four are *dense* trees: the leaves are numbered from 0 without gaps, and each node has up to 16
+children. Level 0 holds the leaf digests. A *page* is the concatenation of the digests below one
+node, and the node's digest is the hash of its page. Wide nodes make the tree fast in Python, where
+the cost of hashing is dominated by the number of calls.
 
-The *history* tree has one leaf per executed block, so that one recent root proves everything older.
-It only grows at its right edge. Its *pages* (the up to 16 digests below one node) are kept on disk
-by (level, page number); in memory is only the last page of each level. Normative text:
-``docs/protocol.md`` section 6.
+The root also commits to the number of leaves. The tree's shape and the path of each leaf follow
+from that number, so a proof is valid only for the leaf's actual index.
+
+The *history* tree has one leaf per executed block, so a recent root can prove any older block.
+Leaves are only appended. All its pages are stored on disk, and only the last page of each level,
+the tree's *right edge*, is kept in memory. See protocol sections 6.1 and 6.5.
 """
 
 from __future__ import annotations
@@ -28,39 +28,41 @@ NODE_TAG: Final = tag("MBI-NODE-v1")
 ROOT_TAG: Final = tag("MBI-ROOT-v1")
 
 PAGE_BYTES: Final = ARITY * DIGEST_BYTES
-"""The digests below one node, side by side."""
+"""The size of a full page."""
 
-_SHIFT: Final = 4
-_MASK: Final = ARITY - 1
+_DIGESTS_PER_STEP: Final = 2048
+"""The number of digests that an update copies into pages between yields (about 0.6 ms)."""
 
-_STEP_DIGESTS: Final = 2048
-"""Digests sorted into pages between two yields: about 0.6 ms."""
-
-_STEP_PAGES: Final = 256
-"""Nodes hashed between two yields of an update: about 0.3 ms."""
+_PAGES_PER_STEP: Final = 256
+"""The number of pages that an update hashes between yields (about 0.3 ms)."""
 
 
 def node_digest(page: bytes) -> Digest:
-    """Return the digest of the node above a page of 1 to 16 digests."""
+    """Return the digest of the node whose children are the 1 to 16 digests in a page."""
     return Digest(sha256(NODE_TAG + page).digest())
 
 
 def root_digest(count: int, top: bytes) -> Digest:
-    """Return the root of a tree of ``count`` leaves whose highest digest is ``top``."""
+    """Return the root of a tree from its number of leaves and the digest of its top node."""
     return Digest(sha256(ROOT_TAG + count.to_bytes(8, "big") + top).digest())
 
 
 def dense_root(leaves: Sequence[bytes]) -> Digest:
-    """Return the root over a list of leaf digests; the tree of no leaves has a root, too."""
+    """Return the root of the tree over a list of leaf digests, which may be empty."""
     level = b"".join(leaves)
     if not level:
         return root_digest(0, ZERO_DIGEST)
     while len(level) > DIGEST_BYTES:
-        level = _level_above(level)
+        level = _parent_level(level)
     return root_digest(len(leaves), level)
 
 
-def _level_above(level: bytes | bytearray) -> bytes:
+def dense_path(leaves: Sequence[bytes], index: int) -> tuple[bytes, ...]:
+    """Return the Merkle path of one leaf in a list of leaf digests; see ``DenseTree.path``."""
+    return DenseTree(bytearray().join(leaves)).path(index)
+
+
+def _parent_level(level: bytes | bytearray) -> bytes:
     return b"".join(
         [
             sha256(NODE_TAG + level[start : start + PAGE_BYTES]).digest()
@@ -69,98 +71,106 @@ def _level_above(level: bytes | bytearray) -> bytes:
     )
 
 
-def dense_path(leaves: Sequence[bytes], index: int) -> tuple[bytes, ...]:
-    """Return the path of one leaf in a tree that is not kept; see ``DenseTree.path``."""
-    return DenseTree(bytearray().join(leaves)).path(index)
+def _parent_count(node_count: int) -> int:
+    return (node_count + ARITY - 1) // ARITY
 
 
-def siblings_of(page: bytes, position: int) -> bytes:
+def _siblings(page: bytes, position: int) -> bytes:
     """Return a page without the digest at ``position``."""
     return page[: position * DIGEST_BYTES] + page[(position + 1) * DIGEST_BYTES :]
 
 
 class DenseTree:
-    """All digests of a growing tree in memory, one byte array per level: 34 bytes per leaf.
+    """A tree held in memory as one byte array per level, at about 34 bytes per leaf.
 
-    A whole block's changes are hashed at once, in steps, beside the tree; ``apply_update`` then
-    puts them in. Between the steps the tree still answers for the previous root.
+    An update has two phases. ``update_steps`` hashes the changes into copies of the affected pages,
+    and ``apply_update`` writes those pages into the tree. Until then, ``root`` and ``path`` still
+    describe the old tree.
     """
 
-    __slots__ = ("_levels", "_staged", "_staged_count", "count", "root")
+    __slots__ = ("_levels", "_staged_count", "_staged_pages", "count", "root")
 
     def __init__(self, leaves: bytearray | None = None) -> None:
-        """Begin with these leaves, digests side by side, which are the tree's from now on."""
+        """Build the tree over concatenated leaf digests. The tree takes ownership of the array."""
         self._levels = [bytearray() if leaves is None else leaves]
         while len(self._levels[-1]) > DIGEST_BYTES:
-            self._levels.append(bytearray(_level_above(self._levels[-1])))
+            self._levels.append(bytearray(_parent_level(self._levels[-1])))
         self.count = len(self._levels[0]) // DIGEST_BYTES
         self.root = root_digest(self.count, bytes(self._levels[-1]) or ZERO_DIGEST)
-        self._staged: list[dict[int, bytearray]] = []
+        self._staged_pages: list[dict[int, bytearray]] = []
+        """The changed pages of each level by page number, waiting for ``apply_update``."""
         self._staged_count = 0
 
     def update_steps(
         self, changes: Iterable[tuple[int, bytes]], count: int
     ) -> Generator[None, None, Digest]:
-        """Hash changed and new leaves; yield now and then; return the new root.
+        """Stage an update, yielding regularly so that the caller can do other work.
 
-        ``count`` is the number of leaves afterwards; every new index must be among the changes, and
-        they ascend.
+        Args:
+            changes: The index and digest of each changed or new leaf. New leaves must all be
+                included, in ascending order of index.
+            count: The number of leaves after the update.
+
+        Returns:
+            The root that the tree will have after ``apply_update``.
         """
         staged: list[dict[int, bytearray]] = []
-        pending: Iterable[tuple[int, bytes]] = changes
-        nodes = count
-        depth = 0
-        work = 0
+        level_changes = changes
+        node_count = count
+        digests_copied = 0
         while True:
+            depth = len(staged)
             level = self._levels[depth] if depth < len(self._levels) else bytearray()
             pages: dict[int, bytearray] = {}
-            for index, digest in pending:
-                work += 1
-                if not work % _STEP_DIGESTS:
+            for index, digest in level_changes:
+                digests_copied += 1
+                if digests_copied % _DIGESTS_PER_STEP == 0:
                     yield
-                number = index >> _SHIFT
-                page = pages.get(number)
+                page_number = index // ARITY
+                page = pages.get(page_number)
                 if page is None:
-                    start = number * PAGE_BYTES
-                    page = pages[number] = level[start : start + PAGE_BYTES]
-                start = (index & _MASK) * DIGEST_BYTES
+                    start = page_number * PAGE_BYTES
+                    page = level[start : start + PAGE_BYTES]
+                    pages[page_number] = page
+                start = index % ARITY * DIGEST_BYTES
                 page[start : start + DIGEST_BYTES] = digest
             staged.append(pages)
-            if nodes <= 1:
+            if node_count <= 1:
                 break
             parents = []
-            for number, page in pages.items():
-                parents.append((number, sha256(NODE_TAG + page).digest()))
-                if not len(parents) % _STEP_PAGES:
+            for page_number, page in pages.items():
+                parents.append((page_number, sha256(NODE_TAG + page).digest()))
+                if len(parents) % _PAGES_PER_STEP == 0:
                     yield
-            pending = parents
-            nodes = (nodes + _MASK) >> _SHIFT
-            depth += 1
-        self._staged = staged
+            level_changes = parents
+            node_count = _parent_count(node_count)
+        self._staged_pages = staged
         self._staged_count = count
-        top = staged[-1].get(0) or (self._levels[-1] if count else ZERO_DIGEST)
+        old_top = self._levels[-1] if count else ZERO_DIGEST
+        top = staged[-1].get(0) or old_top
         return root_digest(count, bytes(top))
 
     def apply_update(self) -> None:
-        """Put what ``update_steps`` hashed into the tree."""
+        """Write the pages that ``update_steps`` staged into the tree."""
         levels = self._levels
-        while len(levels) < len(self._staged):
+        while len(levels) < len(self._staged_pages):
             levels.append(bytearray())
-        for level, pages in zip(levels, self._staged, strict=False):
-            for number, page in pages.items():
-                start = number * PAGE_BYTES
+        for level, pages in zip(levels, self._staged_pages, strict=False):
+            for page_number, page in pages.items():
+                start = page_number * PAGE_BYTES
                 level[start : start + len(page)] = page
-        self._staged = []
+        self._staged_pages = []
         self.count = self._staged_count
         self.root = root_digest(self.count, bytes(levels[-1]) if self.count else ZERO_DIGEST)
 
     def path(self, index: int) -> tuple[bytes, ...]:
-        """Return, level by level from the leaf up, the other digests of the pages above it."""
+        """Return a leaf's Merkle path: the concatenated siblings at each level, leaves first."""
         path = []
         for level in self._levels[:-1]:
-            start = (index >> _SHIFT) * PAGE_BYTES
-            path.append(siblings_of(bytes(level[start : start + PAGE_BYTES]), index & _MASK))
-            index >>= _SHIFT
+            start = index // ARITY * PAGE_BYTES
+            page = bytes(level[start : start + PAGE_BYTES])
+            path.append(_siblings(page, index % ARITY))
+            index //= ARITY
         return tuple(path)
 
 
@@ -170,101 +180,128 @@ class DenseTree:
 HISTORY_TAG: Final = tag("MBI-HIST-v1")
 
 ReadPage = Callable[[bytes], bytes | None]
-"""Returns the page stored under a page key."""
+"""A function that returns the page stored under a ``page_key``, or None."""
 
 
 def history_leaf(block_hash: Digest, state_root: Digest, receipts_root: Digest) -> Digest:
-    """Return the leaf of one executed block."""
+    """Hash an executed block and its results into a leaf of the history tree.
+
+    Args:
+        block_hash: The hash of the block.
+        state_root: The root of the state after the block.
+        receipts_root: The root over the block's receipts.
+
+    Returns:
+        The leaf digest.
+    """
     return tagged_hash(HISTORY_TAG, block_hash, state_root, receipts_root)
 
 
-def page_key(level: int, number: int) -> bytes:
-    """Return the key of a page: level in one byte, page number in eight, big-endian."""
-    return level.to_bytes(1, "big") + number.to_bytes(8, "big")
+def page_key(level: int, page_number: int) -> bytes:
+    """Return the storage key of a page of the history tree."""
+    return level.to_bytes(1, "big") + page_number.to_bytes(8, "big")
 
 
 class History:
-    """The right edge of the tree after some number of blocks; ``append`` returns a new one."""
+    """The right edge of the history tree, which is enough to append leaves. It is immutable."""
 
     __slots__ = ("_pages", "count", "root")
 
     def __init__(self, count: int = 0, pages: tuple[bytes, ...] = ()) -> None:
-        """``pages`` are the last pages of each level, leaves first; see ``load``."""
         self.count = count
-        """Executed blocks, genesis included: the height of the last is one less."""
+        """The number of executed blocks, including genesis."""
         self._pages = pages
+        """The last page of each level, leaves first."""
         self.root = root_digest(count, pages[-1] if count else ZERO_DIGEST)
 
     @classmethod
     def load(cls, count: int, read_page: ReadPage) -> History:
-        """Return the edge after ``count`` blocks from stored pages.
+        """Load the right edge of a stored tree with ``count`` leaves.
 
-        Raises InvariantViolation if a page is missing or of the wrong size.
+        Raises:
+            InvariantViolation: A page is missing or has the wrong size.
         """
         pages: list[bytes] = []
-        nodes = count
-        while nodes:
-            last = nodes - 1
-            page = _read(read_page, len(pages), last // ARITY)
-            if len(page) != (last % ARITY + 1) * DIGEST_BYTES:
-                raise InvariantViolation("history_pages", f"level {len(pages)} ends elsewhere")
+        node_count = count
+        while node_count:
+            level = len(pages)
+            last_index = node_count - 1
+            page = _require_page(read_page, level, last_index // ARITY)
+            if len(page) != (last_index % ARITY + 1) * DIGEST_BYTES:
+                raise InvariantViolation(
+                    "history_pages", f"the last page of level {level} has the wrong size"
+                )
             pages.append(page)
-            nodes = 0 if nodes == 1 else -(-nodes // ARITY)
+            if node_count == 1:
+                break
+            node_count = _parent_count(node_count)
         return cls(count, tuple(pages))
 
     def append(self, leaf: Digest) -> tuple[History, list[tuple[bytes, bytes]]]:
-        """Return the edge with one more leaf, and the pages to write."""
+        """Return the history with one more leaf, and the (page key, page) entries to store."""
         pages: list[bytes] = []
         writes = []
         index = self.count
-        nodes = self.count + 1
+        node_count = self.count + 1
         digest = leaf
         while True:
             level = len(pages)
-            # The node at ``index`` is the level's last: new, or its digest has changed.
-            before = self._pages[level][: index % ARITY * DIGEST_BYTES] if index % ARITY else b""
-            page = before + digest
+            # The node at ``index`` is the last on its level. It is either new or has a new digest.
+            position = index % ARITY
+            left_siblings = self._pages[level][: position * DIGEST_BYTES] if position else b""
+            page = left_siblings + digest
             pages.append(page)
             writes.append((page_key(level, index // ARITY), page))
-            if nodes == 1:
+            if node_count == 1:
                 return History(self.count + 1, tuple(pages)), writes
             digest = node_digest(page)
             index //= ARITY
-            nodes = -(-nodes // ARITY)
+            node_count = _parent_count(node_count)
 
 
-def _read(read_page: ReadPage, level: int, number: int) -> bytes:
-    page = read_page(page_key(level, number))
+def _require_page(read_page: ReadPage, level: int, page_number: int) -> bytes:
+    page = read_page(page_key(level, page_number))
     if page is None:
-        raise InvariantViolation("history_pages", f"page {number} of level {level} is missing")
+        raise InvariantViolation("history_pages", f"page {page_number} of level {level} is missing")
     return page
 
 
 def history_path(read_page: ReadPage, count: int, height: Height) -> tuple[bytes, ...]:
-    """Return the path of the leaf at ``height`` in the tree as it was after ``count`` blocks.
+    """Return a block's Merkle path in the history tree as it was when it had ``count`` leaves.
 
-    Stored pages may be newer: nodes left of the old edge have not changed since, and the digests on
-    the old edge are computed again from the pages below.
+    The stored tree may have grown since then. Only the nodes on the old right edge can have
+    changed, so those are recomputed from the level below and all others are read from storage.
+
+    Args:
+        read_page: Reads the stored pages.
+        count: The number of leaves of the tree that the path must lead to.
+        height: The block's height, which is the index of its leaf.
+
+    Returns:
+        The concatenated siblings at each level, leaves first.
+
+    Raises:
+        InvariantViolation: The height is not below ``count``, or a page is missing.
     """
     if not 0 <= height < count:
         raise InvariantViolation("history_path", f"height {height} is not below {count}")
     path = []
     index = int(height)
-    nodes = count
-    edge: bytes | None = None
+    node_count = count
+    edge_digest = b""
     level = 0
-    while nodes > 1:
-        last = nodes - 1
-        known = last % ARITY * DIGEST_BYTES
-        stored = _read(read_page, level, last // ARITY)
-        edge_page = stored[:known] + (
-            stored[known : known + DIGEST_BYTES] if edge is None else edge
-        )
-        same_page = index // ARITY == last // ARITY
-        page = edge_page if same_page else _read(read_page, level, index // ARITY)
-        path.append(siblings_of(page, index % ARITY))
-        edge = node_digest(edge_page)
+    while node_count > 1:
+        last_index = node_count - 1
+        edge_offset = last_index % ARITY * DIGEST_BYTES
+        stored_page = _require_page(read_page, level, last_index // ARITY)
+        if level == 0:  # Leaves never change.
+            edge_digest = stored_page[edge_offset : edge_offset + DIGEST_BYTES]
+        edge_page = stored_page[:edge_offset] + edge_digest
+        is_on_edge_page = index // ARITY == last_index // ARITY
+        page = edge_page if is_on_edge_page else _require_page(read_page, level, index // ARITY)
+        path.append(_siblings(page, index % ARITY))
+        edge_digest = node_digest(edge_page)
         index //= ARITY
-        nodes = -(-nodes // ARITY)
+        node_count = _parent_count(node_count)
         level += 1
     return tuple(path)

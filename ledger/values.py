@@ -1,19 +1,16 @@
-"""Plain values of the ledger: their types and ranges, the texts that people write, their encoding.
+"""The basic types of the ledger, their text forms, and the canonical binary encoding.
 
-Each is a ``NewType`` over ``bytes`` or ``int``, so that a height cannot be passed where a view is
-meant, at no run-time cost. It carries the size or range that the codec enforces while decoding, and
-so do the ``*Field`` aliases: none that a peer writes may be negative, and msgpack itself ends at
-2^64-1.
+Digests, addresses, heights and similar values are ``NewType``s of ``bytes`` or ``int``. The type
+checker can then tell a height from a view at no run-time cost. These types and the ``*Field``
+aliases also carry the length or range that the decoder enforces.
 
-Free text is refused if two different byte strings could look alike or hide something. An address
-has one text form, bech32m (BIP 350) with prefix ``mbi``.
+All data that is sent, hashed or signed is canonical msgpack: structures are arrays, and each value
+has exactly one encoding. Ordinary msgpack decoders also accept integers and lengths that are wider
+than necessary, so ``StrictDecoder`` re-encodes each decoded value and compares the bytes. Hostile
+input cannot cause large allocations: its size is checked before decoding, every type has a fixed
+depth, and every list and string has a maximum length.
 
-On the wire everything is canonical msgpack: arrays only, one encoding for each value. A value is
-accepted only if its bytes equal our own re-encoding of what they decode to, because msgpack
-decoders take wide integers, wide lengths and trailing data without complaint. Length is bounded
-before decoding, and every type is of fixed depth with a maximum length on each list, text and byte
-string, which msgspec checks before it allocates. Normative text: ``docs/protocol.md`` sections 1
-and 3.
+See protocol sections 1 and 3.1.
 """
 
 from __future__ import annotations
@@ -43,161 +40,187 @@ PUBLIC_KEY_BYTES: Final = 32
 SIGNATURE_BYTES: Final = 64
 
 Digest = NewType("Digest", Annotated[bytes, Meta(min_length=32, max_length=32)])
-"""SHA-256 output."""
+"""A SHA-256 hash."""
 
 Address = NewType("Address", Annotated[bytes, Meta(min_length=20, max_length=20)])
-"""First 20 bytes of the hash of who controlled the account when it was registered."""
+"""An account's identifier, derived from the keys and thresholds it was registered with."""
 
 PublicKey = NewType("PublicKey", Annotated[bytes, Meta(min_length=32, max_length=32)])
-"""Ed25519 public key (RFC 8032)."""
+"""An Ed25519 public key (RFC 8032)."""
 
 Signature = NewType("Signature", Annotated[bytes, Meta(min_length=64, max_length=64)])
-"""Ed25519 signature (RFC 8032)."""
+"""An Ed25519 signature (RFC 8032)."""
 
 Height = NewType("Height", Annotated[int, Meta(ge=0)])
-"""Position of a block; genesis is 0."""
+"""The position of a block in the chain. The genesis block has height 0."""
 
 View = NewType("View", Annotated[int, Meta(ge=0)])
-"""One attempt, by one leader, to add a block; from 1 in each epoch, 0 names the epoch's base."""
+"""The number of one leader's attempt to add a block. Views start at 1 in each epoch; view 0 refers
+to the block that opened the epoch."""
 
 Epoch = NewType("Epoch", Annotated[int, Meta(ge=0)])
-"""Number of validator-set changes so far."""
+"""The number of a period in which the validator set and the parameters are fixed, from 0."""
 
 Nonce = NewType("Nonce", Annotated[int, Meta(ge=0)])
-"""Sender's choice that makes (sender, nonce) unique within the validity window; 0 to 2^64-1."""
+"""A 64-bit number that a sender chooses to make a transaction unique within the validity window."""
 
 Amount = NewType("Amount", int)
-"""Minor units of an asset; 0 < amount < 2^63 in operations."""
+"""A quantity of an asset in minor units. With two decimals, 1250 means 12.50."""
 
 TimeMs = NewType("TimeMs", int)
-"""Milliseconds since the Unix epoch, taken from block headers only."""
+"""Milliseconds since the Unix epoch."""
 
 ZERO_DIGEST: Final = Digest(bytes(DIGEST_BYTES))
-"""Stands for "none" where a digest field is not optional."""
+"""The value that means "none" in a digest field that is not optional."""
 
 AMOUNT_MAX: Final = 2**63 - 1
-"""Largest amount and largest supply of an asset: fits a signed 64-bit integer everywhere."""
+"""The largest amount or supply, chosen to fit in a signed 64-bit integer."""
 
 TIME_MS_MAX: Final = 2**53 - 1
-"""Largest time in a transaction or genesis: an integer that every JSON reader keeps exactly."""
+"""The largest time in a transaction or genesis, chosen so that JSON parsers read it exactly."""
 
 UINT64_MAX: Final = 2**64 - 1
-"""Largest nonce, and the largest integer msgpack can carry."""
+"""The largest nonce, and the largest integer that msgpack can encode."""
 
 
-# --- Names, text and times ---
+# --- Names, text and times ------------------------------------------------------------------------
 
 ORGANISATION_PATTERN: Final = r"[a-z][a-z0-9-]{1,31}"
 ASSET_CODE_PATTERN: Final = r"[A-Z][A-Z0-9.]{0,11}"
+REFERENCE_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9./-]{0,63}"
+"""The reference of a title or an anchor. ASCII only, to rule out Unicode look-alikes."""
+
+TITLE_SEPARATOR: Final = ":"
+"""The character between the register's asset id and the reference in the id of a title."""
 
 ASSET_ID_BYTES_MAX: Final = 32 + 1 + 12 + 1 + 64
-"""Organisation id, slash, code; for a title also colon and reference."""
+"""The length of the longest asset id, ``ORGANISATION/CODE:REFERENCE``."""
 
 MEMO_BYTES_MAX: Final = 256
 NAME_BYTES_MAX: Final = 128
-"""Display names of organisations, assets, validators and networks."""
+"""The limit on display names of organisations, assets, validators and networks."""
 
 TIME_TEXT_MS_MAX: Final = 253_402_300_799_999
-"""The last millisecond that RFC 3339 can write; a later time is shown as this one."""
+"""The end of the year 9999, which is the last time that RFC 3339 can express."""
 UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
-_ORGANISATION = re.compile(ORGANISATION_PATTERN)
-_ASSET = re.compile(f"({ORGANISATION_PATTERN})/({ASSET_CODE_PATTERN})")
-REFERENCE_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9./-]{0,63}"
-"""Of a title in its register, or of a record: one spelling for each, nothing that looks alike."""
-_HIDDEN_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp", "Zs"})
+_ORGANISATION_ID = re.compile(ORGANISATION_PATTERN)
+_ASSET_ID = re.compile(f"({ORGANISATION_PATTERN})/({ASSET_CODE_PATTERN})")
+_FORBIDDEN_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp", "Zs"})
+"""Unicode categories of control, formatting, surrogate, private, unassigned and space codes."""
 
 
 def validate_text(text: str, bytes_max: int) -> None:
-    """Raise InvalidText unless ``text`` can be shown to people as it is."""
+    """Raise InvalidText unless free text is safe to display and fits in ``bytes_max`` UTF-8 bytes.
+
+    Invisible characters and text that is not normalized are rejected, because they can hide content
+    or make different texts look the same. Character categories come from Unicode 3.2, so that the
+    result does not depend on the Python version (protocol section 1.4).
+    """
     if text.isascii():
         if len(text) > bytes_max:
             raise InvalidText(f"expected at most {bytes_max} bytes of text, got {len(text)}")
         if not text.isprintable():
-            raise InvalidText("expected no control characters")
+            raise InvalidText("expected text without control characters")
         return
-    if len(text) > bytes_max:  # bounds the work below; the exact limit is in bytes
-        raise InvalidText(f"expected at most {bytes_max} bytes of text")
+    if len(text) > bytes_max:  # Bounds the loop below. The exact check in bytes follows it.
+        raise InvalidText(f"expected at most {bytes_max} bytes of text, got {len(text)} characters")
     for character in text:
         category = unicodedata.ucd_3_2_0.category(character)
-        if category in _HIDDEN_CATEGORIES and character != " ":
+        if category in _FORBIDDEN_CATEGORIES and character != " ":
             raise InvalidText(f"character U+{ord(character):04X} is not allowed in text")
-    if len(text.encode()) > bytes_max:
-        raise InvalidText(f"expected at most {bytes_max} bytes of text, got {len(text.encode())}")
+    size = len(text.encode())
+    if size > bytes_max:
+        raise InvalidText(f"expected at most {bytes_max} bytes of text, got {size}")
     if unicodedata.normalize("NFC", text) != text:
-        raise InvalidText("expected text in Unicode normalisation form C")
+        raise InvalidText("expected text in Unicode normalization form C (NFC)")
 
 
 def validate_organisation_id(text: str) -> None:
-    """Raise InvalidName unless ``text`` is an organisation id."""
-    if _ORGANISATION.fullmatch(text) is None:
-        raise InvalidName(f"expected an organisation id {ORGANISATION_PATTERN}, got {text[:64]!r}")
+    """Raise InvalidName unless ``text`` is a well-formed organisation id."""
+    if _ORGANISATION_ID.fullmatch(text) is None:
+        raise InvalidName(
+            f"expected an organisation id matching {ORGANISATION_PATTERN}, got {text[:64]!r}"
+        )
+
+
+def validate_reference(text: str) -> None:
+    """Raise InvalidName unless ``text`` is a well-formed reference of a title or an anchor."""
+    if re.fullmatch(REFERENCE_PATTERN, text) is None:
+        raise InvalidName(f"expected a reference matching {REFERENCE_PATTERN}, got {text!r}")
 
 
 def organisation_of_asset(asset: str) -> str:
-    """Return ORG of an asset id ``ORG/CODE``; raises InvalidName."""
-    match = _ASSET.fullmatch(asset)
+    """Return the organisation in an asset id ``ORGANISATION/CODE``, or raise InvalidName."""
+    match = _ASSET_ID.fullmatch(asset)
     if match is None:
-        raise InvalidName(
-            f"expected an asset id {ORGANISATION_PATTERN}/{ASSET_CODE_PATTERN}, got {asset[:64]!r}"
-        )
+        pattern = f"{ORGANISATION_PATTERN}/{ASSET_CODE_PATTERN}"
+        raise InvalidName(f"expected an asset id matching {pattern}, got {asset[:64]!r}")
     return match.group(1)
 
 
 def units_text(amount: int, decimals: int) -> str:
-    """Return an amount of minor units as people read and type it."""
+    """Format minor units as a decimal number: 1250 with two decimals is ``12.50``."""
+    if decimals == 0:
+        return str(amount)
     digits = str(amount).rjust(decimals + 1, "0")
-    whole = len(digits) - decimals
-    return f"{digits[:whole]}.{digits[whole:]}" if decimals else digits
+    return f"{digits[:-decimals]}.{digits[-decimals:]}"
 
 
 def time_text(time_ms: int) -> str:
-    """Return a time as people write it: RFC 3339 in UTC with milliseconds."""
+    """Format a time as RFC 3339 in UTC. Times after the year 9999 are shown as its end."""
     moment = UNIX_EPOCH + timedelta(milliseconds=min(time_ms, TIME_TEXT_MS_MAX))
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-# --- Fields ---
+# --- Field types with limits ----------------------------------------------------------------------
 
 DAY_MS: Final = 86_400_000
-"""A UTC day: the period of an asset's day limit."""
 
 WEIGHT_MAX: Final = 1000
-"""Largest weight of one key, and of one organisation's share of throughput."""
+"""The largest weight of an account's key, and of an organisation's share of throughput."""
 
 STATE_KEY_BYTES_MAX: Final = 255
-"""A key's length is one byte in its leaf of the state tree."""
+"""The limit on state keys. A leaf of the state tree stores the key's length in one byte."""
 
 AmountField = Annotated[Amount, Meta(ge=1, le=AMOUNT_MAX)]
 BalanceField = Annotated[Amount, Meta(ge=0, le=AMOUNT_MAX)]
 AssetField = Annotated[str, Meta(min_length=1, max_length=ASSET_ID_BYTES_MAX)]
 OrganisationField = Annotated[str, Meta(min_length=2, max_length=32)]
+ReferenceField = Annotated[str, Meta(min_length=1, max_length=64)]
 NameField = Annotated[str, Meta(min_length=1, max_length=NAME_BYTES_MAX)]
 WeightField = Annotated[int, Meta(ge=1, le=WEIGHT_MAX)]
 TimeField = Annotated[TimeMs, Meta(ge=0, le=TIME_MS_MAX)]
 TextField = Annotated[str, Meta(max_length=MEMO_BYTES_MAX)]
 
 
-# --- Addresses ---
+# --- Addresses as text: bech32m (BIP 350) ---------------------------------------------------------
 
 ADDRESS_PREFIX: Final = "mbi"
 
-ADDRESS_TEXT_LENGTH: Final = len(ADDRESS_PREFIX) + 1 + 32 + 6
-"""Prefix, separator, 160 bits in groups of five, checksum."""
+_CHECKSUM_LENGTH: Final = 6
+
+ADDRESS_TEXT_LENGTH: Final = len(ADDRESS_PREFIX) + 1 + 32 + _CHECKSUM_LENGTH
+"""The prefix, the separator ``1``, 160 bits at five bits per character, and the checksum."""
 
 BECH32: Final = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
-_VALUES: Final = {character: value for value, character in enumerate(BECH32)}
-_GENERATORS: Final = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
-_BECH32M: Final = 0x2BC830A3
-_PREFIX_VALUES: Final = (
-    [ord(c) >> 5 for c in ADDRESS_PREFIX] + [0] + [ord(c) & 31 for c in ADDRESS_PREFIX]
-)
+"""The bech32 alphabet. A character's position is its five-bit value."""
 
-_TEXT_CACHE_SIZE: Final = 65_536
-"""Text forms kept for repeated display; about 15 MB when full."""
+_CHARACTER_VALUES: Final = {character: value for value, character in enumerate(BECH32)}
+_GENERATORS: Final = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
+_BECH32M_CONSTANT: Final = 0x2BC830A3
+_EXPANDED_PREFIX: Final = [
+    *(ord(character) >> 5 for character in ADDRESS_PREFIX),
+    0,
+    *(ord(character) & 31 for character in ADDRESS_PREFIX),
+]
+
+_FORMATTED_ADDRESSES_MAX: Final = 65_536
+"""The size of the cache of formatted addresses, which takes about 15 MB when full."""
 
 
 def _polymod(values: list[int]) -> int:
+    """Compute the bech32 checksum polynomial over five-bit values."""
     checksum = 1
     for value in values:
         top = checksum >> 25
@@ -208,32 +231,36 @@ def _polymod(values: list[int]) -> int:
     return checksum
 
 
-@lru_cache(maxsize=_TEXT_CACHE_SIZE)
+@lru_cache(maxsize=_FORMATTED_ADDRESSES_MAX)
 def format_address(address: Address) -> str:
-    """Return the bech32m text of an address."""
+    """Return the text form of an address, ``mbi1...``."""
     if len(address) != ADDRESS_BYTES:
         raise InvalidAddress(f"expected {ADDRESS_BYTES} bytes, got {len(address)}")
     number = int.from_bytes(address, "big")
-    data = [number >> shift & 31 for shift in range(155, -1, -5)]
-    checksum = _polymod(_PREFIX_VALUES + data + [0] * 6) ^ _BECH32M
-    data += [checksum >> shift & 31 for shift in range(25, -1, -5)]
-    return f"{ADDRESS_PREFIX}1" + "".join([BECH32[value] for value in data])
+    values = [number >> shift & 31 for shift in range(155, -1, -5)]
+    checksum = _polymod(_EXPANDED_PREFIX + values + [0] * _CHECKSUM_LENGTH) ^ _BECH32M_CONSTANT
+    values += [checksum >> shift & 31 for shift in range(25, -1, -5)]
+    return f"{ADDRESS_PREFIX}1" + "".join([BECH32[value] for value in values])
 
 
 def parse_address(text: str) -> Address:
-    """Return the address that ``text`` names; raises InvalidAddress, which says what is wrong."""
-    shown = repr(text[:64])
+    """Parse the text form of an address, or raise InvalidAddress with the reason."""
+    quoted = repr(text[:64])
     if len(text) != ADDRESS_TEXT_LENGTH:
-        raise InvalidAddress(f"expected {ADDRESS_TEXT_LENGTH} characters, got {len(text)}: {shown}")
+        raise InvalidAddress(
+            f"expected {ADDRESS_TEXT_LENGTH} characters, got {len(text)}: {quoted}"
+        )
     if not text.startswith(f"{ADDRESS_PREFIX}1"):
-        raise InvalidAddress(f"expected an address that begins with {ADDRESS_PREFIX}1, got {shown}")
-    data = [_VALUES.get(character, -1) for character in text[len(ADDRESS_PREFIX) + 1 :]]
-    if -1 in data:
-        raise InvalidAddress(f"expected only the characters {BECH32} after mbi1, got {shown}")
-    if _polymod(_PREFIX_VALUES + data) != _BECH32M:
-        raise InvalidAddress(f"wrong checksum, mistyped address? got {shown}")
+        raise InvalidAddress(
+            f"expected an address that begins with {ADDRESS_PREFIX}1, got {quoted}"
+        )
+    values = [_CHARACTER_VALUES.get(character, -1) for character in text[len(ADDRESS_PREFIX) + 1 :]]
+    if -1 in values:
+        raise InvalidAddress(f"expected only the characters {BECH32} after mbi1, got {quoted}")
+    if _polymod(_EXPANDED_PREFIX + values) != _BECH32M_CONSTANT:
+        raise InvalidAddress(f"wrong checksum in {quoted}; check the address for a typing error")
     number = 0
-    for value in data[:-6]:
+    for value in values[:-_CHECKSUM_LENGTH]:
         number = number << 5 | value
     return Address(number.to_bytes(ADDRESS_BYTES, "big"))
 
@@ -242,57 +269,48 @@ def parse_address(text: str) -> Address:
 
 
 T = TypeVar("T")
-S = TypeVar("S", bound=msgspec.Struct)
 
 
 class Wire(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """A value with one encoding: the array of its fields, in order, and nothing else."""
+    """An immutable structure that is encoded as the array of its fields, in declaration order."""
 
 
 encode: Final = msgspec.msgpack.Encoder().encode
-"""Return the canonical bytes of a structure, list, integer, text, byte string, boolean or None."""
+"""Encode a structure, list, integer, string, byte string, boolean or None as canonical msgpack."""
 
 DECODING_ERRORS: Final = (msgspec.MsgspecError, ValueError, OverflowError, RecursionError)
-"""Everything the decoder raises for hostile bytes; a UnicodeDecodeError is a ValueError."""
+"""The exceptions that msgspec raises for hostile input. ValueError covers invalid UTF-8."""
 
 
 class StrictDecoder(Generic[T]):
-    """Decodes canonical bytes of one type and refuses everything else."""
+    """A decoder that accepts only the canonical encoding of one type, up to a size limit."""
 
-    __slots__ = ("_bytes_max", "_decode", "_name")
+    __slots__ = ("_bytes_max", "_decode", "_type_name")
 
     def __init__(self, type_: type[T], bytes_max: int) -> None:
         self._decode = msgspec.msgpack.Decoder(type_).decode
         self._bytes_max = bytes_max
-        self._name = getattr(type_, "__name__", str(type_))
+        # A union of types has no name of its own.
+        self._type_name = type_.__name__ if isinstance(type_, type) else str(type_)
 
     def decode(self, data: bytes) -> T:
         """Return the value that ``data`` encodes.
 
-        Raises TooLarge, MalformedEncoding or NonCanonicalEncoding.
+        Raises:
+            TooLarge: The data exceeds the size limit.
+            MalformedEncoding: The data is not a value of the decoder's type.
+            NonCanonicalEncoding: The value has a different canonical encoding.
         """
         if len(data) > self._bytes_max:
             raise TooLarge(
-                f"{self._name}: expected at most {self._bytes_max} bytes, got {len(data)}"
+                f"{self._type_name}: expected at most {self._bytes_max} bytes, got {len(data)}"
             )
         try:
             value = self._decode(data)
         except DECODING_ERRORS as error:
-            raise MalformedEncoding(f"{self._name}: {error}") from error
+            raise MalformedEncoding(f"{self._type_name}: {error}") from error
         if encode(value) != data:
-            raise NonCanonicalEncoding(f"{self._name}: bytes differ from the canonical encoding")
+            raise NonCanonicalEncoding(
+                f"{self._type_name}: bytes differ from the canonical encoding"
+            )
         return value
-
-
-def in_order_of_tags(base: type[S]) -> list[type[S]]:
-    """Return the kinds of a tagged structure, one class for each, in the order of their tags."""
-    return sorted(base.__subclasses__(), key=lambda kind: int(kind.__struct_config__.tag or 0))
-
-
-ReferenceField = Annotated[str, Meta(min_length=1, max_length=64)]
-
-
-def validate_reference(text: str) -> None:
-    """Raise InvalidName unless ``text`` is a reference."""
-    if re.fullmatch(REFERENCE_PATTERN, text) is None:
-        raise InvalidName(f"expected a reference {REFERENCE_PATTERN}, got {text!r}")

@@ -1,4 +1,13 @@
-"""Hold orders of enforcement agencies."""
+"""Hold orders: an enforcement agency locks an account's assets without the owner's consent.
+
+A hold is stored as a settlement with one leg from the owner to a beneficiary. The ordering agency
+can lift the hold with ``cancel_settlement``. A second agency, named in the order, can confirm it
+with ``affirm_settlement``, which pays the beneficiary.
+
+Orders are public, and the power of a single agency is limited. Unless the second agency also signs
+the order, the hold lasts at most three days, and no single agency can hold the same asset of the
+same account again for 30 days. See protocol section 4.7.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +17,11 @@ from msgspec.structs import replace
 
 from ledger.context import ExecutionContext
 from ledger.errors import InsufficientBalance, InvalidOperation
-from ledger.instruments.organisations import SecondAgencyMissing, check_agencies, check_until
+from ledger.instruments.organisations import (
+    SecondAgencyMissing,
+    validate_two_agencies,
+    validate_until,
+)
 from ledger.instruments.settlements import (
     SETTLEMENT_MS_MAX,
     Leg,
@@ -18,13 +31,12 @@ from ledger.instruments.settlements import (
     add_settlement,
     settlement_id,
 )
-from ledger.operation import Event, Operation, Requirement, regulator_of
+from ledger.operation import Event, Operation, Requirement, admin_with_power
 from ledger.records import Account, AssetClass, Holding, Record
 from ledger.values import (
     DAY_MS,
     MEMO_BYTES_MAX,
     Address,
-    Amount,
     AmountField,
     AssetField,
     Digest,
@@ -32,84 +44,123 @@ from ledger.values import (
     TimeField,
     TimeMs,
     format_address,
+    time_text,
     validate_text,
 )
 
-ALONE_MS_MAX: Final = 3 * DAY_MS
-"""How long one agency alone can keep something from its owner."""
+SINGLE_AGENCY_HOLD_MS_MAX: Final = 3 * DAY_MS
+"""The longest hold that one agency can order without a second agency's signature."""
 
-ALONE_PAUSE_MS: Final = 30 * DAY_MS
-"""Before any agency alone may take the same asset of the same account again."""
+SINGLE_AGENCY_INTERVAL_MS: Final = 30 * DAY_MS
+"""The minimum time between single-agency holds on the same asset of the same account. Without it,
+one agency could extend a hold indefinitely by repeating the order."""
 
 
 class LoneOrder(Record, frozen=True):
-    """When an asset of an account was last ordered aside by one agency alone."""
+    """The time of the last single-agency hold on one asset of one account."""
 
     prefix = b"\x0a"
     key_only_fields = (("owner", Address), ("asset", str))
+    collection = "lone_orders"
 
     ordered_ms: TimeMs
+    """The time of the block that contained the order."""
 
 
 class HoldOrdered(Event, frozen=True, tag=19):
-    """An agency set somebody's property aside; why is in its operation, for all to read."""
+    """An agency ordered a hold on an account's assets. The operation states the legal basis."""
+
+    account_fields = ("owner", "agency", "second")
+    object_fields = ("settlement",)
 
     settlement: Digest
+    """Id of the settlement that holds the locked amount."""
     owner: Address
     agency: Address
+    """The admin account of the ordering agency."""
     second: Address
+    """The admin account of the agency that can confirm the order."""
     document: Digest
 
 
 class OrderHold(Operation, frozen=True, tag=20):
-    """Set somebody's property aside; acts for an agency. The second pays it out by affirming."""
+    """Lock an account's assets under a legal order. Requires the admin of an enforcement agency."""
 
     owner: Address
+    """The account whose assets are locked."""
     asset: AssetField
+    """Id of the asset or title."""
     amount: AmountField
-    """At most; less if the owner has less."""
+    """The amount to lock, in minor units. If the balance is lower, the whole balance is locked."""
     beneficiary: Address
+    """The account that receives the amount if the second agency confirms the order."""
     second: Address
-    """An agency of another organisation; it signs too if this shall last longer than three days."""
+    """The admin account of another agency, which can confirm the order with ``affirm_settlement``.
+    It must also sign this transaction if the hold is to last longer than three days."""
     document: Digest
+    """SHA-256 hash of the written order."""
     basis: TextField
-    """Law and file number; no persons, because it can never be deleted."""
+    """The legal basis, such as a statute and a file number. This text is public and permanent, so
+    it must not contain personal data."""
     until_ms: TimeField
+    """The last block time at which the order can be confirmed. It may be up to 3 days ahead, or 366
+    days if both agencies sign."""
 
     def validate(self) -> None:
         validate_text(self.basis, MEMO_BYTES_MAX)
         if self.owner in (self.beneficiary, self.second):
-            raise InvalidOperation("expected another beneficiary and second agency than the owner")
+            raise InvalidOperation("the owner cannot be the beneficiary or the second agency")
 
-    def requires(self, ledger: ExecutionContext) -> Requirement:
-        return regulator_of(AssetClass.ENFORCEMENT)
+    def requires(self, context: ExecutionContext) -> Requirement:
+        return admin_with_power(AssetClass.ENFORCEMENT)
 
-    def apply(self, actor: Account, ledger: ExecutionContext) -> tuple[Event, ...]:
-        ledger.require_account(self.beneficiary)
-        if ledger.has_signed(self.second, as_admin=True):
-            check_agencies(ledger, actor, self.second)
-            check_until(ledger, self.until_ms, SETTLEMENT_MS_MAX)
+    def apply(self, actor: Account, context: ExecutionContext) -> tuple[Event, ...]:
+        context.require_account(self.beneficiary)
+        if context.has_signed(self.second, as_admin=True):
+            validate_two_agencies(context, actor, self.second)
+            validate_until(context, self.until_ms, SETTLEMENT_MS_MAX)
         else:
-            check_until(ledger, self.until_ms, ALONE_MS_MAX)
-            _note_alone(self.owner, self.asset, ledger)
-        key = Holding.key(self.owner, self.asset)
-        holding = ledger.holding(key)
-        amount = Amount(min(self.amount, holding.amount))
-        if not amount:
-            raise InsufficientBalance(f"{format_address(self.owner)} has no {self.asset}")
-        ledger.put(key, replace(holding, amount=holding.amount - amount))
-        name = settlement_id(actor.address, self)
-        legs = (Leg(self.owner, self.beneficiary, self.asset, amount),)
-        terms = (legs, (self.second,), (actor.address,), None, self.until_ms, True)
-        add_settlement(name, Settlement(SettlementOutcome.OPEN, *terms), ledger)
-        ordered = HoldOrdered(name, self.owner, actor.address, self.second, self.document)
-        return ordered, Locked(name, self.owner, self.asset, amount)
+            validate_until(context, self.until_ms, SINGLE_AGENCY_HOLD_MS_MAX)
+            _record_single_agency_hold(context, self.owner, self.asset)
+
+        # The asset's policy does not apply to an order, so the balance is reduced directly.
+        holding_key = Holding.key(self.owner, self.asset)
+        holding = context.holding(holding_key)
+        amount = min(self.amount, holding.amount)
+        if amount == 0:
+            raise InsufficientBalance(f"{format_address(self.owner)} holds no {self.asset}")
+        context.put(holding_key, replace(holding, amount=holding.amount - amount))
+
+        order_id = settlement_id(actor.address, self)
+        leg = Leg(giver=self.owner, receiver=self.beneficiary, asset=self.asset, amount=amount)
+        order = Settlement(
+            outcome=SettlementOutcome.OPEN,
+            legs=(leg,),
+            waiting=(self.second,),
+            witnesses=(actor.address,),
+            lock=None,
+            until_ms=self.until_ms,
+            is_order=True,
+        )
+        add_settlement(context, order_id, order)
+        ordered = HoldOrdered(
+            settlement=order_id,
+            owner=self.owner,
+            agency=actor.address,
+            second=self.second,
+            document=self.document,
+        )
+        locked = Locked(settlement=order_id, giver=self.owner, asset=self.asset, amount=amount)
+        return ordered, locked
 
 
-def _note_alone(owner: Address, asset: str, ledger: ExecutionContext) -> None:
-    """Raise if an agency alone has had this lately: else it could keep it for ever."""
-    key = LoneOrder.key(owner, asset)
-    last: LoneOrder | None = ledger.record(key)
-    if last and ledger.time_ms < last.ordered_ms + ALONE_PAUSE_MS:
-        raise SecondAgencyMissing("an agency alone had this aside less than 30 days ago")
-    ledger.put(key, LoneOrder(ledger.time_ms))
+def _record_single_agency_hold(context: ExecutionContext, owner: Address, asset_id: str) -> None:
+    """Record the time of a single-agency hold, or raise if the previous hold is too recent."""
+    key = LoneOrder.key(owner, asset_id)
+    previous: LoneOrder | None = context.record(key)
+    if previous is not None and context.time_ms < previous.ordered_ms + SINGLE_AGENCY_INTERVAL_MS:
+        raise SecondAgencyMissing(
+            f"a single-agency hold on this asset was ordered at {time_text(previous.ordered_ms)}; "
+            "another hold within 30 days needs a second agency's signature"
+        )
+    context.put(key, LoneOrder(ordered_ms=context.time_ms))

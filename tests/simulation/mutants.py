@@ -101,7 +101,7 @@ def report_once(self: Quarantine, index: int, view: View) -> View:
 def is_two_thirds(self: ValidatorSet, mask: int) -> bool:
     """Exactly two thirds count as a quorum. This matters if the set's size is a multiple of 3."""
     return 3 * mask.bit_count() >= 2 * self.size and all(
-        2 * (mask & chamber).bit_count() >= chamber.bit_count() for chamber in self._chambers
+        2 * (mask & chamber).bit_count() >= chamber.bit_count() for chamber in self._chamber_masks
     )
 
 

@@ -73,50 +73,70 @@ def test_every_part_of_a_genesis_is_in_its_chain_id(path: str, value: object) ->
         (
             "validators.1.consensus_key",
             IDENTITY_KEY,
-            f"$.validators[1].consensus_key: {IDENTITY_KEY}",
+            f"$.validators[1].consensus_key: public key {IDENTITY_KEY}",
         ),
         ("validators.0.node_key", "ff" * 31, "$.validators[0].node_key: expected 64 lower-case"),
-        ("validators.0.node_key", "ff" * 32, f"$.validators[0].node_key: {'ff' * 32} is no"),
+        (
+            "validators.0.node_key",
+            "ff" * 32,
+            f"$.validators[0].node_key: public key {'ff' * 32} is not",
+        ),
         (
             "validators.0.node_key",
             make_key("bank consensus").public_key.hex(),
-            "expected another name and two other keys",
+            "the validators' consensus keys and node keys must all be different",
         ),
-        ("validators.1.name", "regulator-1", "expected another name and two other keys"),
-        ("validators.0.chamber", "commercial", "regulator-1: no organisation regulator in the com"),
-        ("validators.0.organisation", "none", "regulator-1: no organisation none in the gov"),
-        ("records", None, "$.records: expected lists of accounts, "),
-        ("records.people", [], "$.records: expected lists of accounts, "),
-        ("records.accounts", 5, "$.records.accounts[0]: expected an object of account"),
+        ("validators.1.name", "regulator-1", "two validators have the same name"),
+        (
+            "validators.0.chamber",
+            "commercial",
+            "regulator-1: there is no organisation regulator in the com",
+        ),
+        (
+            "validators.0.organisation",
+            "none",
+            "regulator-1: there is no organisation none in the gov",
+        ),
+        ("records", None, "$.records: expected an object with lists of accounts, "),
+        ("records.people", [], "$.records: expected an object with lists of accounts, "),
+        ("records.accounts", 5, "$.records.accounts[0]: expected an object of type account"),
         ("records.epochs", [{}], "$.records.epochs[0].epoch: expected an integer"),
         (
             "records.epochs",
             [{"epoch": 3, "members": SET, "opened_height": 0, "closed_height": 0}],
-            "epoch_record 3: follows from the validators",
+            "epoch_record 3: this record is derived from the validators",
         ),
         (
             "records.accounts.0.keys",
             [{"public_key": IDENTITY_KEY, "weight": 1}],
-            f"account {FIRST['address']}: {IDENTITY_KEY} is no Ed25519",
+            f"account {FIRST['address']}: public key {IDENTITY_KEY} is not a canonically encoded",
         ),
         ("records.accounts.0.transfer_threshold", 2, "account mbi1"),
         ("records.accounts.1.organisation", "none", "account mbi1"),
-        ("records.accounts.1", FIRST, "$.records.accounts[1]: expected"),
+        ("records.accounts.1", FIRST, "$.records.accounts[1]: duplicate"),
         ("records.organisations.0.name", "a\u202eb", "organisation bank: character U+202E"),
         ("records.organisations.0.kind", "royal", "$.records.organisations[0].kind: expected one"),
         ("records.organisations.0.admin", REGULATOR, "organisation bank: the admin account"),
         ("records.organisations.0.weight", 0, "$.records.organisations[0].weight: expected"),
-        ("records.licences.1.holder", "none", "licence none: no organisation none"),
-        ("records.licences", [], "asset bank/MYR: bank never had a licence for its class"),
+        ("records.licences.1.holder", "none", "licence none: organisation none does not exist"),
+        ("records.licences", [], "asset bank/MYR: bank has no licence for e_money"),
         ("records.assets.0.id", "bank/myr", "asset bank/myr: expected an asset id"),
-        ("records.assets.0.id", "bank/MYR:1", "asset bank/MYR:1: a title has a document"),
-        ("records.assets.0.document", "ab" * 32, "asset bank/MYR: a title has a document"),
+        ("records.assets.0.id", "bank/MYR:1", "asset bank/MYR:1: a title must have a document"),
+        ("records.assets.0.document", "ab" * 32, "asset bank/MYR: a title must have a document"),
         ("records.assets.0.issuer", NOBODY, "asset bank/MYR: account"),
         ("records.assets.0.policy.day_max", "-1", "$.records.assets[0].policy.day_max: expected a"),
         ("records.assets.0.color", "red", "$.records.assets[0].color: unknown field; allowed: id"),
-        ("records.assets.0.supply", "7", "bank/MYR: 2993 more is held than its supply"),
+        (
+            "records.assets.0.supply",
+            "7",
+            "bank/MYR: the amounts held differ from the supply by 2993",
+        ),
         ("records.holdings.0.amount", 1000, "$.records.holdings[0].amount: expected a decimal"),
-        ("records.holdings.0.amount", "1001", "bank/MYR: 1 more is held than its supply"),
+        (
+            "records.holdings.0.amount",
+            "1001",
+            "bank/MYR: the amounts held differ from the supply by 1",
+        ),
         ("records.holdings.0.account", ALICE.upper(), "$.records.holdings[0].account: "),
         ("records.holdings.0.account", NOBODY, f"holding {NOBODY}: account"),
         ("records.holdings.0.asset", "bank/NONE", "holding mbi1"),
@@ -140,7 +160,7 @@ def test_a_wrong_genesis_names_the_place_and_what_is_allowed(
 
 @pytest.mark.parametrize("count", [0, 129])
 def test_no_genesis_is_made_with_a_number_of_validators_that_no_node_reads(count: int) -> None:
-    with pytest.raises(GenesisError, match=f"1 to 128 validators, received {count}"):
+    with pytest.raises(GenesisError, match=f"1 to 128 validators, got {count}"):
         validate_genesis(make_network(count, 0))
 
 

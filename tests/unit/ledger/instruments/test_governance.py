@@ -82,7 +82,10 @@ def test_a_validator_gets_new_keys_by_the_word_of_the_new_ones(chain: Chain) -> 
     after = chain.members_with(validator("com-1", 1), without=["com-1"])
     present = [key_of(member) for member in chain.state.validators.members]
     code, reason = refusal(chain, chain.signed(SetValidators(after), present))
-    assert (code, reason) == ("quorum_missing", "who joins must have signed: com-1 has not")
+    assert (code, reason) == (
+        "quorum_missing",
+        "every joining validator must sign; not signed by com-1",
+    )
     assert chain.enact(SetValidators(after)).code == "ok"
     chain.settle()
     assert validator("com-1", 1) in chain.state.validators.members
@@ -120,7 +123,7 @@ def test_a_quorum_of_the_present_set_must_sign(
         assert code == "ok"
         return
     assert code == "quorum_missing"
-    assert f"a quorum of the present set {expected}" in reason
+    assert f"a quorum of the current set {expected}" in reason
     missing = {"gov-1", "gov-2", "com-1", "com-2", "com-3"} - set(signers)
     assert set(reason.rpartition("not signed by ")[2].split(", ")) == missing
 
@@ -149,7 +152,7 @@ def test_signatures_of_strangers_and_over_something_else_count_for_nothing(
     moved = replace(right, signatures=other.signatures)
     code, reason = refusal(chain, moved)
     assert code == "quorum_missing"
-    assert "is not over this change" in reason
+    assert "is not valid for this change" in reason
 
 
 def test_a_key_that_anybody_could_sign_for_cannot_join(chain: Chain) -> None:
@@ -179,7 +182,7 @@ def test_of_two_changes_that_compete_one_takes_effect(chain: Chain) -> None:
     for late in (second, first):
         code, reason = refusal(chain, late)
         assert code == "change_number"
-        assert "this is change 1, and the next one is 2" in reason
+        assert "this is change 1, but the next change must be 2" in reason
     early = chain.signed(SetParameters(FEWER), number=3)
     assert refusal(chain, early)[0] == "change_number"
 
@@ -210,12 +213,12 @@ def test_a_change_stands_alone_in_its_transaction(chain: Chain) -> None:
     ("sizes", "leaving", "expected"),
     [
         ((2, 3), ["com-3"], "ok"),
-        ((2, 3), ["gov-1"], "government would have 1 validators; 2 are the least"),
-        ((2, 2), ["com-1"], "the set would have 3 validators; 4 are the least"),
-        ((1, 3), ["com-1"], "the set would have 3 validators; 4 are the least"),
+        ((2, 3), ["gov-1"], "the government chamber would have 1 validators, but needs at least 2"),
+        ((2, 2), ["com-1"], "the set would have 3 validators, but needs at least 4"),
+        ((1, 3), ["com-1"], "the set would have 3 validators, but needs at least 4"),
         ((1, 4), ["com-1"], "ok"),
         ((0, 5), ["com-1"], "ok"),
-        ((1, 1), ["com-1"], "the set would have 1 validators; 2 are the least"),
+        ((1, 1), ["com-1"], "the set would have 1 validators, but needs at least 2"),
     ],
 )
 def test_a_set_stays_large_enough(
@@ -286,7 +289,7 @@ def test_one_change_has_one_encoding(chain: Chain) -> None:
         chain.signed(SetOrganisation("com-1", 1, powers, address("com-1"))),
         replace(signed, signatures=signed.signatures[::-1]),
     ):
-        with pytest.raises(InvalidOperation, match="in ascending order, each once"):
+        with pytest.raises(InvalidOperation, match="in ascending order without duplicates"):
             disordered.validate()
 
 
@@ -296,7 +299,7 @@ def test_one_change_has_one_encoding(chain: Chain) -> None:
 def test_a_program_stops_where_rules_begin_that_it_does_not_know(chain: Chain) -> None:
     newer = replace(DEFAULT_PARAMETERS, protocol_version=PROTOCOL_VERSION + 1)
     assert chain.enact(SetParameters(newer)).code == "ok"
-    with pytest.raises(InvariantViolation, match="follows version 2 of the protocol"):
+    with pytest.raises(InvariantViolation, match="uses protocol version 2"):
         chain.settle()
 
 
@@ -357,5 +360,5 @@ def test_keys_are_unique(field: str) -> None:
 
 @pytest.mark.parametrize("size", [0, VALIDATORS_MAX + 1])
 def test_size_is_bounded(size: int) -> None:
-    with pytest.raises(InvalidValidatorSet, match=f"received {size}"):
+    with pytest.raises(InvalidValidatorSet, match=f"got {size}"):
         validators(size, 0)
