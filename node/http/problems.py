@@ -1,8 +1,11 @@
-"""Refusals as problem documents (RFC 9457), and what each of their codes means.
+"""Error responses, which are problem documents as defined by RFC 9457.
 
-A document has ``type`` (a page at ``/problems/CODE``), ``title``, ``status``, ``code`` (stable),
-``detail`` (what happened and what to do) and ``request_id``. The page of a code is the docstring of
-its class, here and in the ledger, so that a new one cannot be forgotten.
+Every error has a stable code, which is the name of its class in snake case. The codes come from
+two places: the subclasses of :class:`Problem` in this module, and the errors in ``ledger.errors``.
+
+``/v1/problems`` and the explorer explain each code with the docstring of its class, so a new code
+is documented automatically. The first line of the docstring is the title. For a :class:`Problem`,
+the remaining text is the advice to the client.
 """
 
 from __future__ import annotations
@@ -21,56 +24,69 @@ from msgspec.structs import asdict
 from ledger.errors import EncodingError, InvalidValueError, LedgerError
 from ledger.values import name_of
 
-DATA_HEADERS: Final = {
+COMMON_HEADERS: Final = {
     "Server": "mbi",
     "X-Content-Type-Options": "nosniff",
     "Cache-Control": "no-store",
 }
-"""On every answer but files: what it says is stale at once."""
+"""The headers of every API response. Caching is disabled because any block can change the data."""
 
 
 class ProblemKind(Struct, frozen=True):
-    """What one code means."""
+    """The explanation of an error code."""
 
     code: str
     status: int
-    """HTTP status of its documents."""
+    """The HTTP status of a response with this code."""
     title: str
+    """A short description of the error."""
     advice: str
-    """What a caller does about it."""
+    """The action that the client should take."""
 
 
 class ProblemDocument(Struct):
-    """Why a request was refused (RFC 9457)."""
+    """An error response (RFC 9457)."""
 
     type: str
-    """Page that explains the code, on this node."""
+    """The path of a page on this node that explains the code."""
     title: str
+    """A short description that is the same for every error with this code."""
     status: int
+    """The HTTP status of the response."""
     code: str
-    """Stable."""
+    """A stable identifier of the error. Programs should test this field, and not the texts."""
     detail: str
-    """What happened, and what to do."""
+    """An explanation of this particular error."""
     request_id: str
-    """Also in the log, if the node is at fault."""
+    """A random id. After an internal error, the operator can find it in the node's log."""
 
 
 class Problem(Exception):
-    """Ends a request with a problem document."""
+    """An exception that ends a request with a problem document."""
 
     status: ClassVar[int] = 400
 
     def __init__(
         self, detail: str, code: str | None = None, retry_after_s: int | None = None, **extra: Any
     ) -> None:
-        """Say what happened; ``code`` is another part's word for it, ``extra`` more members."""
+        """Describe the error.
+
+        Args:
+            detail: An explanation of the error and, if possible, of how to correct it.
+            code: The code of an error from the ledger or from admission. It determines the status
+                and title. The default is the code of this class.
+            retry_after_s: The value of the ``Retry-After`` header, if a retry can succeed.
+            **extra: Additional fields for the problem document.
+        """
         super().__init__(detail)
-        self.code, self.extra = code or name_of(type(self)), extra
+        self.code = code or name_of(type(self))
+        self.extra = extra
         self.headers = {} if retry_after_s is None else {"Retry-After": str(retry_after_s)}
 
     def response(self, **headers: str) -> web.Response:
-        """Return the document, with an id that also stands in the log of a server error."""
-        kind = problem_kinds().get(self.code) or problem_kinds()["bad_request"]
+        """Build the HTTP response, with a new request id and any additional headers."""
+        kinds = problem_kinds()
+        kind = kinds.get(self.code) or kinds["bad_request"]
         document = ProblemDocument(
             type=f"/problems/{self.code}",
             title=kind.title,
@@ -84,7 +100,7 @@ class Problem(Exception):
             status=kind.status,
             content_type="application/problem+json",
             headers={
-                **DATA_HEADERS,
+                **COMMON_HEADERS,
                 **self.headers,
                 **headers,
                 "X-Request-Id": document.request_id,
@@ -94,74 +110,88 @@ class Problem(Exception):
 
 @cache
 def problem_kinds() -> dict[str, ProblemKind]:
-    """Return every documented code; read when first asked, when all modules are loaded."""
+    """Return the explanation of every error code, sorted by code.
+
+    The table is built on first use, when all modules that define errors have been imported.
+    """
     kinds = {}
-    for error in _leaves(LedgerError):
-        if "code" in vars(error):
-            title, _ = _page(error)
-            is_malformed = issubclass(error, EncodingError | InvalidValueError)
-            advice = (
-                "The same transaction can never be accepted; make a new one."
-                if error.permanent
-                else "The same transaction may be accepted later."
-            )
-            kinds[error.code] = ProblemKind(error.code, 400 if is_malformed else 422, title, advice)
+    for error in _all_subclasses(LedgerError):
+        has_own_code = "code" in vars(error)  # Base classes that only group errors have none.
+        if has_own_code:
+            kinds[error.code] = _describe_ledger_error(error)
     for problem in Problem.__subclasses__():
-        title, advice = _page(problem)
-        kinds[name_of(problem)] = ProblemKind(name_of(problem), problem.status, title, advice)
+        code = name_of(problem)
+        title, advice = _title_and_advice(problem)
+        kinds[code] = ProblemKind(code=code, status=problem.status, title=title, advice=advice)
     return dict(sorted(kinds.items()))
 
 
-def _leaves(base: type[LedgerError]) -> Iterator[type[LedgerError]]:
+def _describe_ledger_error(error: type[LedgerError]) -> ProblemKind:
+    title, _ = _title_and_advice(error)
+    is_malformed = issubclass(error, EncodingError | InvalidValueError)
+    if error.permanent:
+        advice = "This transaction can never be accepted. Correct the cause and sign a new one."
+    else:
+        advice = (
+            "If the transaction was rejected, the same bytes may be accepted later. If it failed "
+            "in a block, correct the cause and sign a new transaction."
+        )
+    return ProblemKind(
+        code=error.code, status=400 if is_malformed else 422, title=title, advice=advice
+    )
+
+
+def _all_subclasses(base: type[LedgerError]) -> Iterator[type[LedgerError]]:
     for child in base.__subclasses__():
         yield child
-        yield from _leaves(child)
+        yield from _all_subclasses(child)
 
 
-def _page(error: type[Exception]) -> tuple[str, str]:
-    """Return the first sentence of a docstring, and what follows after an empty line."""
+def _title_and_advice(error: type[Exception]) -> tuple[str, str]:
+    """Split the docstring of an error class into its first line and its later paragraphs."""
     text = (inspect.getdoc(error) or error.__name__).replace("``", "")
-    title, _, advice = text.partition("\n\n")
-    return title.split("\n")[0].rstrip("."), " ".join(advice.split())
+    first_paragraph, _, advice = text.partition("\n\n")
+    title = first_paragraph.splitlines()[0].rstrip(".")
+    return title, " ".join(advice.split())
 
 
-# --- Codes of the interface itself ----------------------------------------------------------------
+# --- Errors of the HTTP API -----------------------------------------------------------------------
 
 
 class BadRequest(Problem):
     """Malformed request.
 
-    Send well-formed HTTP/1.1.
+    Send a well-formed HTTP/1.1 request.
     """
 
 
 class InvalidParameter(Problem):
     """Invalid parameter.
 
-    Correct the parameter that the detail names. Hashes are 64 lower-case hex digits, amounts
-    decimal strings without leading zeros, heights integers.
+    Correct the parameter that the detail field names. Write hashes as 64 lower-case hex digits, and
+    numbers in decimal without leading zeros.
     """
 
 
 class InvalidCursor(Problem):
     """Invalid cursor.
 
-    Use next_cursor of the previous page, with the same path and parameters, unchanged.
+    Pass the next_cursor of the previous page unchanged, with the same path and parameters.
     """
 
 
 class InvalidBody(Problem):
-    """Invalid body.
+    """Invalid request body.
 
-    Send the document that /openapi.json shows.
+    Send a body that matches the schema of this route in /openapi.json.
     """
 
 
 class ForbiddenOrigin(Problem):
     """Origin or host not allowed.
 
-    Reach the node by its address or a name in http.allowed_hosts; its operator can list another
-    site in http.allowed_origins.
+    Connect to the node by its IP address, or by a name in its http.allowed_hosts setting. To allow
+    requests from another website, the operator must add that site to http.allowed_origins.
     """
 
     status = 403
@@ -177,19 +207,19 @@ class NotFound(Problem):
 
 
 class TooLongAgo(Problem):
-    """Too much has happened since.
+    """The account has too many transactions after the requested height.
 
-    Ask for a later height, or add up the statement.
+    Request a later height, or compute the balance from the account's transactions.
     """
 
     status = 422
 
 
 class NotProvableYet(Problem):
-    """No proof yet.
+    """Proof not available yet.
 
-    What was asked for is final, but no certified header covers it yet. Ask again after the next
-    block; on an idle network one follows within seconds.
+    The data is final, but a proof needs a later block that certifies it. Retry after the next
+    block, which follows within seconds even on an idle network.
     """
 
     status = 404
@@ -198,16 +228,16 @@ class NotProvableYet(Problem):
 class MethodNotAllowed(Problem):
     """Method not allowed.
 
-    Use a method of the Allow header.
+    Use one of the methods in the Allow header of the response.
     """
 
     status = 405
 
 
 class BodyTimeout(Problem):
-    """Body too slow.
+    """The request body did not arrive in time.
 
-    Send the whole body without long pauses.
+    Send the request again. On a slow connection, use smaller batches.
     """
 
     status = 408
@@ -216,16 +246,16 @@ class BodyTimeout(Problem):
 class LengthRequired(Problem):
     """Length required.
 
-    Send a Content-Length header.
+    Send a Content-Length header. Chunked request bodies are not supported.
     """
 
     status = 411
 
 
 class BodyTooLarge(Problem):
-    """Body too large.
+    """Request body too large.
 
-    Split the batch: a body has at most 1 MiB and a batch at most 1,000 transactions.
+    Split the batch. A request can contain at most 1 MiB and at most 1,000 transactions.
     """
 
     status = 413
@@ -234,35 +264,36 @@ class BodyTooLarge(Problem):
 class UnsupportedMediaType(Problem):
     """Unsupported media type.
 
-    Send application/json or application/msgpack, without Content-Encoding.
+    Send application/json or application/msgpack, without a Content-Encoding header.
     """
 
     status = 415
 
 
 class SenderQuota(Problem):
-    """Sender has too many pending transactions.
+    """The sender has too many pending transactions.
 
-    Wait until some are final, then send the same bytes again.
+    Wait until some of them are final, then submit the same transaction again.
     """
 
     status = 429
 
 
 class NonceReserved(Problem):
-    """Nonce used by a pending transaction.
+    """A pending transaction of this sender uses the same nonce.
 
-    At most one of the two can be included. Sign again with another nonce, or send the same bytes
-    again once the other one has expired.
+    Only one of the two transactions can be included in a block. Sign the transaction again with
+    another nonce, or submit it again after the other one has expired.
     """
 
     status = 429
 
 
 class MempoolFull(Problem):
-    """Mempool full.
+    """The node cannot accept more transactions now.
 
-    Send the same bytes again after Retry-After; that is always safe.
+    Submit the same transaction again after the number of seconds in the Retry-After header. This is
+    always safe, because a transaction is executed at most once.
     """
 
     status = 503
@@ -271,16 +302,16 @@ class MempoolFull(Problem):
 class TooManyStreams(Problem):
     """Too many event streams.
 
-    Close some, or use another node.
+    Close the streams that you no longer need, or use another node.
     """
 
     status = 503
 
 
 class NotReady(Problem):
-    """Not ready.
+    """The node is not ready.
 
-    Wait: the checks say what is missing. Another node may be ready.
+    The checks field of the response shows the cause. Retry later, or use another node.
     """
 
     status = 503
@@ -289,7 +320,7 @@ class NotReady(Problem):
 class TooManyConnections(Problem):
     """Too many connections.
 
-    Keep connections alive and close those you do not need.
+    Reuse connections with HTTP keep-alive, and close the connections that you no longer need.
     """
 
     status = 503
@@ -298,7 +329,7 @@ class TooManyConnections(Problem):
 class InternalError(Problem):
     """Internal error.
 
-    Give the node's operator the request_id.
+    Report the request_id to the node's operator, who can find the cause in the log.
     """
 
     status = 500

@@ -1,14 +1,23 @@
-"""Routes from plain functions: their types say how a request is read and an answer written.
+"""Turns typed functions into HTTP routes.
 
-::
+A route is an async function whose signature declares how to parse the request and serialize the
+response::
 
     @get("/v1/blocks/{block}")
     async def block(node: Node, block: BlockReference) -> BlockDetail:
-        "One block, without its transactions."
+        "Get a block."
 
-A parameter that the path names comes from there, any other from the query; one without a default
-must be given. The OpenAPI document is made from the same functions (``node.http.openapi``).
-Refusals are problem documents (``node.http.problems``).
+The function receives these arguments:
+
+* The first argument is the running node.
+* An argument of type :class:`PageRequest` receives the pagination parameters.
+* An argument of type ``web.Request`` receives the aiohttp request.
+* In a POST route, the argument ``body`` receives the parsed request body.
+* Any other argument is a path parameter if the path names it, and a query parameter otherwise. It
+  is required unless it has a default. A trailing underscore is dropped, so ``from_`` is ``from``.
+
+The function reports an error by raising a ``node.http.problems.Problem``. Its signature and
+docstring also become its entry in the OpenAPI document (see ``node.http.openapi``).
 """
 
 from __future__ import annotations
@@ -28,7 +37,6 @@ from typing import (
     Generic,
     Literal,
     NamedTuple,
-    Self,
     TypeVar,
     get_args,
     get_origin,
@@ -49,302 +57,440 @@ from ledger.json_codec import (
     union_members,
 )
 from ledger.values import AMOUNT_MAX, DIGEST_BYTES, Address, Digest, Wire, parse_address
-from node.http.problems import DATA_HEADERS, InvalidCursor, InvalidParameter
+from node.http.problems import COMMON_HEADERS, InvalidCursor, InvalidParameter
+from node.node import Node
 
 VERSION: Final = metadata.version("mbi-node")
 JSON_TYPE: Final = "application/json"
 MSGPACK_TYPE: Final = "application/msgpack"
-PAGE_ITEMS: Final = 20
-PAGE_ITEMS_MAX: Final = 100
-"""A page is made within one turn of the event loop; a greater limit means this."""
-FINGERPRINT_BYTES: Final = 8
-"""Enough to notice a cursor in the wrong place; it is no protection and need not be."""
 
-PAGE_PARAMETERS: Final = {
-    "limit": f"Items of the page; {PAGE_ITEMS} if not given, {PAGE_ITEMS_MAX} at most.",
-    "cursor": "next_cursor of the previous page of the same list.",
-    "order": "asc or desc; without it, what has a time comes newest first, the rest ascending.",
-}
-"""What every list takes."""
+NODE: Final = web.AppKey[Node]("node")
+"""The key under which the aiohttp application stores the running node."""
 
 T = TypeVar("T")
 RouteFunction = Callable[..., Awaitable[Any]]
-H = TypeVar("H", bound=RouteFunction)
-NODE: Final = web.AppKey[Any]("node")
-"""The running node, in the application that serves it."""
+F = TypeVar("F", bound=RouteFunction)
+
+
+# --- Responses ------------------------------------------------------------------------------------
 
 
 class ResponseModel(Struct, kw_only=True):
-    """Base of what only the interface knows; a docstring under each field describes it."""
+    """Base class of the response types that the API defines in addition to the ledger's records.
 
-    @classmethod
-    def of(cls, *sources: object, **fields: Any) -> Self:
-        """Fill the other fields from the first source that has a value of the same name."""
-        for name in cls.__struct_fields__:
-            for source in sources:
-                if name not in fields and hasattr(source, name):
-                    value = getattr(source, name)
-                    if not callable(value):  # every tuple has a method that is called index
-                        fields[name] = value
-        return cls(**fields)
+    The first paragraph of a subclass's docstring and the docstring below each of its fields are
+    published in the OpenAPI document.
+    """
 
 
-class PageRequest(NamedTuple):
-    """Which part of a list is asked for, by three parameters of the query."""
-
-    limit: int = PAGE_ITEMS
-    after: bytes | None = None
-    """Position of the last item of the page before; None for the first page."""
-    order: str | None = None
-    """asc, desc, or None for the usual one: events newest first, records ascending."""
-
-    @property
-    def newest_first(self) -> bool:
-        """Tell how to go through what has a time."""
-        return self.order != "asc"
-
-
-class Page(NamedTuple, Generic[T]):
-    """Part of a list."""
-
-    items: Sequence[T]
-    last: bytes | None
-    """Position of the last item; None if no page follows."""
-
-
-class Named(NamedTuple, Generic[T]):
-    """A record of the state, shown with what only its key says."""
+class KeyedRecord(NamedTuple, Generic[T]):
+    """A state record with its key. Its JSON form includes the fields that only the key contains."""
 
     key: bytes
     record: T
 
 
-class Reply(web.Response, Generic[T]):
-    """Plain JSON values as an answer; for a route that sets status or headers, those of a ``T``."""
+class JsonResponse(web.Response, Generic[T]):
+    """A JSON response for a route that sets its own status or headers.
+
+    The value must already consist of plain JSON values. ``T`` names its type for OpenAPI.
+    """
 
     def __init__(self, value: Any, status: int = 200, **headers: str) -> None:
-        body, headers = msgspec.json.encode(value), DATA_HEADERS | headers
-        super().__init__(body=body, status=status, content_type=JSON_TYPE, headers=headers)
+        super().__init__(
+            body=msgspec.json.encode(value),
+            status=status,
+            content_type=JSON_TYPE,
+            headers=COMMON_HEADERS | headers,
+        )
+
+
+def msgpack_response(body: bytes) -> web.Response:
+    """Return a response whose body is already encoded as msgpack."""
+    return web.Response(body=body, content_type=MSGPACK_TYPE, headers=COMMON_HEADERS)
+
+
+_JSON_SCALARS: Final = frozenset({int, float, str, bool, Any})
+"""The types whose values need no conversion before they are encoded as JSON."""
+
+
+@cache
+def serializer_for(annotation: Any) -> Callable[[Any], Any]:
+    """Return a function that converts a value of the given type to plain JSON values."""
+    origin = get_origin(annotation)
+    arguments = get_args(annotation)
+    members = union_members(annotation)
+    if len(members) == 1:  # The type is "X | None".
+        serialize = serializer_for(members[0])
+        return lambda value: None if value is None else serialize(value)
+    if origin is Literal or _JSON_SCALARS.issuperset(members or [annotation]):
+        return lambda value: value
+    if annotation is bytes:
+        return bytes.hex
+    if origin is KeyedRecord:
+        return lambda keyed: record_to_json(keyed.key, keyed.record)
+    if origin in (Page, list, tuple):  # For a Page, the function receives the items.
+        serialize = serializer_for(arguments[0])
+        return lambda values: [serialize(value) for value in values]
+    if origin is dict:
+        serialize = serializer_for(arguments[1])
+        return lambda values: {key: serialize(value) for key, value in values.items()}
+    is_struct = isinstance(annotation, type) and issubclass(annotation, Struct)
+    if is_struct and not issubclass(annotation, Wire):
+        return _struct_serializer(annotation)
+    return codec_for(annotation).write
+
+
+def _struct_serializer(struct_type: type[Struct]) -> Callable[[Struct], dict[str, Any]]:
+    fields = [(name, serializer_for(kind)) for name, kind in field_types(struct_type).items()]
+
+    def serialize_struct(struct: Struct) -> dict[str, Any]:
+        result = {}
+        for name, serialize in fields:
+            value = getattr(struct, name)
+            result[name] = None if value is None else serialize(value)
+        return result
+
+    return serialize_struct
+
+
+# --- Parameters -----------------------------------------------------------------------------------
+
+TEXT_CHARACTERS_MAX: Final = 256
+"""Maximum length of a text parameter."""
 
 
 class Parser(NamedTuple):
-    """Reads a parameter; beside the type in ``Annotated`` if that is no plain value."""
+    """Parses a parameter. Declare a custom parser as ``Annotated[SomeType, Parser(...)]``."""
 
     parse: Callable[[str], Any]
     """Returns the value, or raises a LedgerError or ValueError that says what was expected."""
     description: str = ""
+    """The parameter's description in OpenAPI, unless the route's docstring gives one."""
 
 
-class Body(NamedTuple):
-    """What a route reads from the body of a request."""
+def parser_for(annotation: Any) -> Parser:
+    """Return the parser for a parameter of the given type."""
+    if get_origin(annotation) is Annotated:
+        base_type, marker = get_args(annotation)
+        return marker if isinstance(marker, Parser) else parser_for(base_type)
+    if get_origin(annotation) is Literal:
+        return Parser(partial(_parse_choice, get_args(annotation)))
+    if isinstance(annotation, EnumType):
+        names = tuple(name.lower() for name in annotation.__members__)
+        return Parser(lambda text: annotation[_parse_choice(names, text).upper()])
+    if annotation is Address:
+        return Parser(parse_address, "An account address, `mbi1...`.")
+    if annotation is Digest:
+        return Parser(lambda text: parse_hex(text, "a hash", DIGEST_BYTES))
+    if annotation is str:
+        return Parser(_parse_text)
+    # The remaining types are integers, such as heights and times.
+    return Parser(lambda text: parse_decimal(text, "a number", 0, AMOUNT_MAX))
 
-    read: Callable[[web.Request], Awaitable[Any]]
-    """Returns what the function gets as ``body``; raises Problem."""
-    type: Any
-    """Its JSON form, for the documentation."""
-    example: Any
-    takes_bytes: bool = False
-    """It may also come as msgpack."""
 
-
-# --- Reading --------------------------------------------------------------------------------------
-
-TEXT_CHARACTERS_MAX: Final = 256
-"""Longest text of a path or query; the longest state key has fewer hex digits."""
-
-
-def _one_of(choices: tuple[str, ...], text: str) -> str:
+def _parse_choice(choices: tuple[str, ...], text: str) -> str:
     if text not in choices:
         raise ValueError(f"expected {' or '.join(choices)}")
     return text
 
 
-def _plain(text: str) -> str:
+def _parse_text(text: str) -> str:
     if not 0 < len(text) <= TEXT_CHARACTERS_MAX:
-        raise ValueError(f"expected 1 to {TEXT_CHARACTERS_MAX} characters")
+        raise ValueError(f"expected 1 to {TEXT_CHARACTERS_MAX} characters, got {len(text)}")
     return text
 
 
-def reader_of(annotation: Any) -> Parser:
-    """Return what reads the text of a parameter of this type."""
-    if get_origin(annotation) is Annotated:
-        kind, extra = get_args(annotation)
-        return extra if isinstance(extra, Parser) else reader_of(kind)
-    if get_origin(annotation) is Literal:
-        return Parser(partial(_one_of, get_args(annotation)))
-    if isinstance(annotation, EnumType):
-        names = tuple(name.lower() for name in annotation.__members__)
-        return Parser(lambda text: annotation[_one_of(names, text).upper()])
-    if annotation is Address:
-        return Parser(parse_address)
-    if annotation is Digest:
-        return Parser(lambda text: parse_hex(text, "a hash", DIGEST_BYTES))
-    if annotation is str:
-        return Parser(_plain)
-    return Parser(lambda text: parse_decimal(text, "a number", 0, AMOUNT_MAX))  # heights, times
-
-
-def _seconds(text: str) -> float:
+def _parse_seconds(text: str) -> float:
     if not re.fullmatch(r"[0-9]{1,6}(\.[0-9]{1,3})?", text, re.ASCII):
-        raise ValueError("expected seconds, as a number with up to 3 decimal places")
+        raise ValueError("expected a number of seconds with at most 3 decimal places")
     return float(text)
 
 
-Seconds = Annotated[float, Parser(_seconds, "Seconds.")]
+Seconds = Annotated[float, Parser(_parse_seconds)]
 
 
-def position(*numbers: int) -> bytes:
-    """Return a place in a list that is named by numbers."""
-    return b"".join(number.to_bytes(8, "big") for number in numbers)
+# --- Pagination -----------------------------------------------------------------------------------
+# A cursor is the base64url encoding of a fingerprint of the request, followed by the position of
+# the last item on the previous page. Each route defines the format of its own positions.
+
+PAGE_ITEMS: Final = 20
+"""Default number of items on a page."""
+PAGE_ITEMS_MAX: Final = 100
+"""Maximum number of items on a page. It bounds the time for which a page blocks the event loop."""
+FINGERPRINT_BYTES: Final = 8
+"""Length of a cursor's fingerprint. It detects a cursor from another list, but not a forgery."""
+POSITION_NUMBER_BYTES: Final = 8
+
+PAGE_PARAMETERS: Final = {
+    "limit": (
+        f"The maximum number of items on the page. The default is {PAGE_ITEMS}, and values above "
+        f"{PAGE_ITEMS_MAX} are treated as {PAGE_ITEMS_MAX}."
+    ),
+    "cursor": (
+        "The `next_cursor` of the previous page. All other parameters except `limit` must be the "
+        "same as for that page."
+    ),
+    "order": (
+        "`asc` or `desc`. By default, blocks and transactions are listed newest first, and other "
+        "records in ascending order."
+    ),
+}
+"""The query parameters of every paginated route, with their descriptions."""
+
+INVALID_CURSOR_DETAIL: Final = (
+    "this cursor does not belong to this list; pass the next_cursor of the previous page, with the "
+    "same path and parameters"
+)
 
 
-def read_position(page: PageRequest, count: int) -> tuple[int, ...] | None:
-    """Return the numbers of :func:`position`, or None for the first page; raises Problem."""
+class PageRequest(NamedTuple):
+    """The part of a list that a client has requested."""
+
+    limit: int = PAGE_ITEMS
+    after: bytes | None = None
+    """The position of the last item on the previous page, or None for the first page."""
+    order: str | None = None
+    """``asc``, ``desc``, or None for the default order of the list."""
+
+    @property
+    def newest_first(self) -> bool:
+        """The direction for blocks and transactions, which are newest first by default."""
+        return self.order != "asc"
+
+    @property
+    def descending(self) -> bool:
+        """The direction for state records, which are in ascending key order by default."""
+        return self.order == "desc"
+
+
+class Page(NamedTuple, Generic[T]):
+    """One page of a list."""
+
+    items: Sequence[T]
+    last_position: bytes | None
+    """The position after which the next page starts, or None if this is the last page."""
+
+
+def encode_position(*numbers: int) -> bytes:
+    """Encode a position that consists of integers, such as a height and an index."""
+    return b"".join(number.to_bytes(POSITION_NUMBER_BYTES, "big") for number in numbers)
+
+
+def decode_position(page: PageRequest, count: int) -> tuple[int, ...] | None:
+    """Return the ``count`` integers in the page's cursor, or None for the first page.
+
+    Clients can forge cursors, so the caller must not trust the values.
+
+    Raises:
+        InvalidCursor: The position has the wrong length.
+    """
     if page.after is None:
         return None
-    if len(page.after) != 8 * count:
-        raise InvalidCursor("expected next_cursor of this list")
-    return tuple(int.from_bytes(page.after[at : at + 8], "big") for at in range(0, 8 * count, 8))
+    size = POSITION_NUMBER_BYTES
+    if len(page.after) != size * count:
+        raise InvalidCursor(INVALID_CURSOR_DETAIL)
+    offsets = range(0, size * count, size)
+    return tuple(int.from_bytes(page.after[offset : offset + size], "big") for offset in offsets)
 
 
-def _page(request: web.Request, texts: dict[str, str]) -> PageRequest:
-    """Take the three parameters of a list out of the texts."""
+def _pop_page_request(request: web.Request, texts: dict[str, str]) -> PageRequest:
+    """Parse the pagination parameters, and remove them from ``texts``."""
     limit = parse_decimal(texts.pop("limit", str(PAGE_ITEMS)), "limit", 1, AMOUNT_MAX)
-    order = _one_of(("desc", "asc"), texts.pop("order")) if "order" in texts else None
-    after = _read_cursor(request, texts.pop("cursor")) if "cursor" in texts else None
-    return PageRequest(min(limit, PAGE_ITEMS_MAX), after, order)
+    order = _parse_choice(("desc", "asc"), texts.pop("order")) if "order" in texts else None
+    after = _decode_cursor(request, texts.pop("cursor")) if "cursor" in texts else None
+    return PageRequest(limit=min(limit, PAGE_ITEMS_MAX), after=after, order=order)
 
 
 def _fingerprint(request: web.Request) -> bytes:
-    """Digest path and parameters, except where in the list a page begins and how long it is."""
+    """Hash the path and the parameters that must stay the same from one page to the next."""
     fixed = sorted(item for item in request.query.items() if item[0] not in ("cursor", "limit"))
     return sha256(repr((request.path, fixed)).encode()).digest()[:FINGERPRINT_BYTES]
 
 
-def _read_cursor(request: web.Request, text: str) -> bytes:
+def _encode_cursor(request: web.Request, position: bytes) -> str:
+    return urlsafe_b64encode(_fingerprint(request) + position).decode().rstrip("=")
+
+
+def _decode_cursor(request: web.Request, cursor: str) -> bytes:
+    padding = "=" * (-len(cursor) % 4)
     try:
-        data = urlsafe_b64decode(text + "=" * (-len(text) % 4))
-    except ValueError:
-        data = b""
+        data = urlsafe_b64decode(cursor + padding)
+    except ValueError as error:
+        raise InvalidCursor(INVALID_CURSOR_DETAIL) from error
     if data[:FINGERPRINT_BYTES] != _fingerprint(request):
-        raise InvalidCursor("expected next_cursor of this list with these parameters")
+        raise InvalidCursor(INVALID_CURSOR_DETAIL)
     return data[FINGERPRINT_BYTES:]
-
-
-# --- Writing --------------------------------------------------------------------------------------
-
-
-@cache
-def writer_of(annotation: Any) -> Callable[[Any], Any]:
-    """Return what turns an answer of this type into plain JSON values."""
-    origin, parts, members = get_origin(annotation), get_args(annotation), union_members(annotation)
-    if len(members) == 1:
-        given = writer_of(members[0])
-        return lambda value: None if value is None else given(value)
-    if origin is Literal or {*(members or [annotation])} <= {int, float, str, bool, Any}:
-        return lambda value: value
-    if annotation is bytes:
-        return bytes.hex
-    if origin is Named:
-        return lambda named: record_to_json(*named)
-    if origin in (Page, list, tuple):
-        item = writer_of(parts[0])
-        return lambda values: [item(value) for value in values]
-    if origin is dict:
-        item = writer_of(parts[1])
-        return lambda values: {key: item(value) for key, value in values.items()}
-    bases = getattr(annotation, "__mro__", ())
-    if Struct in bases and Wire not in bases:
-        fields = [(name, writer_of(kind)) for name, kind in field_types(annotation).items()]
-        return lambda value: {
-            name: None if (field := getattr(value, name)) is None else write(field)
-            for name, write in fields
-        }
-    return codec_for(annotation).write
 
 
 # --- Routes ---------------------------------------------------------------------------------------
 
 
+class RequestBody(NamedTuple):
+    """Declares how a POST route reads its request body."""
+
+    read: Callable[[web.Request], Awaitable[Any]]
+    """Returns the value for the route's ``body`` argument, or raises a Problem."""
+    json_type: Any
+    """The type of the body in its JSON form, for OpenAPI."""
+    example: Any
+    """An example of the JSON form, for OpenAPI."""
+    accepts_msgpack: bool = False
+
+
+class Parameter(NamedTuple):
+    """A path or query parameter of a route."""
+
+    argument: str
+    """The name of the function argument that receives the value."""
+    annotation: Any
+    """The type of the value, without the ``| None`` of an optional parameter."""
+    parser: Parser
+    is_required: bool
+
+
 class Route:
-    """One function that answers requests, with what its signature says."""
+    """A route function, with the information that its signature declares."""
 
     def __init__(
-        self, path: str, function: RouteFunction, body: Body | None, media_type: str
+        self,
+        path: str,
+        function: RouteFunction,
+        *,
+        body: RequestBody | None = None,
+        media_type: str = JSON_TYPE,
+        may_return_202: bool = False,
     ) -> None:
+        """Inspect the function's signature. See :func:`get` and :func:`post` for the arguments."""
         self.method = "GET" if body is None else "POST"
-        self.path, self.function, self.body = path, function, body
+        self.path = path
+        self.function = function
+        self.body = body
         self.media_type = media_type
-        """Of an answer that the function makes itself."""
+        self.may_return_202 = may_return_202
+
         hints = get_type_hints(function, include_extras=True)
-        self.answer = hints["return"]
-        self.is_list, self.takes_request = "page" in hints, "request" in hints
-        self.parameters: dict[str, tuple[Any, inspect.Parameter]] = {}
-        """Of path and query, each with the type that it has if it is given."""
-        for name, item in inspect.signature(function).parameters.items():
-            if name not in ("node", "page", "body", "request"):
-                (kind,) = union_members(hints[name]) or [hints[name]]
-                self.parameters[name.rstrip("_")] = kind, item  # from is a word of Python
-        self._readers = {name: reader_of(kind).parse for name, (kind, _) in self.parameters.items()}
+        self.return_type = hints["return"]
+        self.parameters: dict[str, Parameter] = {}
+        """The path and query parameters by name, apart from those for pagination."""
+        self._page_argument: str | None = None
+        self._request_argument: str | None = None
+        _node, *arguments = inspect.signature(function).parameters.values()
+        for argument in arguments:
+            hint = hints[argument.name]
+            is_body = body is not None and argument.name == "body"
+            if hint is PageRequest:
+                self._page_argument = argument.name
+            elif hint is web.Request:
+                self._request_argument = argument.name
+            elif not is_body:
+                (annotation,) = union_members(hint) or [hint]
+                self.parameters[argument.name.rstrip("_")] = Parameter(
+                    argument=argument.name,
+                    annotation=annotation,
+                    parser=parser_for(annotation),
+                    is_required=argument.default is argument.empty,
+                )
+
+    @property
+    def is_paginated(self) -> bool:
+        """Whether the route takes the pagination parameters."""
+        return self._page_argument is not None
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
-        """Read the request, call the function, write what it returns."""
-        arguments = self._arguments(request)
+        """Parse the request, call the route function, and serialize its result."""
+        arguments = self._parse_parameters(request)
         if self.body is not None:
             arguments["body"] = await self.body.read(request)
-        if self.takes_request:
-            arguments["request"] = request
+        if self._request_argument is not None:
+            arguments[self._request_argument] = request
+
+        # A block becomes readable in the database just before the event loop learns that it was
+        # written. An earlier response may already have shown that block, so wait for the loop to
+        # catch up. Otherwise a client could see the height decrease.
         node = request.app[NODE]
-        # An earlier answer may have read a block from the disk of which the loop has yet to hear.
         if node.chain.head().height > node.progress.height:
             await node.progress.wait_above(node.progress.height)
-        found = await self.function(node, **arguments)
-        if isinstance(found, web.StreamResponse):
-            return found
-        write = writer_of(self.answer)
-        if not isinstance(found, Page):
-            return Reply(write(found))
-        cursor, height = None, node.progress.height
-        if found.last is not None:
-            cursor = urlsafe_b64encode(_fingerprint(request) + found.last).decode().rstrip("=")
-        return Reply({"items": write(found.items), "next_cursor": cursor, "latest_height": height})
 
-    def _arguments(self, request: web.Request) -> dict[str, Any]:
-        """Return what path and query say; raises Problem."""
+        result = await self.function(node, **arguments)
+        if isinstance(result, web.StreamResponse):
+            return result
+        serialize = serializer_for(self.return_type)
+        if not isinstance(result, Page):
+            return JsonResponse(serialize(result))
+        position = result.last_position
+        return JsonResponse(
+            {
+                "items": serialize(result.items),
+                "next_cursor": None if position is None else _encode_cursor(request, position),
+                "latest_height": node.progress.height,
+            }
+        )
+
+    def _parse_parameters(self, request: web.Request) -> dict[str, Any]:
+        """Return the function arguments that come from the path and the query."""
         texts = {**request.query, **request.match_info}
         if len(texts) < len(request.query) + len(request.match_info):
-            raise InvalidParameter("expected each parameter once, found one twice")
-        name = "page"
-        try:
-            arguments: dict[str, Any] = {"page": _page(request, texts)} if self.is_list else {}
-            for name, text in texts.items():
-                if name not in self._readers:
-                    known = [*self._readers, *(PAGE_PARAMETERS if self.is_list else ())]
-                    raise ValueError(f"no such parameter; there are: {', '.join(known) or 'none'}")
-                arguments[self.parameters[name][1].name] = self._readers[name](text)
-            for name, (_, item) in self.parameters.items():
-                if item.default is item.empty and name not in texts:
-                    raise ValueError("expected, but not there")
-        except (LedgerError, ValueError) as error:
-            shown = name[:TEXT_CHARACTERS_MAX]
-            raise InvalidParameter(f"{shown}: {error}") from error
+            raise InvalidParameter("a parameter is repeated; give each parameter only once")
+        arguments: dict[str, Any] = {}
+        if self._page_argument is not None:
+            try:
+                arguments[self._page_argument] = _pop_page_request(request, texts)
+            except (LedgerError, ValueError) as error:
+                raise InvalidParameter(f"pagination: {error}") from error
+        for name, text in texts.items():
+            parameter = self.parameters.get(name)
+            if parameter is None:
+                raise self._unknown_parameter(name)
+            try:
+                arguments[parameter.argument] = parameter.parser.parse(text)
+            except (LedgerError, ValueError) as error:
+                raise InvalidParameter(f"{name}: {error}") from error
+        for name, parameter in self.parameters.items():
+            if parameter.is_required and name not in texts:
+                raise InvalidParameter(f"{name}: this parameter is required")
         return arguments
+
+    def _unknown_parameter(self, name: str) -> InvalidParameter:
+        known = list(self.parameters)
+        if self.is_paginated:
+            known += PAGE_PARAMETERS
+        accepted = ", ".join(known) or "no parameters"
+        return InvalidParameter(
+            f"{name[:TEXT_CHARACTERS_MAX]}: unknown parameter; this route accepts {accepted}"
+        )
 
 
 ROUTES: Final[list[Route]] = []
-"""Everything that is served, in the order in which it is documented."""
+"""All routes, in order of registration. If two paths match a request, the earlier route wins."""
 
 
-def get(path: str, media_type: str = JSON_TYPE) -> Callable[[H], H]:
-    """Serve a function at a path."""
-    return lambda function: _register(path, function, None, media_type)
+def get(path: str, media_type: str = JSON_TYPE) -> Callable[[F], F]:
+    """Return a decorator that registers a GET route.
+
+    Args:
+        path: An aiohttp path pattern, such as ``/v1/blocks/{block}``.
+        media_type: The media type of the response, if the function builds its own response.
+    """
+
+    def register(function: F) -> F:
+        ROUTES.append(Route(path, function, media_type=media_type))
+        return function
+
+    return register
 
 
-def post(path: str, body: Body) -> Callable[[H], H]:
-    """Serve a function that takes a body."""
-    return lambda function: _register(path, function, body, JSON_TYPE)
+def post(path: str, body: RequestBody, *, may_return_202: bool = False) -> Callable[[F], F]:
+    """Return a decorator that registers a POST route.
 
+    Args:
+        path: An aiohttp path pattern.
+        body: Declares how to read the value for the function's ``body`` argument.
+        may_return_202: Whether OpenAPI should list status 202, for a result that is not yet final.
+    """
 
-def _register(path: str, function: H, body: Body | None, media_type: str) -> H:
-    ROUTES.append(Route(path, function, body, media_type))
-    return function
+    def register(function: F) -> F:
+        ROUTES.append(Route(path, function, body=body, may_return_202=may_return_202))
+        return function
+
+    return register

@@ -1,13 +1,14 @@
-"""Blocks, who signed them, and files that prove what they contain: for people and for verifiers."""
+"""Routes for final blocks, their certificates, and the epochs whose validators signed them."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Annotated, Literal
+from typing import Annotated
 
 from aiohttp import web
+from msgspec.structs import asdict
 
 from consensus import messages
 from ledger.block import Header
@@ -15,17 +16,10 @@ from ledger.errors import InvariantViolation
 from ledger.json_codec import parse_decimal, parse_hex
 from ledger.records import EpochRecord
 from ledger.validators import Chamber, Validator, members_of
-from ledger.values import DIGEST_BYTES, STATE_KEY_BYTES_MAX, Digest, Height, TimeMs, encode
-from node.http.problems import DATA_HEADERS, NotFound, NotProvableYet
-from node.http.routes.records import records_of
-from node.http.routes.transactions import (
-    WAIT_S,
-    WAIT_S_MAX,
-    Transaction,
-    final_transactions,
-    is_full,
-    name_of_organisation,
-)
+from ledger.values import DIGEST_BYTES, Digest, Height, TimeMs, encode
+from node.http.problems import NotFound
+from node.http.routes.records import read_records
+from node.http.routes.submission import WAIT_S_MAX
 from node.http.routing import (
     MSGPACK_TYPE,
     Page,
@@ -33,15 +27,23 @@ from node.http.routing import (
     Parser,
     ResponseModel,
     Seconds,
+    decode_position,
+    encode_position,
     get,
-    position,
-    read_position,
+    msgpack_response,
+)
+from node.http.transaction_models import (
+    Transaction,
+    final_transactions,
+    is_page_full,
+    organisation_name,
 )
 from node.node import Node
 from storage.schema import ExecutedBlock
 
 
-def _block_reference(text: str) -> int | Digest | None:
+def _parse_block_reference(text: str) -> int | Digest | None:
+    """Return a height or a block hash, or None for ``latest``."""
     if text == "latest":
         return None
     if len(text) == 2 * DIGEST_BYTES:
@@ -50,267 +52,310 @@ def _block_reference(text: str) -> int | Digest | None:
 
 
 BlockReference = Annotated[
-    int | Digest | None, Parser(_block_reference, "A height, the hash of a block, or latest.")
+    int | Digest | None,
+    Parser(_parse_block_reference, "A block height, a block hash, or `latest`."),
 ]
 
 
 class Block(ResponseModel):
-    """A final block, executed by this node."""
+    """A final block that this node has executed."""
 
     height: Height
+    """The position of the block in the chain. The genesis block has height 0."""
     hash: Digest
     time_ms: TimeMs
+    """The time in the block's header, which the proposer chose."""
     proposer: str
-    """Name of the validator that made it."""
+    """The name of the validator that proposed the block."""
     signers: tuple[str, ...]
-    """Validators in its own certificate; empty if only that of a later block proves it."""
+    """The names of the validators in the block's certificate. The list is empty if the block has no
+    certificate of its own, and is final because a later block builds on it."""
     transaction_count: int
     body_bytes: int
-    """Size of its transactions."""
+    """The total size of the block's transactions."""
     epoch: int
+    """The epoch of the block. The validators and network parameters are fixed within an epoch."""
     view: int
+    """The consensus round in which the block was proposed, counted within the epoch."""
     state_root: Digest
-    """Of the state after this block; a later header certifies it."""
+    """The Merkle root of the state after this block. The header of a later block certifies it."""
 
 
 class Signer(ResponseModel):
-    """A validator, and its signature if it is in the certificate."""
+    """A validator that was entitled to sign a certificate."""
 
     name: str
     organisation: str
+    """The id of the organisation that operates the validator."""
     organisation_name: str
     chamber: Chamber
     consensus_key: bytes
+    """The public key with which the validator signs votes."""
     node_key: bytes
+    """The public key that identifies the validator's node to its peers."""
     signature: str | None
+    """The validator's signature in hex, or null if the certificate does not include it."""
 
 
 class Certificate(ResponseModel):
-    """Proof that a block is final: signatures of a quorum of the epoch's validators."""
+    """The signatures of a quorum of validators, which prove that a block is final."""
 
     height: Height
-    """Block that was signed: the one asked for, or the next that has a certificate."""
+    """The height of the signed block. This is the requested block or, if that has no certificate of
+    its own, the first later block that has one."""
     block_hash: Digest
+    """The hash of the signed block."""
     epoch: int
     view: int
+    """The consensus round in which the validators voted."""
     parent_view: int
+    """The view of the signed block's parent. It is part of the signed message."""
     validators: tuple[Signer, ...]
-    """Everybody who could sign, in the order of the set."""
+    """All validators of the epoch, in the order of the validator set."""
 
 
 class BlockDetail(Block):
-    """A block with all that binds it."""
+    """A final block with its header and its certificate."""
 
     header: Header
     header_bytes: str
-    """Canonical msgpack in hex: with tag and chain id before it, SHA-256 of it is the hash."""
+    """The canonical msgpack encoding of the header, in hex. The block hash is the SHA-256 hash of
+    the domain tag `MBI-HEAD-v1` (padded with zeros to 16 bytes), the chain id and these bytes."""
     history_root: Digest
+    """The Merkle root of the results of all blocks up to and including this one."""
     receipts_root: Digest
+    """The Merkle root of the receipts of this block's transactions."""
     certificate: Certificate | None
-    """None for genesis, and until the next one is stored."""
+    """The proof of finality. It is null for the genesis block, and until this node has stored a
+    certificate for this block or a later one."""
 
 
-def msgpack_response(body: bytes) -> web.Response:
-    """Return encoded values as an answer."""
-    return web.Response(body=body, content_type=MSGPACK_TYPE, headers=DATA_HEADERS)
+class BlockIds(ResponseModel):
+    """The ids of the transactions in a block."""
+
+    height: Height
+    time_ms: TimeMs
+    """The time of the block."""
+    ids: tuple[Digest, ...]
+    """The transaction ids in order of execution, including those of failed transactions."""
 
 
-def _executed(node: Node, reference: int | Digest | None) -> ExecutedBlock:
-    """Return the block that a path names; raises Problem."""
-    if reference is None:
-        return node.chain.head()
-    height = reference if isinstance(reference, int) else node.chain.height_of(reference)
-    found = None if height is None else node.chain.executed(height)
-    # A block that was voted for and lost has a height, but is not the block of that height.
-    if found is None or (isinstance(reference, bytes) and found.block_hash != reference):
-        raise NotFound(f"no such final block; the latest has height {node.progress.height}")
-    return found
+class Epoch(ResponseModel):
+    """A period in which the validators and the network parameters do not change."""
 
-
-def _validators_of(node: Node, signed: Header | messages.Certificate) -> Sequence[Validator]:
-    """Return who could vote for something, in the order of headers and certificates."""
-    record = node.state.epoch(signed.epoch)
-    if record is None:
-        raise InvariantViolation("state_epoch", f"the state has no epoch {signed.epoch}")
-    return record.members
-
-
-def block_of(node: Node, found: ExecutedBlock) -> Block:
-    """Return a block as lists and streams show it."""
-    members = _validators_of(node, found.header)
-    certificate = node.chain.certificate(found.height)
-    signed = [] if certificate is None else members_of(messages.signers(certificate))
-    signers = tuple(members[index].name for index in signed)
-    proposer = members[found.header.proposer].name
-    return Block.of(found, found.header, hash=found.block_hash, proposer=proposer, signers=signers)
+    epoch: int
+    """The number of the epoch, starting at 0."""
+    height: Height
+    """The height of the block that opened the epoch."""
+    hash: Digest
+    """The hash of the block that opened the epoch. Verifiers can use it as a checkpoint."""
+    time_ms: TimeMs
+    """The time of the block that opened the epoch."""
+    validators: tuple[Validator, ...]
 
 
 @get("/v1/blocks")
 async def blocks(node: Node, page: PageRequest) -> Page[Block]:
     """List the final blocks."""
-    head, seen = node.progress.height, read_position(page, 1)
+    head = node.progress.height
+    position = decode_position(page, 1)
     if page.newest_first:
-        heights = range(min(head, seen[0] - 1) if seen else head, -1, -1)
+        first = head if position is None else min(head, position[0] - 1)
+        remaining = range(first, -1, -1)
     else:
-        heights = range(seen[0] + 1 if seen else 0, head + 1)
-    some = heights[: page.limit]
-    items = [block_of(node, node.chain.require_executed(height)) for height in some]
-    return Page(items, position(some[-1]) if len(heights) > page.limit else None)
+        first = Height(0 if position is None else position[0] + 1)
+        remaining = range(first, head + 1)
+    heights = remaining[: page.limit]
+    items = [describe_block(node, node.chain.require_executed(height)) for height in heights]
+    has_more = len(remaining) > page.limit
+    return Page(items, encode_position(heights[-1]) if has_more else None)
 
 
 @get("/v1/blocks/{block}")
 async def block(node: Node, block: BlockReference, request: web.Request) -> BlockDetail:
-    """Return a block with its certificate, without its transactions.
+    """Get a block with its header and certificate.
 
-    As msgpack, if asked for: `[block, certificate or nil, state root, receipts root]`, all that a
-    verifier needs to follow the chain with one request for each block.
+    The JSON response does not include the transactions. With `Accept: application/msgpack`, the
+    response is `[block, certificate or nil, state root, receipts root]`, where the block includes
+    its transactions. That is enough to verify the chain with one request per block.
+
+    Args:
+        block: A block height, a block hash, or `latest`.
     """
-    found = _executed(node, block)
+    executed = _require_executed(node, block)
+    height = executed.height
     if request.headers.get("Accept") == MSGPACK_TYPE:
-        whole = node.chain.block(found.height), node.chain.certificate(found.height)
-        body = encode([*whole, found.state_root, found.receipts_root])
-        return msgpack_response(body)  # type: ignore[return-value]
-    header, proof = encode(found.header).hex(), _certificate(node, found.height)
-    return BlockDetail.of(block_of(node, found), found, header_bytes=header, certificate=proof)
-
-
-def _certificate(node: Node, height: Height) -> Certificate | None:
-    found = node.chain.first_certified_at_or_after(height) if height else None
-    if found is None:
-        return None
-    certified, certificate = found
-    validators = []
-    for index, member in enumerate(_validators_of(node, certificate)):
-        vote = messages.extract_vote(certificate, index)
-        signature = None if vote is None else vote.signature.hex()
-        name = name_of_organisation(node, member.organisation)
-        validators.append(Signer.of(member, organisation_name=name, signature=signature))
-    return Certificate.of(
-        certificate, certificate.value, height=certified, validators=tuple(validators)
+        values = [
+            node.chain.block(height),
+            node.chain.certificate(height),
+            executed.state_root,
+            executed.receipts_root,
+        ]
+        return msgpack_response(encode(values))  # type: ignore[return-value]
+    return BlockDetail(
+        **asdict(describe_block(node, executed)),
+        header=executed.header,
+        header_bytes=encode(executed.header).hex(),
+        history_root=executed.history_root,
+        receipts_root=executed.receipts_root,
+        certificate=_find_certificate(node, height),
     )
 
 
 @get("/v1/blocks/{block}/certificate")
 async def block_certificate(node: Node, block: BlockReference) -> Certificate:
-    """Return the signatures that make a block final."""
-    found = _certificate(node, _executed(node, block).height)
-    if found is None:
-        raise NotFound("nobody signs the genesis; for any other block, ask again in a moment")
-    return found
+    """Get the signatures that prove that a block is final."""
+    height = _require_executed(node, block).height
+    if height == 0:
+        raise NotFound("the genesis block has no certificate")
+    certificate = _find_certificate(node, height)
+    if certificate is None:
+        raise NotFound(f"no certificate covers block {height} yet; retry after the next block")
+    return certificate
 
 
 @get("/v1/blocks/{block}/transactions")
 async def block_transactions(
     node: Node, block: BlockReference, page: PageRequest
 ) -> Page[Transaction]:
-    """List the transactions of a block; `order=asc` is the order of execution."""
-    found = _executed(node, block)
-    count = found.header.transaction_count
-    (seen,) = read_position(page, 1) or (0,)
-    order = range(count)[:: -1 if page.newest_first else 1][seen : seen + page.limit]
+    """List the transactions of a block.
+
+    Use `order=asc` to list them in order of execution.
+
+    Args:
+        block: A block height, a block hash, or `latest`.
+    """
+    executed = _require_executed(node, block)
+    count = executed.header.transaction_count
+    (listed,) = decode_position(page, 1) or (0,)
+    indices = range(count)[::-1] if page.newest_first else range(count)
     items = []
-    for item in final_transactions(node, found.height, order):
+    for item in final_transactions(node, executed.height, indices[listed : listed + page.limit]):
         items.append(item)
-        if is_full(items, page):
+        if is_page_full(items, page):
             break
-    seen += len(items)
-    return Page(items, position(seen) if seen < count else None)
-
-
-class BlockIds(ResponseModel):
-    """What became final in a block."""
-
-    height: Height
-    time_ms: TimeMs
-    ids: tuple[Digest, ...]
+    listed += len(items)
+    return Page(items, encode_position(listed) if listed < count else None)
 
 
 @get("/v1/blocks/{block}/ids")
 async def block_ids(
     node: Node, block: BlockReference, request: web.Request, timeout: Seconds = 0
 ) -> BlockIds:
-    """List the ids of all transactions of a block; as msgpack `[height, time_ms, ids]` if asked.
+    """Get the ids of all transactions in a block.
 
-    Waits up to `timeout` for a height that is not final yet: one request a block follows the chain.
+    With `timeout`, a client can follow the chain by long polling, with one request per block. With
+    `Accept: application/msgpack`, the response is `[height, time_ms, ids]`.
+
+    Args:
+        timeout: The number of seconds to wait if the requested height is not final yet. The default
+            is 0, and the maximum is 30.
     """
     if timeout and isinstance(block, int):
         with suppress(TimeoutError):
             async with asyncio.timeout(min(timeout, WAIT_S_MAX)):
                 await node.progress.wait_above(Height(block - 1))
-    found = _executed(node, block)
-    time_ms, ids = found.header.time_ms, node.chain.transaction_ids(found.height)
+    executed = _require_executed(node, block)
+    height = executed.height
+    time_ms = executed.header.time_ms
+    ids = node.chain.transaction_ids(height)
     if request.headers.get("Accept") == MSGPACK_TYPE:
-        return msgpack_response(encode([found.height, time_ms, ids]))  # type: ignore[return-value]
-    return BlockIds(height=found.height, time_ms=time_ms, ids=tuple(ids))
-
-
-class Epoch(ResponseModel):
-    """A set of validators, and when it began to vote."""
-
-    epoch: int
-    height: Height
-    """Of the block that opened it; its hash is a checkpoint for verifiers."""
-    hash: Digest
-    time_ms: TimeMs
-    validators: tuple[Validator, ...]
+        return msgpack_response(encode([height, time_ms, ids]))  # type: ignore[return-value]
+    return BlockIds(height=height, time_ms=time_ms, ids=tuple(ids))
 
 
 @get("/v1/epochs")
 async def epochs(node: Node, page: PageRequest) -> Page[Epoch]:
-    """List who voted when."""
-    records = records_of(node, EpochRecord, page)
+    """List the epochs, each with its validators."""
+    records = read_records(node, EpochRecord, page)
     items = []
     for record in records.items:
         if record.opened_height > node.progress.height:
-            continue  # its first block is executed, and on its way to the disk
+            continue  # The opening block has been executed, but it is not stored yet.
         opening = node.chain.require_executed(record.opened_height)
         items.append(
-            Epoch.of(record, opening.header, hash=opening.block_hash, validators=record.members)
+            Epoch(
+                epoch=record.epoch,
+                height=opening.height,
+                hash=opening.block_hash,
+                time_ms=opening.header.time_ms,
+                validators=record.members,
+            )
         )
-    return Page(items, records.last)
+    return Page(items, records.last_position)
 
 
-# --- Proofs ---------------------------------------------------------------------------------------
+def describe_block(node: Node, executed: ExecutedBlock) -> Block:
+    """Return the summary of a block that lists and event streams show."""
+    header = executed.header
+    validators = _epoch_validators(node, header)
+    certificate = node.chain.certificate(executed.height)
+    signer_indices = [] if certificate is None else members_of(messages.signers(certificate))
+    return Block(
+        height=executed.height,
+        hash=executed.block_hash,
+        time_ms=header.time_ms,
+        proposer=validators[header.proposer].name,
+        signers=tuple(validators[index].name for index in signer_indices),
+        transaction_count=header.transaction_count,
+        body_bytes=header.body_bytes,
+        epoch=header.epoch,
+        view=header.view,
+        state_root=executed.state_root,
+    )
 
 
-def _state_key(text: str) -> bytes:
-    if len(text) > 2 * STATE_KEY_BYTES_MAX:
-        raise ValueError(f"expected at most {2 * STATE_KEY_BYTES_MAX} hex digits")
-    return parse_hex(text, "a key", len(text) // 2)
+def _require_executed(node: Node, reference: int | Digest | None) -> ExecutedBlock:
+    """Return the block that a ``BlockReference`` names, or raise NotFound."""
+    if reference is None:
+        return node.chain.head()
+    is_hash = isinstance(reference, bytes)
+    height = reference if isinstance(reference, int) else node.chain.height_of(reference)
+    executed = None if height is None else node.chain.executed(height)
+    # The database also knows the heights of proposals that were never finalized. For such a hash,
+    # the final block at that height is a different block.
+    if executed is None or (is_hash and executed.block_hash != reference):
+        raise NotFound(
+            f"there is no such final block; the latest block has height {node.progress.height}"
+        )
+    return executed
 
 
-StateKey = Annotated[
-    bytes, Parser(_state_key, "Key of the state in hex: a byte for the kind, an id.")
-]
+def _epoch_validators(node: Node, signed: Header | messages.Certificate) -> Sequence[Validator]:
+    """Return the validator set that the indices in a header or certificate refer to."""
+    record = node.state.epoch(signed.epoch)
+    if record is None:
+        raise InvariantViolation("state_epoch", f"the state has no epoch {signed.epoch}")
+    return record.members
 
 
-async def _covered(node: Node, make: Callable[[], bytes | None]) -> web.Response:
-    """Answer with a proof file as soon as a certified header covers it: that is a later block."""
-    try:
-        async with asyncio.timeout(WAIT_S):
-            while (proof := make()) is None:
-                await node.progress.wait_above(node.progress.height)
-    except TimeoutError as error:
-        raise NotProvableYet("no certified header covers it yet") from error
-    return msgpack_response(proof)
-
-
-@get("/v1/transactions/{id}/proof", media_type=MSGPACK_TYPE)
-async def transaction_proof(
-    node: Node, id: Digest, until: Literal["first", "latest"] = "first"
-) -> web.Response:
-    """Return the file that proves a transaction's outcome, for `mbi audit check`.
-
-    With `until=latest` it passes through every checkpoint up to now.
-    """
-    if node.chain.locate_transaction(id) is None:
-        raise NotFound("this transaction is not final, so there is nothing to prove")
-    newest = until == "latest"
-    return await _covered(node, lambda: node.prover.transaction_proof(id, newest=newest))
-
-
-@get("/v1/state/{key}/proof", media_type=MSGPACK_TYPE)
-async def state_proof(node: Node, key: StateKey) -> web.Response:
-    """Return the file that proves what the state holds under a key, or that it holds nothing."""
-    found = node.prover.snapshot_key(key)
-    return await _covered(node, lambda: node.prover.key_proof(found))
+def _find_certificate(node: Node, height: Height) -> Certificate | None:
+    """Return the first certificate at or after a height. The genesis block needs none."""
+    found = node.chain.first_certified_at_or_after(height) if height > 0 else None
+    if found is None:
+        return None
+    certified_height, certificate = found
+    signers = []
+    for index, validator in enumerate(_epoch_validators(node, certificate)):
+        vote = messages.extract_vote(certificate, index)
+        signers.append(
+            Signer(
+                name=validator.name,
+                organisation=validator.organisation,
+                organisation_name=organisation_name(node, validator.organisation),
+                chamber=validator.chamber,
+                consensus_key=validator.consensus_key,
+                node_key=validator.node_key,
+                signature=None if vote is None else vote.signature.hex(),
+            )
+        )
+    value = certificate.value
+    assert value is not None, "a finalization always names a block"
+    return Certificate(
+        height=certified_height,
+        block_hash=value.block_hash,
+        epoch=certificate.epoch,
+        view=certificate.view,
+        parent_view=value.parent_view,
+        validators=tuple(signers),
+    )

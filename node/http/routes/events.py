@@ -1,8 +1,9 @@
-"""The stream of what happens, in the order of the chain, read from the chain itself.
+"""The event stream, which sends new blocks, transactions and events as Server-Sent Events.
 
-Every item has a position (height, transaction, event), the same on every node. A stream is a
-position that moves forward: nothing is queued for a client, so a slow one costs no memory, and one
-that comes back, to any node, continues where it was. Server-Sent Events (HTML standard, 9.2).
+Every item has a position (height, transaction index, event index) that is the same on every node.
+A stream is only a position that moves forward through the stored chain. Nothing is queued for a
+client, so a slow client costs no memory, and a client that reconnects to any node can continue from
+its last position. The format is defined in section 9.2 of the HTML standard.
 """
 
 from __future__ import annotations
@@ -18,76 +19,100 @@ from aiohttp import web
 from ledger.block import BLOCK_TRANSACTIONS_MAX
 from ledger.registry import event_accounts, event_objects
 from ledger.values import Height, format_address, name_of
-from node.http.problems import DATA_HEADERS, InvalidCursor, TooManyStreams
-from node.http.routes.blocks import Block, block_of
-from node.http.routes.status import Consensus, consensus
-from node.http.routes.transactions import Transaction, final_transactions
-from node.http.routing import Parser, get, writer_of
+from node.http.problems import COMMON_HEADERS, InvalidCursor, TooManyStreams
+from node.http.routes.blocks import Block, describe_block
+from node.http.routes.consensus import Consensus, consensus
+from node.http.routing import Parser, get, serializer_for
+from node.http.transaction_models import Transaction, final_transactions
 from node.node import Node
 
 STREAMS_MAX: Final = 200
 LAG_BLOCKS_MAX: Final = 256
-"""A stream that had caught up and then falls so far behind is told where to resume, and ended."""
-LOOK_S: Final = 1.0
-"""Between two looks at the state of the network, which is sent when it has changed."""
-SILENCE_S: Final = 3.0
-"""Then an event says that the stream lives: pages, which never see comments, call older figures old
-after 5 s."""
-TOPICS_MAX: Final = 16
-TOPICS: Final = (
-    "blocks, transactions, events, consensus, transaction:ID, account:ADDRESS, asset:ID, "
-    "organisation:ID, settlement:ID, event:TYPE"
-)
-BEFORE: Final = -1
-"""Transaction or event of an item that is about neither: comes before the first."""
-
-KEPT_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Text of made items that all streams share: two full blocks or minutes of a quiet chain."""
+"""A stream that had caught up and then falls this far behind gets a ``lagged`` message and ends."""
+POLL_INTERVAL_S: Final = 1.0
+"""Interval at which an idle stream checks whether the state of consensus has changed."""
+HEARTBEAT_INTERVAL_S: Final = 3.0
+"""An idle stream sends an ``alive`` message this often, because the explorer reports a lost
+connection after 5 s of silence. An SSE comment would not work: browsers hide it from scripts."""
+CACHE_BYTES_MAX: Final = 16 * 1024 * 1024
+"""Size of the cache of encoded items. It holds two full blocks, or minutes of a quiet chain."""
 SLICE_BYTES: Final = 96 * 1024
-"""Text made before the event loop gets a turn: some sixty payments."""
+"""Amount of output that is encoded before yielding to the event loop: about sixty payments."""
 
-encode: Final = msgspec.json.Encoder().encode
+TOPICS_MAX: Final = 16
+"""Maximum number of topics per stream."""
+TOPIC_PATTERNS: Final = (
+    "blocks",
+    "transactions",
+    "events",
+    "consensus",
+    "transaction:ID",
+    "account:ADDRESS",
+    "asset:ID",
+    "organisation:ID",
+    "settlement:ID",
+    "event:TYPE",
+)
+
+NO_INDEX: Final = -1
+"""The index in a position that has no transaction or no event. It sorts before all real indices."""
+POSITION_DIGITS_MAX: Final = 18
+"""Maximum length of a number in a cursor, which keeps the number within 63 bits."""
+
 FEED: Final = web.AppKey["Feed"]("feed")
+"""The key under which the aiohttp application stores the feed that all streams share."""
+
+_encode_json: Final = msgspec.json.Encoder().encode
 
 
 class Position(NamedTuple):
-    """Place of an item."""
+    """The position of an item. A block precedes its transactions, and a transaction its events."""
 
     height: int
-    transaction: int = BEFORE
-    event: int = BEFORE
+    transaction: int = NO_INDEX
+    event: int = NO_INDEX
 
     def __str__(self) -> str:
-        """Return the cursor: 12, 12-3 or 12-3-0."""
-        return "-".join(str(part) for part in self if part != BEFORE)
+        """Format the position as a cursor, such as ``12``, ``12-3`` or ``12-3-0``."""
+        return "-".join(str(part) for part in self if part != NO_INDEX)
 
 
 class FeedItem(NamedTuple):
-    """One thing that happened."""
+    """A block, a transaction or a ledger event, ready to be sent."""
 
     position: Position
     topics: frozenset[str]
-    text: bytes
-    """The event as it is sent."""
+    """A stream receives the item if it subscribes to any of these topics."""
+    message: bytes
+    """The encoded SSE message."""
 
 
-def _position(text: str) -> Position:
+def _parse_position(text: str) -> Position:
     parts = text.split("-")
-    if not (0 < len(parts) <= 3 and all(part.isdecimal() and len(part) < 19 for part in parts)):
+    are_numbers = all(part.isdecimal() and len(part) <= POSITION_DIGITS_MAX for part in parts)
+    if len(parts) > len(Position._fields) or not are_numbers:
         raise ValueError("expected HEIGHT, HEIGHT-TRANSACTION or HEIGHT-TRANSACTION-EVENT")
     return Position(*(int(part) for part in parts))
 
 
-def _topics(text: str) -> frozenset[str]:
+def _parse_topics(text: str) -> frozenset[str]:
     topics = frozenset(text.split(","))
-    known = {topic.partition(":")[0] for topic in TOPICS.split(", ")}
-    if len(topics) > TOPICS_MAX or any(topic.partition(":")[0] not in known for topic in topics):
-        raise ValueError(f"expected up to {TOPICS_MAX} of: {TOPICS}")
+    known_kinds = {pattern.partition(":")[0] for pattern in TOPIC_PATTERNS}
+    requested_kinds = {topic.partition(":")[0] for topic in topics}
+    if len(topics) > TOPICS_MAX or not requested_kinds <= known_kinds:
+        raise ValueError(f"expected up to {TOPICS_MAX} of: {', '.join(TOPIC_PATTERNS)}")
     return topics
 
 
-Cursor = Annotated[Position, Parser(_position, "Resume after this place, on any node.")]
-Topics = Annotated[frozenset[str], Parser(_topics, f"Separated by commas: {TOPICS}.")]
+Cursor = Annotated[Position, Parser(_parse_position)]
+Topics = Annotated[
+    frozenset[str],
+    Parser(
+        _parse_topics,
+        f"Up to {TOPICS_MAX} topics, separated by commas: {', '.join(TOPIC_PATTERNS)}. "
+        "The default is blocks.",
+    ),
+]
 
 
 @get("/v1/events", media_type="text/event-stream")
@@ -97,131 +122,168 @@ async def events(
     topics: Topics = frozenset({"blocks"}),
     cursor: Cursor | None = None,
 ) -> web.StreamResponse:
-    """Stream what becomes final, from a cursor on or from now; Last-Event-ID overrides it."""
+    """Stream final blocks, transactions and ledger events as Server-Sent Events.
+
+    The type of a message is `block`, `transaction`, `consensus`, or the type of a ledger event. An
+    idle stream sends an `alive` message every 3 seconds. A client that falls too far behind
+    receives a `lagged` message with a `resume_from` cursor, and the stream ends.
+
+    Args:
+        cursor: Resume after the message with this `id`, which is valid on every node. A
+            `Last-Event-ID` header takes precedence. The default is to start at the next block.
+    """
     feed = request.app[FEED]
     if len(feed.streams) >= STREAMS_MAX:
-        raise TooManyStreams(f"{STREAMS_MAX} are open", retry_after_s=5)
-    if last := request.headers.get("Last-Event-ID"):
+        raise TooManyStreams(f"this node already has {STREAMS_MAX} open streams", retry_after_s=5)
+    last_event_id = request.headers.get("Last-Event-ID")
+    if last_event_id:
         try:
-            cursor = _position(last)
+            cursor = _parse_position(last_event_id)
         except ValueError as error:
             raise InvalidCursor(f"Last-Event-ID: {error}") from error
-    # What is already there is not news: a stream without a cursor begins behind the last block.
-    after = cursor or Position(node.progress.height, BLOCK_TRANSACTIONS_MAX)
-    response = web.StreamResponse(headers=DATA_HEADERS | {"X-Accel-Buffering": "no"})
+    if cursor is None:
+        # This position lies after every possible transaction of the latest block.
+        cursor = Position(node.progress.height, BLOCK_TRANSACTIONS_MAX)
+
+    # X-Accel-Buffering tells a reverse proxy such as nginx to forward each message immediately.
+    response = web.StreamResponse(headers=COMMON_HEADERS | {"X-Accel-Buffering": "no"})
     response.content_type = "text/event-stream"
     await response.prepare(request)
     task = asyncio.current_task()
     assert task is not None
     feed.streams.add(task)
     try:
-        async for text in _follow(node, feed, after, topics):
-            await response.write(text)
+        async for message in _stream_messages(node, feed, cursor, topics):
+            await response.write(message)
     finally:
         feed.streams.discard(task)
     return response
 
 
-async def end_streams(app: web.Application) -> None:
-    """Cancel every open stream, because the node stops."""
+async def cancel_streams(app: web.Application) -> None:
+    """Cancel all open streams. The server calls this at shutdown."""
     for task in app[FEED].streams:
         task.cancel()
 
 
-async def _follow(
+async def _stream_messages(
     node: Node, feed: Feed, after: Position, topics: frozenset[str]
 ) -> AsyncIterator[bytes]:
-    """Yield what happens after a position, for ever, or until the client is too far behind."""
-    height, is_live, network, silent_s = after.height, False, b"", 0.0
-    if after.transaction >= BLOCK_TRANSACTIONS_MAX:
-        height += 1
+    """Yield the messages after a position. The stream ends only if the client lags too far."""
+    is_block_complete = after.transaction >= BLOCK_TRANSACTIONS_MAX
+    height = Height(after.height + 1 if is_block_complete else after.height)
+    needs_transactions = not topics <= {"blocks", "consensus"}
+    has_caught_up = False
+    last_consensus = b""
+    idle_s = 0.0
     while True:
-        seen = encode(writer_of(Consensus)(await consensus(node))) if "consensus" in topics else b""
-        if seen != network:
-            network, silent_s = seen, 0.0
-            yield b"event: consensus\ndata: %s\n\n" % seen
+        if "consensus" in topics:
+            current_consensus = _encode_json(serializer_for(Consensus)(await consensus(node)))
+            if current_consensus != last_consensus:
+                last_consensus = current_consensus
+                idle_s = 0.0
+                yield b"event: consensus\ndata: %s\n\n" % current_consensus
+
         if height > node.progress.height:
-            is_live = True
-            try:
-                async with asyncio.timeout(LOOK_S):
-                    await node.progress.wait_above(Height(height - 1))
-            except TimeoutError:
-                silent_s += LOOK_S
-                if silent_s >= SILENCE_S:
-                    silent_s = 0.0
+            has_caught_up = True
+            if not await _wait_for_block(node, height):
+                idle_s += POLL_INTERVAL_S
+                if idle_s >= HEARTBEAT_INTERVAL_S:
+                    idle_s = 0.0
                     yield b"event: alive\ndata: {}\n\n"
                 continue
-        if is_live and node.progress.height - height >= LAG_BLOCKS_MAX:
+
+        if has_caught_up and node.progress.height - height >= LAG_BLOCKS_MAX:
             yield b'event: lagged\ndata: {"resume_from":"%s"}\n\n' % str(after).encode()
             return
-        is_light = topics <= {"blocks", "consensus"}
-        items = [block_item(node, Height(height))] if is_light else await feed.items(height)
+
+        items = await feed.items(height) if needs_transactions else [block_item(node, height)]
         for item in items:
             if item.position > after and not topics.isdisjoint(item.topics):
-                after, silent_s = item.position, 0.0
-                yield item.text
-        height += 1
-        await asyncio.sleep(0)  # a long chain may have nothing for this client
+                after = item.position
+                idle_s = 0.0
+                yield item.message
+        height = Height(height + 1)
+        # Without this, a long run of blocks with no matching item would block the event loop.
+        await asyncio.sleep(0)
+
+
+async def _wait_for_block(node: Node, height: Height) -> bool:
+    """Wait up to ``POLL_INTERVAL_S`` for a block, and return whether it was executed in time."""
+    try:
+        async with asyncio.timeout(POLL_INTERVAL_S):
+            await node.progress.wait_above(Height(height - 1))
+    except TimeoutError:
+        return False
+    return True
 
 
 class Feed:
-    """Blocks as items, made once for all streams."""
+    """Encodes the items of a block once for all streams, and caches the most recently encoded."""
 
     def __init__(self, node: Node) -> None:
         self.streams: set[asyncio.Task[Any]] = set()
+        """The tasks that serve the open streams."""
         self._node = node
-        self._made: OrderedDict[int, list[FeedItem]] = OrderedDict()
-        self._bytes = 0
-        self._making = asyncio.Lock()
+        self._cache: OrderedDict[int, list[FeedItem]] = OrderedDict()
+        self._cached_bytes = 0
+        self._lock = asyncio.Lock()
 
     async def items(self, height: int) -> list[FeedItem]:
-        """Return what happened in a block: the block, then each transaction and its events."""
-        async with self._making:
-            found = self._made.get(height)
-            if found is None:
-                found = self._made[height] = await self._make(Height(height))
-                self._bytes += _size(found)
-                while self._bytes > KEPT_BYTES_MAX and len(self._made) > 1:
-                    self._bytes -= _size(self._made.popitem(last=False)[1])
-        return found
+        """Return the items of a block: the block itself, then each transaction with its events."""
+        async with self._lock:
+            items = self._cache.get(height)
+            if items is None:
+                items = await self._encode_block(Height(height))
+                self._cache[height] = items
+                self._cached_bytes += _total_bytes(items)
+                while self._cached_bytes > CACHE_BYTES_MAX and len(self._cache) > 1:
+                    _, evicted = self._cache.popitem(last=False)
+                    self._cached_bytes -= _total_bytes(evicted)
+        return items
 
-    async def _make(self, height: Height) -> list[FeedItem]:
+    async def _encode_block(self, height: Height) -> list[FeedItem]:
         node = self._node
-        made, size = [block_item(node, height)], 0
         count = node.chain.require_executed(height).header.transaction_count
-        for index, found in enumerate(final_transactions(node, height, range(count))):
-            items = list(_transaction_items(Position(height, index), found))
-            made += items
-            size += _size(items)
-            if size >= SLICE_BYTES:
-                size = 0
+        items = [block_item(node, height)]
+        slice_bytes = 0
+        for index, transaction in enumerate(final_transactions(node, height, range(count))):
+            new_items = list(_transaction_items(Position(height, index), transaction))
+            items += new_items
+            slice_bytes += _total_bytes(new_items)
+            if slice_bytes >= SLICE_BYTES:
+                slice_bytes = 0
                 await asyncio.sleep(0)
-        return made
+        return items
 
 
-def _size(items: list[FeedItem]) -> int:
-    return sum(len(item.text) for item in items)
+def _total_bytes(items: list[FeedItem]) -> int:
+    return sum(len(item.message) for item in items)
 
 
 def block_item(node: Node, height: Height) -> FeedItem:
-    """Return a block as an item."""
-    shown = writer_of(Block)(block_of(node, node.chain.require_executed(height)))
-    return _item(Position(height), "block", {"blocks"}, shown)
+    """Return the item that announces a block."""
+    block = describe_block(node, node.chain.require_executed(height))
+    return _encode_item(Position(height), "block", {"blocks"}, serializer_for(Block)(block))
 
 
-def _transaction_items(place: Position, found: Transaction) -> Iterator[FeedItem]:
-    """Yield a transaction, then its events."""
-    shown = writer_of(Transaction)(found)
-    id = shown["id"]
-    yield _item(place, "transaction", {"transactions", f"transaction:{id}"}, shown)
-    for number, (event, fields) in enumerate(zip(found.events, shown["events"], strict=True)):
-        name = name_of(type(event))
-        accounts = {f"account:{format_address(one)}" for one in event_accounts(event)}
-        topics = {"events", f"event:{name}", *event_objects(event), *accounts}
-        yield _item(place._replace(event=number), name, topics, {"transaction": id, **fields})
+def _transaction_items(position: Position, transaction: Transaction) -> Iterator[FeedItem]:
+    """Yield the item for a transaction, followed by one item for each of its events."""
+    data = serializer_for(Transaction)(transaction)
+    transaction_id = data["id"]
+    topics = {"transactions", f"transaction:{transaction_id}"}
+    yield _encode_item(position, "transaction", topics, data)
+    for index, event in enumerate(transaction.events):
+        event_type = name_of(type(event))
+        account_topics = {f"account:{format_address(address)}" for address in event_accounts(event)}
+        topics = {"events", f"event:{event_type}", *event_objects(event), *account_topics}
+        event_data = {"transaction": transaction_id, **data["events"][index]}
+        yield _encode_item(position._replace(event=index), event_type, topics, event_data)
 
 
-def _item(position: Position, kind: str, topics: set[str], value: dict[str, Any]) -> FeedItem:
-    data = encode(value)
-    text = b"id: %s\nevent: %s\ndata: %s\n\n" % (str(position).encode(), kind.encode(), data)
-    return FeedItem(position, frozenset(topics), text)
+def _encode_item(
+    position: Position, message_type: str, topics: set[str], data: dict[str, Any]
+) -> FeedItem:
+    fields = f"id: {position}\nevent: {message_type}\n".encode()
+    message = fields + b"data: " + _encode_json(data) + b"\n\n"
+    return FeedItem(position=position, topics=frozenset(topics), message=message)

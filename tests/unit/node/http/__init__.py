@@ -1,1 +1,1 @@
-"""The HTTP interface of a real node, asked over real connections."""
+"""Tests of the HTTP API, which send real requests to a running node."""

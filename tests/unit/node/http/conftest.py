@@ -1,4 +1,4 @@
-"""One node for all tests of the interface: the only validator of its network, in a thread."""
+"""A single-validator node that runs in a thread and is shared by all tests of the HTTP API."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ JSON = {"Content_Type": "application/json"}
 
 @dataclass
 class Served:
-    """A running node, and an account to send from."""
+    """A running node, with an API client and test accounts."""
 
     node: Node
     network: LocalNetwork
@@ -37,24 +37,24 @@ class Served:
     alice: Wallet
     bob: str
     payment: str = ""
-    """Id of a payment to bob that is final."""
+    """The id of a finalized payment from alice to bob."""
 
     def pay(self, amount: int, memo: str = "") -> Any:
-        """Pay bob and return the outcome, which is final."""
+        """Pay bob from alice's account, wait until the payment is final, and return the outcome."""
         return self.submit(self.alice.transfer("issuer/MYR", self.bob, amount, memo).wire)
 
     def submit(self, wire: bytes) -> Any:
-        """Hand in a transaction and wait until it is final."""
-        answer = self.post("/v1/transactions?wait=finalized&timeout=30", {"tx": wire.hex()})
-        assert answer.status == 200, answer.body
-        return answer.document
+        """Submit a transaction, wait until it is final, and return the outcome."""
+        response = self.post("/v1/transactions?wait=finalized&timeout=30", {"tx": wire.hex()})
+        assert response.status == 200, response.body
+        return response.document
 
     def post(self, path: str, document: object) -> Response:
-        """Post JSON."""
+        """Send a POST request with a JSON body."""
         return self.api.request("POST", path, json.dumps(document).encode(), **JSON)
 
     def connect(self, sent: bytes = b"") -> socket.socket:
-        """Open a raw connection, for what no HTTP client would send."""
+        """Open a raw socket, for requests that an HTTP client library would not send."""
         connection = socket.create_connection((self.api.host, self.api.port), DEADLINE_S)
         connection.sendall(sent)
         return connection
@@ -70,20 +70,27 @@ class Served:
 
 @pytest.fixture(scope="package")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
-    """Return the node, with some transactions in its chain; it ends before others patch clocks."""
+    """Run a node whose chain already contains three payments.
+
+    The scope is the package, so the node stops before tests in other packages patch the clock.
+    """
     directory = tmp_path_factory.mktemp("http") / "network"
     network = build_network(directory, plan_nodes(1, 0, free_port(1)), seed="http")
     home = network.nodes[0].home_path
     node = Node(OpenHome(home, load_config(home, {})))
     api = Api(network.nodes[0].http)
     with closing(node), in_a_thread(node.run(), server.serve(node)), closing(api):
-        yield _ready(node, network, api)
+        yield _wait_ready_and_pay(node, network, api)
 
 
-def _ready(node: Node, network: LocalNetwork, api: Api) -> Served:
-    keys = {one.name: SigningKey(bytes.fromhex(one.private_key)) for one in network.accounts}
-    bob = next(one.address for one in network.accounts if one.name == "bob")
-    served = Served(node, network, api, Wallet(node.chain_id, [keys["alice"]]), bob)
+def _wait_ready_and_pay(node: Node, network: LocalNetwork, api: Api) -> Served:
+    keys = {
+        account.name: SigningKey(bytes.fromhex(account.private_key)) for account in network.accounts
+    }
+    bob = next(account.address for account in network.accounts if account.name == "bob")
+    served = Served(
+        node=node, network=network, api=api, alice=Wallet(node.chain_id, [keys["alice"]]), bob=bob
+    )
 
     def is_ready() -> bool:
         with suppress(OSError):

@@ -1,4 +1,4 @@
-"""The door: whom a node talks to, and whom it cuts."""
+"""Connection handling: allowed hosts, limits, timeouts, the fast path for posts, and shutdown."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from node.admission.queue import SubmitResult
 from node.http import server
+from node.http.connection import client_group
 from tests.cluster.cluster import free_port
 from tests.unit.node.http.conftest import Served
 from tests.unit.waiting import NEVER_S, wait_until
@@ -24,8 +25,8 @@ from tests.unit.waiting import NEVER_S, wait_until
 GET = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n"
 
 
-def refused(served: Served, reason: str) -> float:
-    """Return how often the node has refused or cut a connection for a reason."""
+def rejected_connections(served: Served, reason: str) -> float:
+    """Return the number of connections that the node has rejected or closed for a reason."""
     name = "mbi_http_rejected_total"
     return served.node.metrics.registry.get_sample_value(name, {"reason": reason}) or 0.0
 
@@ -51,16 +52,16 @@ def accepted_connection(served: Served) -> socket.socket:
         ({"Host": "localhost", "Origin": "null"}, False),
     ],
 )
-def test_pages_of_other_sites_get_nothing(
+def test_requests_from_other_websites_are_rejected(
     served: Served, headers: dict[str, str], is_allowed: bool
 ) -> None:
-    """Also not by a name of their own that leads here (DNS rebinding)."""
-    answer = served.api.request("GET", "/v1/status", None, **headers)
-    assert answer.status == (200 if is_allowed else 403)
-    assert is_allowed or answer.document["code"] == "forbidden_origin"
+    """This includes a website whose own domain name resolves to the node (DNS rebinding)."""
+    response = served.api.request("GET", "/v1/status", None, **headers)
+    assert response.status == (200 if is_allowed else 403)
+    assert is_allowed or response.document["code"] == "forbidden_origin"
 
 
-def test_explorer_may_load_nothing_from_elsewhere(served: Served) -> None:
+def test_explorer_has_a_strict_content_security_policy(served: Served) -> None:
     with served.connect(
         GET.replace(b"/healthz", b"/") + b"Connection: close\r\n\r\n"
     ) as connection:
@@ -69,15 +70,17 @@ def test_explorer_may_load_nothing_from_elsewhere(served: Served) -> None:
     assert "unsafe" not in head
 
 
-def test_explorer_serves_no_file_from_elsewhere(served: Served, tmp_path: Path) -> None:
-    (tmp_path / "private.html").write_text("not for everybody")
+def test_explorer_serves_no_file_outside_its_directory(served: Served, tmp_path: Path) -> None:
+    (tmp_path / "private.html").write_text("private")
     assert served.api.request("GET", f"/explorer/{tmp_path}/private.html").status == 404
 
 
 @pytest.mark.parametrize("sent", [b"", b"GET /heal", GET])
-def test_slow_head_is_cut(served: Served, monkeypatch: pytest.MonkeyPatch, sent: bytes) -> None:
+def test_connection_with_incomplete_headers_times_out(
+    served: Served, monkeypatch: pytest.MonkeyPatch, sent: bytes
+) -> None:
     with accepted_connection(served) as connection:
-        monkeypatch.setattr(server, "SILENCE_S", 0.2)
+        monkeypatch.setattr("node.http.connection.IDLE_TIMEOUT_S", 0.2)
         assert served.exchange(sent) == b""
         # A complete first request does not extend the time allowed for the second.
         connection.sendall(GET + b"\r\n")
@@ -87,40 +90,47 @@ def test_slow_head_is_cut(served: Served, monkeypatch: pytest.MonkeyPatch, sent:
             assert connection.recv(65536) == b""
 
 
-def test_stalled_reader_is_cut(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "WRITE_STALL_S", 0.1)
-    before = refused(served, "write_stall")
+def test_connection_is_closed_if_the_client_stops_reading(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.http.connection.WRITE_STALL_S", 0.1)
+    before = rejected_connections(served, "write_stall")
     with socket.socket() as connection:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         connection.connect((served.api.host, served.api.port))
         request = GET.replace(b"/healthz", b"/openapi.json") + b"\r\n"
         connection.sendall(request * 100)
-        wait_until(lambda: refused(served, "write_stall") > before)
-        answers = 0
+        wait_until(lambda: rejected_connections(served, "write_stall") > before)
+        responses = 0
         with suppress(ConnectionResetError):
             while data := connection.recv(65536):
-                answers += data.count(b"200 OK")
-    assert answers < 100
+                responses += data.count(b"200 OK")
+    assert responses < 100
 
 
-def test_too_many_connections_are_told_so(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    served.api.get("/healthz")  # keeps one open
-    monkeypatch.setattr(server, "CONNECTIONS_LOOPBACK_MAX", 1)
-    answer = served.exchange(GET + b"\r\n")
-    assert answer.startswith(b"HTTP/1.1 503 ")
-    assert b"Retry-After: " in answer
-    assert b'"code":"too_many_connections"' in answer
+def test_connection_over_the_limit_receives_503(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    served.api.get("/healthz")  # The client keeps this connection open.
+    monkeypatch.setattr("node.http.connection.CONNECTIONS_LOOPBACK_MAX", 1)
+    response = served.exchange(GET + b"\r\n")
+    assert response.startswith(b"HTTP/1.1 503 ")
+    assert b"Retry-After: " in response
+    assert b'"code":"too_many_connections"' in response
     served.api.close()
     wait_until(lambda: b"200 OK" in served.exchange(GET + b"Connection: close\r\n\r\n"))
 
 
-def test_clients_are_told_apart_by_network() -> None:
-    """One IPv6 network is one client, and IPv4 in IPv6 is IPv4."""
-    group = server.client_group
-    assert group("2001:db8::1") == group("2001:db8::ffff") != group("2001:db8:0:1::1")
-    assert group("::ffff:192.0.2.1") == group("192.0.2.1")
-    assert group("127.0.0.1")[1]
-    assert group("::1")[1]
+def test_connections_are_counted_per_ipv4_address_or_ipv6_network() -> None:
+    """An IPv6 /64 counts as one client, and an IPv4-mapped address counts as the IPv4 address."""
+    assert (
+        client_group("2001:db8::1")
+        == client_group("2001:db8::ffff")
+        != client_group("2001:db8:0:1::1")
+    )
+    assert client_group("::ffff:192.0.2.1") == client_group("192.0.2.1")
+    assert client_group("127.0.0.1")[1]
+    assert client_group("::1")[1]
 
 
 @pytest.mark.parametrize(
@@ -140,55 +150,58 @@ def test_clients_are_told_apart_by_network() -> None:
     ],
     ids=range(11),
 )
-def test_malformed_request_leaves_no_trace_in_the_log(
+def test_malformed_request_logs_no_traceback(
     served: Served, sent: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     with caplog.at_level(logging.DEBUG):
-        answer = served.exchange(sent)
-    assert re.match(rb"HTTP/1\.. 4", answer), answer[:200]
+        response = served.exchange(sent)
+    assert re.match(rb"HTTP/1\.. 4", response), response[:200]
     assert [record for record in caplog.records if record.exc_info] == []
 
 
-# --- Plain posts, which the door answers itself ---------------------------------------------------
+# --- The fast path for plain posts ----------------------------------------------------------------
 
 
 def post(body: bytes, header: bytes = b"") -> bytes:
-    """Return a request that is plain, unless another header is given."""
+    """Build a request that takes the fast path, unless an extra header prevents that."""
     return (
         b"POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\n%s"
         b"Content-Type: application/msgpack\r\nContent-Length: %d\r\n\r\n%s"
     ) % (header, len(body), body)
 
 
-def answer_on(connection: socket.socket) -> str:
-    """Return the next answer without what differs each time: ids and date."""
-    answer = HTTPResponse(connection)
-    answer.begin()
-    text = f"{answer.status} {answer.reason} {sorted(answer.getheaders())} {answer.read()!r}"
+def read_response(connection: socket.socket) -> str:
+    """Read the next response as text, without the ids and the date, which differ every time."""
+    response = HTTPResponse(connection)
+    response.begin()
+    text = (
+        f"{response.status} {response.reason} {sorted(response.getheaders())} {response.read()!r}"
+    )
     return re.sub(r"[0-9a-f]{16,}|\w+, [\w :]+ GMT", "", text)
 
 
-def test_plain_posts_get_the_answers_of_all_others(
+def test_fast_path_gives_the_same_responses_as_aiohttp(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    final = bytes.fromhex(served.api.get(f"/v1/transactions/{served.payment}")["wire"])
+    finalized_wire = bytes.fromhex(served.api.get(f"/v1/transactions/{served.payment}")["wire"])
 
-    def answers(header: bytes) -> list[str]:
-        new, found = served.alice.transfer("issuer/NONE", served.bob, 1).wire, []
+    def responses(header: bytes) -> list[str]:
+        new = served.alice.transfer("issuer/NONE", served.bob, 1).wire
+        found = []
         with served.connect() as connection:
-            for body in (new[:-64] + bytes(64), new, final, b"\r\n\r\n"):
+            for body in (new[:-64] + bytes(64), new, finalized_wire, b"\r\n\r\n"):
                 connection.sendall(post(body, header)[:-2])
-                served.api.get("/healthz")  # the node has seen that part alone
+                served.api.get("/healthz")  # Makes the node read the first part on its own.
                 connection.sendall(body[-2:])
-                found.append(answer_on(connection))
+                found.append(read_response(connection))
         served.submit(new)
         return found
 
-    ordinary = answers(b"Via: a proxy\r\n")
-    assert [answer[:3] for answer in ordinary] == ["422", "202", "200", "400"]
-    monkeypatch.setattr(server, "PLAIN_BODY_S", NEVER_S)
-    monkeypatch.delattr("aiohttp.web.RequestHandler")  # no new connection can go there
-    assert answers(b"") == ordinary
+    aiohttp_responses = responses(b"Via: a proxy\r\n")
+    assert [response[:3] for response in aiohttp_responses] == ["422", "202", "200", "400"]
+    monkeypatch.setattr("node.http.connection.PLAIN_BODY_S", NEVER_S)
+    monkeypatch.delattr("aiohttp.web.RequestHandler")  # New connections cannot use aiohttp.
+    assert responses(b"") == aiohttp_responses
 
 
 @pytest.mark.parametrize(
@@ -205,48 +218,50 @@ def test_plain_posts_get_the_answers_of_all_others(
     ],
     ids=range(8),
 )
-def test_a_plain_post_opens_the_door_for_nothing_else(
+def test_request_after_a_plain_post_is_still_fully_validated(
     served: Served, monkeypatch: pytest.MonkeyPatch, sent: bytes, status: str
 ) -> None:
-    monkeypatch.setattr("node.http.routes.transactions.BODY_S", 0.1)
+    monkeypatch.setattr("node.http.request_body.BODY_TIMEOUT_S", 0.1)
     with served.connect(post(b"x")) as connection:
-        assert "malformed_encoding" in answer_on(connection)
+        assert "malformed_encoding" in read_response(connection)
         connection.sendall(sent)
-        answer = answer_on(connection)
-    assert answer.startswith(status)
-    assert "malformed_encoding" not in answer
+        response = read_response(connection)
+    assert response.startswith(status)
+    assert "malformed_encoding" not in response
 
 
-def test_what_comes_before_the_answer_to_a_post_is_answered_after_it(
+def test_request_pipelined_after_a_plain_post_is_answered_in_order(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     last = GET + b"Connection: close\r\n\r\n"
-    at_once = served.exchange(post(b"x") + last)
-    monkeypatch.setattr("node.admission.control.BACKLOG_MAX", 0)  # the post waits for room
+    pipelined_responses = served.exchange(post(b"x") + last)
+    monkeypatch.setattr("node.admission.control.BACKLOG_MAX", 0)  # The post must wait.
     monkeypatch.setattr("node.admission.control.CAPACITY_WAIT_S_MAX", NEVER_S)
-    with served.connect() as connection, connection.makefile("rb") as answers:
+    with served.connect() as connection, connection.makefile("rb") as responses:
         for part in (b"", post(b"x"), last[:9], last[9:]):
             connection.sendall(part)
             served.api.get("/healthz")
         monkeypatch.undo()
-        for both in (at_once, answers.read()):
+        for both in (pipelined_responses, responses.read()):
             assert re.findall(rb"HTTP/1.1 (\d+)", both) == [b"400", b"200"]
 
 
-def test_silence_after_a_plain_post_is_cut(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "SILENCE_S", NEVER_S)
+def test_idle_connection_is_closed_after_a_plain_post(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.http.connection.IDLE_TIMEOUT_S", NEVER_S)
     with accepted_connection(served) as connection:
-        monkeypatch.setattr(server, "SILENCE_S", 0.1)
+        monkeypatch.setattr("node.http.connection.IDLE_TIMEOUT_S", 0.1)
         connection.sendall(post(b"x"))
-        assert answer_on(connection).startswith("400 ")
+        assert read_response(connection).startswith("400 ")
         assert connection.recv(65536) == b""
 
 
 @pytest.mark.parametrize("header", [b"", b"Via: a proxy\r\n"])
-def test_a_request_ends_with_its_connection(
+def test_request_is_cancelled_when_its_connection_closes(
     served: Served, monkeypatch: pytest.MonkeyPatch, header: bytes
 ) -> None:
-    """Only connections are counted: who hangs up again and again must leave nothing waiting."""
+    """Only connections are limited, so a client that keeps reconnecting must not pile up work."""
     waiting: list[object] = []
 
     async def wait(wires: object) -> None:
@@ -263,12 +278,12 @@ def test_a_request_ends_with_its_connection(
 
 
 @pytest.mark.parametrize("header", [b"", b"Via: a proxy\r\n"])
-async def test_a_post_that_is_under_way_is_answered_before_the_server_ends(
+async def test_running_post_is_answered_before_the_server_stops(
     served: Served, monkeypatch: pytest.MonkeyPatch, header: bytes
 ) -> None:
     async def submit(wires: object) -> list[SubmitResult]:
         serving.cancel()
-        assert await idle.read() == b"", "who has its answer is not waited for"
+        assert await idle_reader.read() == b"", "an idle connection must be closed without waiting"
         return [SubmitResult(None, "rejected", "mempool_full")]
 
     async def connect() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -276,51 +291,53 @@ async def test_a_post_that_is_under_way_is_answered_before_the_server_ends(
             with suppress(ConnectionRefusedError):
                 return await asyncio.open_connection(http.host, http.port)
 
-    monkeypatch.setattr(server, "STOP_S", NEVER_S)
+    monkeypatch.setattr(server, "SHUTDOWN_TIMEOUT_S", NEVER_S)
     home = served.node.home
     http = replace(home.config.http, port=free_port(1))
     monkeypatch.setattr(home, "config", replace(home.config, http=http))
     monkeypatch.setattr(served.node.admission, "submit", submit)
     serving = asyncio.create_task(server.serve(served.node))
-    (idle, silent), (answer, asking) = await connect(), await connect()
-    with closing(silent), closing(asking):
-        silent.write(GET + b"\r\n")
-        await idle.readuntil(b"}")
-        asking.write(post(b"x", header))
+    idle_reader, idle_writer = await connect()
+    post_reader, post_writer = await connect()
+    with closing(idle_writer), closing(post_writer):
+        idle_writer.write(GET + b"\r\n")
+        await idle_reader.readuntil(b"}")
+        post_writer.write(post(b"x", header))
         await asyncio.wait([serving])
-        assert (await answer.read()).startswith(b"HTTP/1.1 503 ")
+        assert (await post_reader.read()).startswith(b"HTTP/1.1 503 ")
 
 
 @pytest.mark.parametrize("header", ["Host", "Origin"])
-def test_name_that_is_no_text_is_refused(served: Served, header: str) -> None:
+def test_non_ascii_host_or_origin_is_rejected(served: Served, header: str) -> None:
     assert served.api.request("GET", "/healthz", None, **{header: "\xff"}).status == 403
 
 
-async def test_long_poll_holds_up_the_end_only_once(
+async def test_long_poll_delays_shutdown_by_at_most_the_timeout(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Aiohttp waits twice for a request at shutdown; both waits together must fit in STOP_S."""
-    monkeypatch.setattr(server, "STOP_S", 0.2)
+    """At shutdown, aiohttp waits twice for a request. Both waits together must fit the timeout."""
+    monkeypatch.setattr(server, "SHUTDOWN_TIMEOUT_S", 0.2)
     make_runner = MagicMock(wraps=web.AppRunner)
     monkeypatch.setattr(web, "AppRunner", make_runner)
-    asked, port = asyncio.Event(), free_port(1)
+    is_polling = asyncio.Event()
+    port = free_port(1)
 
-    async def for_ever(_height: int) -> None:
-        asked.set()
+    async def wait_forever(_height: int) -> None:
+        is_polling.set()
         await asyncio.Event().wait()
 
-    node = MagicMock(progress=MagicMock(height=0, wait_above=for_ever))
+    node = MagicMock(progress=MagicMock(height=0, wait_above=wait_forever))
     node.chain.head().height = 0
     node.home.config.http = replace(served.node.home.config.http, port=port)
     serving = asyncio.create_task(server.serve(node))
     await asyncio.to_thread(wait_until, lambda: is_listening(port))
     with socket.create_connection((served.api.host, port)) as client:
         client.sendall(GET.replace(b"healthz", b"v1/blocks/9/ids?timeout=30") + b"\r\n")
-        await asked.wait()
+        await is_polling.wait()
         serving.cancel()
         await asyncio.wait([serving])
         assert await asyncio.to_thread(client.recv, 65536) == b"", "the poll was not cancelled"
-    assert 2 * make_runner.call_args.kwargs["shutdown_timeout"] <= server.STOP_S
+    assert 2 * make_runner.call_args.kwargs["shutdown_timeout"] <= server.SHUTDOWN_TIMEOUT_S
 
 
 def is_listening(port: int) -> bool:

@@ -1,4 +1,4 @@
-"""The event stream: nothing is lost between two connections, and nobody is waited for."""
+"""The event stream: resuming without gaps, heartbeats, limits, and clients that fall behind."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Event = dict[str, Any]
 
 @contextmanager
 def stream(served: Served, query: str, **headers: str) -> Iterator[Iterator[Event]]:
-    """Open a stream and yield its events: id, event, data."""
+    """Open a stream, and yield an iterator over its messages with their id, event and data."""
     connection = http.client.HTTPConnection(served.api.host, served.api.port, DEADLINE_S)
     connection.request("GET", f"/v1/events?{query}", headers=headers)
     response = connection.getresponse()
@@ -48,57 +48,59 @@ def _events(response: http.client.HTTPResponse) -> Iterator[Event]:
             event = {}
 
 
-def test_stream_resumes_behind_any_event(served: Served) -> None:
-    """By cursor or by Last-Event-ID, from each place: the rest, once, in order."""
+def test_stream_resumes_after_any_message(served: Served) -> None:
+    """Both the cursor parameter and Last-Event-ID resume at exactly the next message."""
     topics = "topics=blocks,transactions,events"
     served.pay(11, "resume")
     last = served.api.get("/v1/transactions?limit=1")["items"][0]
-    with stream(served, f"{topics}&cursor=0") as whole:
+    with stream(served, f"{topics}&cursor=0") as messages:
         seen: list[Event] = []
         while not seen or seen[-1]["id"] != f"{last['height']}-0-0":
-            seen.append(next(whole))
+            seen.append(next(messages))
     assert [event["event"] for event in seen[:3]] == ["block", "transaction", "transferred"]
     assert len({event["id"] for event in seen}) == len(seen)
-    for at, event in enumerate(seen[:-1]):
-        with stream(served, f"{topics}&cursor={event['id']}") as rest:
-            assert next(rest) == seen[at + 1]
-        with stream(served, f"{topics}&cursor=0", **{"Last-Event-ID": event["id"]}) as rest:
-            assert next(rest) == seen[at + 1]
+    for index, event in enumerate(seen[:-1]):
+        with stream(served, f"{topics}&cursor={event['id']}") as resumed:
+            assert next(resumed) == seen[index + 1]
+        with stream(served, f"{topics}&cursor=0", **{"Last-Event-ID": event["id"]}) as resumed:
+            assert next(resumed) == seen[index + 1]
 
 
-def test_stream_without_cursor_brings_what_is_new(served: Served) -> None:
-    with stream(served, f"topics=account:{served.bob}") as news:
+def test_stream_without_cursor_delivers_new_events(served: Served) -> None:
+    with stream(served, f"topics=account:{served.bob}") as messages:
         paid = served.pay(12)
-        event = next(news)
+        event = next(messages)
         assert (event["event"], event["data"]["transaction"]) == ("transferred", paid["id"])
         assert event["data"]["amount"] == "12"
 
 
-def test_idle_stream_shows_that_it_lives(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With an event, since pages never hear of comments."""
-    monkeypatch.setattr(events, "LOOK_S", 0.02)
-    monkeypatch.setattr(events, "SILENCE_S", 0.04)
-    with stream(served, "topics=event:burned") as silence:
-        assert next(silence) == {"event": "alive", "data": {}}
+def test_idle_stream_sends_a_heartbeat(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The heartbeat must be an event, because browsers hide SSE comments from scripts."""
+    monkeypatch.setattr(events, "POLL_INTERVAL_S", 0.02)
+    monkeypatch.setattr(events, "HEARTBEAT_INTERVAL_S", 0.04)
+    with stream(served, "topics=event:burned") as messages:
+        assert next(messages) == {"event": "alive", "data": {}}
 
 
-def test_state_of_the_network_comes_first(served: Served) -> None:
-    with stream(served, "topics=consensus") as news:
-        event = next(news)
+def test_consensus_topic_starts_with_the_current_state(served: Served) -> None:
+    with stream(served, "topics=consensus") as messages:
+        event = next(messages)
         assert event["event"] == "consensus"
         assert event["data"]["state"] in ("ready", "finalizing")
 
 
-def test_reader_that_falls_behind_is_told_where_to_resume(
+def test_lagging_client_receives_a_cursor_and_is_disconnected(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with stream(served, "topics=blocks") as news:
+    with stream(served, "topics=blocks") as messages:
         served.pay(13)
-        seen = next(news)
+        seen = next(messages)
         monkeypatch.setattr(events, "LAG_BLOCKS_MAX", 0)
         served.pay(14)
-        assert next(event for event in news if event["event"] == "lagged")["data"]["resume_from"]
-        assert list(news) == []
+        assert next(event for event in messages if event["event"] == "lagged")["data"][
+            "resume_from"
+        ]
+        assert list(messages) == []
     assert seen["event"] == "block"
 
 
@@ -114,23 +116,24 @@ def test_reader_that_falls_behind_is_told_where_to_resume(
         ("cursor=x", "invalid_parameter"),
     ],
 )
-def test_refused_streams(served: Served, query: str, code: str) -> None:
+def test_invalid_topics_or_cursor_are_rejected(served: Served, query: str, code: str) -> None:
     assert served.api.request("GET", f"/v1/events?{query}").document["code"] == code
 
 
-def test_streams_have_a_limit(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_streams_is_limited(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "STREAMS_MAX", 0)
     assert served.api.request("GET", "/v1/events").document["code"] == "too_many_streams"
-    wrong = served.api.request("GET", "/v1/events", Last_Event_ID="x")
-    assert wrong.document["code"] == "too_many_streams"
+    with_bad_cursor = served.api.request("GET", "/v1/events", Last_Event_ID="x")
+    assert with_bad_cursor.document["code"] == "too_many_streams"
 
 
 @pytest.mark.parametrize("topics", [frozenset(), frozenset({"account:x"})])
-async def test_stream_gives_way_after_each_block(topics: frozenset[str]) -> None:
-    """A chain without anything for the client was read in one go, and no vote left meanwhile."""
+async def test_stream_yields_to_the_event_loop_after_each_block(topics: frozenset[str]) -> None:
+    """Otherwise, scanning a long chain with no matching events would block consensus."""
     chain = Chain()
     chain.blocks(9)
-    node, request = make_observer(chain), make_mocked_request("GET", "/v1/events")
+    node = make_observer(chain)
+    request = make_mocked_request("GET", "/v1/events")
     request.app[events.FEED] = events.Feed(node)
     with patch.object(events, "block_item", wraps=events.block_item) as read:
         reading = asyncio.ensure_future(events.events(node, request, topics, events.Position(0)))
@@ -139,23 +142,28 @@ async def test_stream_gives_way_after_each_block(topics: frozenset[str]) -> None
     assert read.call_count == 1
 
 
-async def test_feed_counts_bytes(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    """By number, a block of large transactions was made in one turn, and gigabytes were kept."""
-    for name in ("SLICE_BYTES", "KEPT_BYTES_MAX"):
+async def test_feed_limits_its_work_and_its_cache_by_bytes(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With limits on item counts, large transactions could block the loop and exhaust memory."""
+    for name in ("SLICE_BYTES", "CACHE_BYTES_MAX"):
         monkeypatch.setattr(events, name, 100)
     chain = Chain(make_network())
     chain.block(*(chain.anchor() for _ in range(5)))
     feed = events.Feed(make_observer(chain, served.node.home.config))
-    making, turns = asyncio.create_task(feed.items(1)), 0
-    while not making.done():
+    encoding = asyncio.create_task(feed.items(1))
+    turns = 0
+    while not encoding.done():
         turns += await asyncio.sleep(0, 1)
-    assert await feed.items(0) is await feed.items(0), "the latest is kept"
-    assert await feed.items(1) is not making.result(), "it had to make room"
+    assert await feed.items(0) is await feed.items(0), (
+        "the most recently encoded block must be cached"
+    )
+    assert await feed.items(1) is not encoding.result(), "the earlier block must have been evicted"
     assert turns > 5
 
 
 def test_stream_without_cursor_begins_with_the_next_block(served: Served) -> None:
     wait_until(lambda: served.api.get("/v1/consensus")["state"] == "ready")
-    with stream(served, "topics=blocks") as news:
+    with stream(served, "topics=blocks") as messages:
         height = served.pay(15)["height"]
-        assert next(news)["data"]["height"] <= height
+        assert next(messages)["data"]["height"] <= height

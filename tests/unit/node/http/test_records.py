@@ -1,4 +1,4 @@
-"""What accounts have, had and lack: it has to add up, whichever way it is asked for."""
+"""Balances, statements, holders and search. The different views of the state must agree."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from ledger.values import format_address
 from mbi.wallet import operation
 from node.core.clock import now_ms
-from node.http.routes import records
+from node.http.routes import accounts
 from storage.relations import related_ids
 from storage.schema import Topic
 from tests.unit.node.http.conftest import Served
@@ -17,8 +17,8 @@ from tests.unit.node.http.conftest import Served
 MYR = "issuer/MYR"
 
 
-def everything(served: Served, path: str) -> list[Any]:
-    """Return a whole list, asked for in pages of two."""
+def all_items(served: Served, path: str) -> list[Any]:
+    """Return all items of a list, requested in pages of two. The path must end with ? or &."""
     items: list[Any] = []
     cursor = ""
     while True:
@@ -29,117 +29,131 @@ def everything(served: Served, path: str) -> list[Any]:
         cursor = f"&cursor={page['next_cursor']}"
 
 
-def amount(served: Served, address: str, query: str = "") -> int:
-    """Return what an account has of the money."""
+def myr_balance(served: Served, address: str, query: str = "") -> int:
+    """Return an account's MYR balance."""
     balances = served.api.get(f"/v1/accounts/{address}/balances{query}")["items"]
-    return next(int(one["amount"]) for one in balances if one["asset"] == MYR)
+    return next(int(entry["amount"]) for entry in balances if entry["asset"] == MYR)
 
 
-def own_change(item: Any, address: str) -> int:
-    """Return what a transaction did to the money of an account."""
+def net_change(item: Any, address: str) -> int:
+    """Return the net change that a transaction made to an account's balance."""
     changes = item["changes"]
-    return sum(int(one["amount"]) for one in changes if one["account"] == address)
+    return sum(int(entry["amount"]) for entry in changes if entry["account"] == address)
 
 
 def test_statement_has_the_balance_after_each_transaction(served: Served) -> None:
     alice = format_address(served.alice.sender)
-    served.pay(10**15)  # fails, so it is no line of a statement of money
+    served.pay(10**15)  # This payment fails, so the asset filter must skip it.
     path = f"/v1/accounts/{alice}/transactions?asset={MYR}&"
-    items = everything(served, path)
-    balance = amount(served, alice)
+    items = all_items(served, path)
+    balance = myr_balance(served, alice)
     for item in items:
-        assert int(item["balance"]) == balance == amount(served, alice, f"?height={item['height']}")
-        balance -= own_change(item, alice)
-    assert balance == amount(served, alice, "?height=0")
+        assert (
+            int(item["balance"])
+            == balance
+            == myr_balance(served, alice, f"?height={item['height']}")
+        )
+        balance -= net_change(item, alice)
+    assert balance == myr_balance(served, alice, "?height=0")
     item = items[1]
-    one = f"{path}from={item['time_ms']}&to={item['time_ms'] + 1}&"
-    assert everything(served, one) == [item]
-    assert [one["id"] for one in everything(served, path + "order=asc&")] == [
-        one["id"] for one in reversed(items)
+    period = f"{path}from={item['time_ms']}&to={item['time_ms'] + 1}&"
+    assert all_items(served, period) == [item]
+    assert [entry["id"] for entry in all_items(served, path + "order=asc&")] == [
+        entry["id"] for entry in reversed(items)
     ]
 
 
 def test_balances_are_listed_in_either_order(served: Served) -> None:
     path = f"/v1/accounts/{format_address(served.alice.sender)}/balances?"
-    ascending = everything(served, path)
+    ascending = all_items(served, path)
     assert len(ascending) > 1
-    assert everything(served, path + "order=desc&") == ascending[::-1]
+    assert all_items(served, path + "order=desc&") == ascending[::-1]
 
 
-def test_what_is_too_long_ago_is_not_guessed(
+def test_past_balance_is_unavailable_if_too_many_transactions_follow(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = f"/v1/accounts/{served.bob}/transactions?asset={MYR}&"
-    time_ms = everything(served, path)[-1]["time_ms"] + 1
-    monkeypatch.setattr(records, "LOOKED_AT_MAX", 2)
-    answer = served.api.request("GET", f"/v1/accounts/{served.bob}/balances?height=0")
-    assert answer.document["code"] == "too_long_ago"
-    assert [one["balance"] for one in everything(served, f"{path}to={time_ms}&")] == [None]
+    time_ms = all_items(served, path)[-1]["time_ms"] + 1
+    monkeypatch.setattr(accounts, "SCAN_TRANSACTIONS_MAX", 2)
+    response = served.api.request("GET", f"/v1/accounts/{served.bob}/balances?height=0")
+    assert response.document["code"] == "too_long_ago"
+    assert [entry["balance"] for entry in all_items(served, f"{path}to={time_ms}&")] == [None]
 
 
-def test_all_that_holders_have_is_the_supply(served: Served) -> None:
-    """What waits in a settlement is nobody's: the account says so until it is back."""
+def test_holdings_and_locked_amounts_add_up_to_the_supply(served: Served) -> None:
+    """A locked amount is in no holding. Its account lists it until the settlement ends."""
     alice = format_address(served.alice.sender)
     leg = {"giver": alice, "receiver": served.bob, "asset": MYR, "amount": "7"}
-    answer = {"giver": served.bob, "receiver": alice, "asset": MYR, "amount": "9"}
-    terms = {"salt": 7, "legs": [leg, answer], "witnesses": [], "until_ms": now_ms() + 60_000}
+    return_leg = {"giver": served.bob, "receiver": alice, "asset": MYR, "amount": "9"}
+    terms = {"salt": 7, "legs": [leg, return_leg], "witnesses": [], "until_ms": now_ms() + 60_000}
     proposal = operation("propose_settlement", terms)
     settlement = served.submit(served.alice.sign([proposal]).wire)
 
-    def aside() -> list[Any]:
+    def locked_amounts() -> list[Any]:
         found = served.api.get(f"/v1/accounts/{alice}")["locked"]
-        return [(one["settlement"], one["amount"], one["decimals"]) for one in found]
+        return [(entry["settlement"], entry["amount"], entry["decimals"]) for entry in found]
 
     events = served.api.get(f"/v1/transactions/{settlement['id']}")["events"]
-    name = events[0]["settlement"]
-    assert (name, "7", 2) in aside()
-    holders = everything(served, f"/v1/assets/{MYR}/holders?")
+    settlement_id = events[0]["settlement"]
+    assert (settlement_id, "7", 2) in locked_amounts()
+    holders = all_items(served, f"/v1/assets/{MYR}/holders?")
     supply = int(served.api.get(f"/v1/assets/{MYR}")["asset"]["supply"])
-    waiting = sum(int(value) for _, value, _ in aside())
-    assert sum(int(one["amount"]) for one in holders) == supply - waiting
-    assert {"alice", "bob"} <= {one["name"] for one in holders}
-    assert everything(served, f"/v1/history/asset/{250 * 'x'}?") == []
-    cancel = operation("cancel_settlement", {"settlement": name})
+    locked_total = sum(int(value) for _, value, _ in locked_amounts())
+    assert sum(int(entry["amount"]) for entry in holders) == supply - locked_total
+    assert {"alice", "bob"} <= {entry["name"] for entry in holders}
+    assert all_items(served, f"/v1/history/asset/{250 * 'x'}?") == []
+    cancel = operation("cancel_settlement", {"settlement": settlement_id})
     served.submit(served.alice.sign([cancel]).wire)
-    assert name not in {one for one, _, _ in aside()}
-    waiting_in = related_ids(served.node.home.store, Topic.account(served.alice.sender))
-    assert bytes.fromhex(name) not in list(waiting_in), "what has ended would crowd out the rest"
+    assert settlement_id not in {locked_id for locked_id, _, _ in locked_amounts()}
+    open_settlements = related_ids(served.node.home.store, Topic.account(served.alice.sender))
+    assert bytes.fromhex(settlement_id) not in list(open_settlements), (
+        "ended settlements must leave the index"
+    )
 
 
-def test_accounts_of_an_organisation_are_those_that_it_sponsors(served: Served) -> None:
-    own = [one for one in everything(served, "/v1/accounts?") if one["organisation"] == "issuer"]
-    assert len(own) > 2
-    assert everything(served, "/v1/organisations/issuer/accounts?") == own
+def test_organisation_lists_the_accounts_that_it_sponsors(served: Served) -> None:
+    sponsored = [
+        entry for entry in all_items(served, "/v1/accounts?") if entry["organisation"] == "issuer"
+    ]
+    assert len(sponsored) > 2
+    assert all_items(served, "/v1/organisations/issuer/accounts?") == sponsored
 
 
-def test_search_finds_what_pages_show_by_its_beginning(served: Served) -> None:
-    wanted = {
+def test_search_finds_objects_by_a_prefix_of_their_id_or_name(served: Served) -> None:
+    queries_by_page = {
         f"/tx/{served.payment}": [served.payment, served.payment[:7]],
         f"/account/{served.bob}": [served.bob, served.bob[:9], "Bob"],
         f"/asset/{MYR}": [MYR, "issuer/M", "myr"],
         "/asset/gov-2/LAND:GRN-1024": ["GRN-10", "gov-2/LAND:"],
         "/organisations#com-1": ["bank+on"],
     }
-    for page, texts in wanted.items():
+    for page, texts in queries_by_page.items():
         for text in texts:
-            found = [one["page"] for one in served.api.get(f"/v1/search?q={text}")["items"]]
+            found = [entry["page"] for entry in served.api.get(f"/v1/search?q={text}")["items"]]
             assert found == [page], text
 
 
 def test_page_of_large_transactions_ends_early(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Fifty held the loop for 4 s and took 170 MB, whenever anybody asked."""
-    monkeypatch.setattr("node.http.routes.transactions.PAGE_BYTES", 1000, raising=False)
+    """Without this limit, fifty large transactions block the event loop for seconds."""
+    monkeypatch.setattr("node.http.transaction_models.PAGE_BYTES", 1000)
     alice = format_address(served.alice.sender)
     leg = {"giver": served.bob, "receiver": alice, "asset": MYR, "amount": "1"}
     terms = {"legs": [leg] * 16, "witnesses": [], "until_ms": now_ms() + 60_000}
-    asks = [operation("propose_settlement", terms | {"salt": salt}) for salt in range(2)]
-    wires = [served.alice.sign([ask]).wire for ask in asks]
+    proposals = [operation("propose_settlement", terms | {"salt": salt}) for salt in range(2)]
+    wires = [served.alice.sign([proposal]).wire for proposal in proposals]
     served.post("/v1/transactions/batch", [wire.hex() for wire in wires])
     first, second = map(served.submit, wires)
-    owners = ("", f"/blocks/{first['height']}", f"/accounts/{alice}")
-    for path in (*(f"/v1{one}/transactions" for one in owners), "/v1/history/event/leg_proposed"):
+    scopes = ("", f"/blocks/{first['height']}", f"/accounts/{alice}")
+    for path in (
+        *(f"/v1{scope}/transactions" for scope in scopes),
+        "/v1/history/event/leg_proposed",
+    ):
         page = served.api.get(path)
         rest = served.api.get(f"{path}?cursor={page['next_cursor']}")
-        assert [one["id"] for one in page["items"] + rest["items"]] == [second["id"], first["id"]]
+        assert [entry["id"] for entry in page["items"] + rest["items"]] == [
+            second["id"],
+            first["id"],
+        ]

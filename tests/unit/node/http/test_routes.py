@@ -1,4 +1,4 @@
-"""Every route answers as the OpenAPI document says, and refuses what it does not know."""
+"""Every route responds as the OpenAPI document describes, and rejects invalid parameters."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ledger.genesis import parse_genesis
 from ledger.values import format_address
 from mbi.wallet import operation
 from node.core.clock import now_ms
-from node.http import openapi
+from node.http import docstrings, openapi, wire_schema
 from node.http.problems import problem_kinds
 from node.http.routes.blocks import epochs
 from node.http.routing import PageRequest
@@ -25,112 +25,132 @@ from tests.world.genesis import make_network
 from tests.world.node import make_observer
 
 DOCUMENT: Final = openapi.openapi_document()
-READS: Final = {
+GET_ROUTES: Final = {
     path: methods["get"] for path, methods in DOCUMENT["paths"].items() if "get" in methods
 }
-LISTS: Final = [
-    path for path, one in READS.items() if "Page" in json.dumps(one["responses"]["200"])
+PAGINATED_PATHS: Final = [
+    path for path, route in GET_ROUTES.items() if "Page" in json.dumps(route["responses"]["200"])
 ]
-ENDLESS: Final = "/v1/events"
-NOT_THERE: Final = ("/v1/settlements/{id}", "/v1/anchors/{address}/{reference}")
-"""What the chain of these tests has none of."""
+STREAM_PATH: Final = "/v1/events"
+NOT_FOUND_PATHS: Final = ("/v1/settlements/{id}", "/v1/anchors/{address}/{reference}")
+"""Routes that return 404 here, because the example ids name no settlement and no anchor."""
 
 
-def check(schema: Any, value: Any) -> None:
-    """Fail if a value is not what a schema of the document says."""
-    whole = {**schema, "components": DOCUMENT["components"]}
-    assert [error.message[:300] for error in Draft202012Validator(whole).iter_errors(value)] == []
+def assert_matches_schema(schema: Any, value: Any) -> None:
+    """Assert that a value matches a schema from the OpenAPI document."""
+    complete = {**schema, "components": DOCUMENT["components"]}
+    assert [
+        error.message[:300] for error in Draft202012Validator(complete).iter_errors(value)
+    ] == []
 
 
-def filled(served: Served, path: str) -> str:
-    """Put something that is there into the places of a path."""
-    places = {"block": "1", "address": served.bob, "kind": "asset", "name": "gov-1"}
-    places |= {"code": "expired", "key": "05", "id": "issuer", "reference": "none"}
+def example_url(served: Served, path: str) -> str:
+    """Fill the parameters of a path with the ids of objects that exist."""
+    parameters = {"block": "1", "address": served.bob, "kind": "asset", "name": "gov-1"}
+    parameters |= {"code": "expired", "key": "05", "id": "issuer", "reference": "none"}
     if "/licences/" in path:
-        places = served.api.get("/v1/licences")["items"][0]
+        parameters = served.api.get("/v1/licences")["items"][0]
     if "/assets/" in path or "/history/" in path:
-        places["id"] = "issuer%2FMYR"
+        parameters["id"] = "issuer%2FMYR"
     if "/transactions/" in path or "/settlements/" in path:
-        places["id"] = served.payment
-    return path.format(**places) + ("?q=alice" if path == "/v1/search" else "")
+        parameters["id"] = served.payment
+    return path.format(**parameters) + ("?q=alice" if path == "/v1/search" else "")
 
 
-@pytest.mark.parametrize("path", [path for path in READS if path != ENDLESS])
-def test_answer_is_what_the_document_says(served: Served, path: str) -> None:
-    answer = served.api.request("GET", filled(served, path))
-    response = READS[path]["responses"]["default" if path in NOT_THERE else "200"]
-    assert answer.status == (404 if path in NOT_THERE else 200), answer.body[:300]
-    ((media_type, content),) = response["content"].items()
-    assert answer.content_type == media_type
+@pytest.mark.parametrize("path", [path for path in GET_ROUTES if path != STREAM_PATH])
+def test_response_matches_its_openapi_schema(served: Served, path: str) -> None:
+    response = served.api.request("GET", example_url(served, path))
+    documented = GET_ROUTES[path]["responses"]["default" if path in NOT_FOUND_PATHS else "200"]
+    assert response.status == (404 if path in NOT_FOUND_PATHS else 200), response.body[:300]
+    ((media_type, content),) = documented["content"].items()
+    assert response.content_type == media_type
     if "schema" in content:
-        check(content["schema"], answer.document)
+        assert_matches_schema(content["schema"], response.document)
 
 
-def test_document_is_for_generators() -> None:
-    """Operations have names of their own, places in paths parameters, and records types."""
-    operations = [one for methods in DOCUMENT["paths"].values() for one in methods.values()]
-    assert len({one["operationId"] for one in operations}) == len(operations)
+def test_openapi_document_is_usable_by_code_generators() -> None:
+    """Operation ids are unique, path parameters are declared, and all references resolve."""
+    operations = [route for methods in DOCUMENT["paths"].values() for route in methods.values()]
+    assert len({route["operationId"] for route in operations}) == len(operations)
     for path, methods in DOCUMENT["paths"].items():
-        places = {part[1:-1] for part in path.split("/") if part.startswith("{")}
+        parameters = {part[1:-1] for part in path.split("/") if part.startswith("{")}
         for method in methods.values():
-            named = {one["name"] for one in method["parameters"] if one["in"] == "path"}
-            assert named == places, path
+            named = {item["name"] for item in method["parameters"] if item["in"] == "path"}
+            assert named == parameters, path
     used = {text.split('"')[0] for text in json.dumps(DOCUMENT).split("#/components/schemas/")[1:]}
     assert used <= DOCUMENT["components"]["schemas"].keys()
-    answer_early = [one["operationId"] for one in operations if "202" in one["responses"]]
-    assert answer_early == ["submit_transaction"]
+    returning_202 = [route["operationId"] for route in operations if "202" in route["responses"]]
+    assert returning_202 == ["submit_transaction"]
+
+
+def test_every_route_and_parameter_has_a_description() -> None:
+    for path, methods in DOCUMENT["paths"].items():
+        for route in methods.values():
+            assert route["summary"].endswith("."), path
+            assert "Args:" not in route.get("description", ""), path
+            undescribed = [
+                item["name"] for item in route["parameters"] if "description" not in item
+            ]
+            assert undescribed == [], path
 
 
 @pytest.mark.parametrize("path", ["/openapi.json", "/v1/schema"])
-def test_first_description_reads_each_source_once(served: Served, path: str) -> None:
-    """A whole file was parsed for each class and each of its bases: no vote left for 2 s."""
-    for function in vars(openapi).values():
-        if hasattr(function, "cache_clear"):
-            function.cache_clear()
+def test_building_a_schema_parses_each_source_file_once(served: Served, path: str) -> None:
+    """Parsing a file again for each of its classes would block consensus for seconds."""
+    for module in (docstrings, openapi, wire_schema):
+        for function in vars(module).values():
+            if hasattr(function, "cache_clear"):
+                function.cache_clear()
     with patch("ast.parse", wraps=ast.parse) as parse:
         served.api.get(path)
     assert 0 < parse.call_count == len({call.args[0] for call in parse.call_args_list})
 
 
-def test_genesis_is_not_written_anew_for_whoever_asks(served: Served) -> None:
-    """It may have a million records."""
+def test_genesis_is_served_from_disk_without_serializing_it(served: Served) -> None:
+    """A genesis can contain a million records."""
     with patch("ledger.genesis.record_to_json", side_effect=AssertionError):
-        answer = served.api.request("GET", "/v1/genesis")
-    assert parse_genesis(answer.body) == served.node.genesis
+        response = served.api.request("GET", "/v1/genesis")
+    assert parse_genesis(response.body) == served.node.genesis
 
 
-def test_members_of_a_union_are_told_apart_by_named_types() -> None:
-    """Generators for Go and Java check the values of named enumerations, and of no others."""
+def test_union_members_have_a_named_enum_as_discriminator() -> None:
+    """Code generators for Go and Java validate only named enumerations."""
     schemas = DOCUMENT["components"]["schemas"]
-    unions = [one["discriminator"]["mapping"] for one in schemas.values() if "oneOf" in one]
+    unions = [
+        schema["discriminator"]["mapping"] for schema in schemas.values() if "oneOf" in schema
+    ]
     assert len(unions) >= 2
     for tag, reference in (item for mapping in unions for item in mapping.items()):
         kind = schemas[reference.rpartition("/")[2]]["properties"]["type"]
         assert schemas[kind["$ref"].rpartition("/")[2]]["enum"] == [tag]
 
 
-@pytest.mark.parametrize("path", LISTS)
-def test_pages_of_a_list_are_the_list(served: Served, path: str) -> None:
-    """Both ways round, one by one, nothing is left out and nothing comes twice."""
-    place = filled(served, path)
-    whole = served.api.get(f"{place}?limit=100&order=asc")["items"]
+@pytest.mark.parametrize("path", PAGINATED_PATHS)
+def test_pagination_returns_every_item_exactly_once(served: Served, path: str) -> None:
+    """Pages of one item, in both orders, add up to the complete list."""
+    url = example_url(served, path)
+    complete = served.api.get(f"{url}?limit=100&order=asc")["items"]
     for order in ("asc", "desc"):
         items: list[Any] = []
         cursor = ""
-        while len(items) < len(whole) + 5:  # an idle chain grows, too
-            page = served.api.get(f"{place}?limit=1&order={order}{cursor}")
+        while len(items) < len(complete) + 5:  # Even an idle chain can grow during the test.
+            page = served.api.get(f"{url}?limit=1&order={order}{cursor}")
             items += page["items"]
             if page["next_cursor"] is None:
                 break
             cursor = f"&cursor={page['next_cursor']}"
-        assert items[:: 1 if order == "asc" else -1][: len(whole)] == whole
+        assert items[:: 1 if order == "asc" else -1][: len(complete)] == complete
 
 
 @pytest.mark.parametrize(
-    ("path", "code", "said"),
+    ("path", "code", "expected_detail"),
     [
-        ("/v1/blocks?limt=1", "invalid_parameter", "limt: no such parameter; there are: limit"),
-        ("/v1/status?x=1", "invalid_parameter", "there are: none"),
+        (
+            "/v1/blocks?limt=1",
+            "invalid_parameter",
+            "limt: unknown parameter; this route accepts limit",
+        ),
+        ("/v1/status?x=1", "invalid_parameter", "accepts no parameters"),
         ("/v1/blocks?limit=1&limit=2", "invalid_parameter", "once"),
         ("/v1/blocks/1/transactions?block=2", "invalid_parameter", "once"),
         ("/v1/blocks?limit=0", "invalid_parameter", "from 1"),
@@ -138,7 +158,7 @@ def test_pages_of_a_list_are_the_list(served: Served, path: str) -> None:
         ("/v1/blocks?order=up", "invalid_parameter", "desc or asc"),
         ("/v1/blocks?cursor=AAAA", "invalid_cursor", "next_cursor"),
         ("/v1/blocks?cursor=%F0%9F%98%80", "invalid_cursor", "next_cursor"),
-        ("/v1/search", "invalid_parameter", "q: expected"),
+        ("/v1/search", "invalid_parameter", "q: this parameter is required"),
         ("/v1/search?q=" + "x" * 300, "invalid_parameter", "1 to 256"),
         ("/v1/blocks/01", "invalid_parameter", "a height"),
         ("/v1/blocks/" + "9" * 5000, "invalid_parameter", "a height"),
@@ -147,46 +167,48 @@ def test_pages_of_a_list_are_the_list(served: Served, path: str) -> None:
         (f"/v1/transactions/{64 * 'a'}/proof?until=last", "invalid_parameter", "first or latest"),
         ("/v1/licences/issuer/fishing", "invalid_parameter", "deposit"),
         ("/v1/licences/nobody/deposit", "not_found", "no licence of class deposit"),
-        ("/v1/blocks/999999", "not_found", "latest has height"),
-        ("/v1/blocks/0/certificate", "not_found", "nobody signs the genesis"),
+        ("/v1/blocks/999999", "not_found", "latest block has height"),
+        ("/v1/blocks/0/certificate", "not_found", "genesis block has no certificate"),
         ("/v1/nothing", "not_found", "/openapi.json"),
         ("/explorer/%2e%2e/server.py", "not_found", "no file"),
         ("/explorer/%00.js", "not_found", "no file"),
         ("/explorer/" + "a" * 253 + ".js", "not_found", "no file"),
     ],
 )
-def test_refusal_says_what_to_do(served: Served, path: str, code: str, said: str) -> None:
-    answer = served.api.request("GET", path)
-    problem = answer.document
-    assert (problem["code"], problem["status"]) == (code, answer.status)
-    assert said in problem["detail"]
-    assert answer.content_type == "application/problem+json"
-    check(DOCUMENT["components"]["schemas"]["ProblemDocument"], problem)
+def test_invalid_request_returns_a_helpful_problem_document(
+    served: Served, path: str, code: str, expected_detail: str
+) -> None:
+    response = served.api.request("GET", path)
+    problem = response.document
+    assert (problem["code"], problem["status"]) == (code, response.status)
+    assert expected_detail in problem["detail"]
+    assert response.content_type == "application/problem+json"
+    assert_matches_schema(DOCUMENT["components"]["schemas"]["ProblemDocument"], problem)
 
 
-def test_certificate_and_validators_have_routes_of_their_own(served: Served) -> None:
+def test_certificate_and_validators_have_their_own_routes(served: Served) -> None:
     get = served.api.get
     assert get("/v1/blocks/1/certificate") == get("/v1/blocks/1")["certificate"]
-    assert [one["name"] for one in get("/v1/validators")["items"]] == ["gov-1"]
+    assert [item["name"] for item in get("/v1/validators")["items"]] == ["gov-1"]
 
 
-def test_cursor_belongs_to_its_list(served: Served) -> None:
+def test_cursor_from_another_list_is_rejected(served: Served) -> None:
     cursor = served.api.get("/v1/blocks?limit=1")["next_cursor"]
     for path in ("/v1/transactions?", "/v1/blocks?order=asc&"):
-        answer = served.api.request("GET", f"{path}cursor={cursor}")
-        assert answer.document["code"] == "invalid_cursor"
+        response = served.api.request("GET", f"{path}cursor={cursor}")
+        assert response.document["code"] == "invalid_cursor"
 
 
-def test_made_up_cursor_is_refused(served: Served) -> None:
-    """Its first bytes are no secret; a block has no transaction of this number."""
+def test_forged_cursor_with_an_impossible_index_is_rejected(served: Served) -> None:
+    """The fingerprint in a cursor is not secret, so a client can change the position after it."""
     path = "/v1/history/event/transferred"
     cursor = served.api.get(f"{path}?limit=1")["next_cursor"]
-    made_up = urlsafe_b64encode(urlsafe_b64decode(cursor + "==")[:-8] + b"\xff" * 8).decode()
-    answer = served.api.request("GET", f"{path}?cursor={made_up.rstrip('=')}")
-    assert answer.document["code"] == "invalid_cursor"
+    forged = urlsafe_b64encode(urlsafe_b64decode(cursor + "==")[:-8] + b"\xff" * 8).decode()
+    response = served.api.request("GET", f"{path}?cursor={forged.rstrip('=')}")
+    assert response.document["code"] == "invalid_cursor"
 
 
-def test_every_code_has_a_page(served: Served) -> None:
+def test_every_error_code_is_explained(served: Served) -> None:
     for code, kind in problem_kinds().items():
         assert 400 <= kind.status < 600, code
         assert kind.title, code
@@ -195,8 +217,7 @@ def test_every_code_has_a_page(served: Served) -> None:
         assert served.api.request("GET", f"/problems/{code}").content_type == "text/html"
 
 
-def test_wire_schema_describes_what_is_signed(served: Served) -> None:
-    """A codec that knows this answer can write the bytes of a transfer."""
+def test_wire_schema_describes_the_encoding_of_a_transfer(served: Served) -> None:
     transfer = served.api.get("/v1/schema")["operations"]["transfer"]
     fields = {field["name"]: field["type"] for field in transfer["fields"]}
     assert (transfer["tag"], list(fields)) == (7, ["source", "to", "asset", "amount"])
@@ -204,8 +225,8 @@ def test_wire_schema_describes_what_is_signed(served: Served) -> None:
     assert fields["amount"] == {"kind": "decimal"}
 
 
-def test_records_are_listed_with_what_their_keys_name(served: Served) -> None:
-    """Without it nobody could affirm a settlement from the list, or tell whose document it is."""
+def test_listed_records_include_the_fields_from_their_keys(served: Served) -> None:
+    """A client needs the id of a listed settlement, and the account of a listed anchor."""
     alice = format_address(served.alice.sender)
     anchored = {"account": alice, "reference": "INV/1"}
     leg = {"giver": served.bob, "receiver": alice, "asset": "issuer/MYR", "amount": "5"}
@@ -221,14 +242,17 @@ def test_records_are_listed_with_what_their_keys_name(served: Served) -> None:
     anchor = served.api.get("/v1/anchors")["items"][0]
     assert anchored.items() <= anchor.items()
     assert served.api.get(f"/v1/anchors/{alice}/INV/1") == anchor
-    for one in served.api.get("/v1/licences")["items"]:
-        assert served.api.get(f"/v1/licences/{one['holder']}/{one['licence_class']}") == one
+    for licence in served.api.get("/v1/licences")["items"]:
+        assert (
+            served.api.get(f"/v1/licences/{licence['holder']}/{licence['licence_class']}")
+            == licence
+        )
     listed = served.api.get("/v1/settlements")["items"][0]
     assert served.api.get(f"/v1/settlements/{listed['id']}")["settlement"] == listed
 
 
-async def test_epoch_is_listed_when_the_block_that_opened_it_is_on_disk() -> None:
-    """The state knows it a little earlier; who asked in between ended the node."""
+async def test_epoch_is_not_listed_until_its_opening_block_is_stored() -> None:
+    """The state has the epoch slightly earlier. Reading its missing block would stop the node."""
     chain = Chain(make_network())
     chain.request(without=["com-3"])
     while not chain.due():
@@ -236,16 +260,16 @@ async def test_epoch_is_listed_when_the_block_that_opened_it_is_on_disk() -> Non
     node = make_observer(chain)
     chain.apply(chain.next_block((), chain.due()))
     found = await epochs(node, PageRequest())
-    assert [one.epoch for one in found.items] == [0]
+    assert [item.epoch for item in found.items] == [0]
 
 
-def test_made_up_numbers_in_a_cursor_do_no_harm(served: Served) -> None:
-    """A balance ended in an internal error; a place beyond a block had it read 256 times."""
+def test_forged_numbers_in_a_cursor_are_harmless(served: Served) -> None:
+    """A forged balance is rejected, and an offset past a block's end moves to the next block."""
 
     def second_page(path: str, last: int) -> Any:
         cursor = urlsafe_b64decode(served.api.get(path)["next_cursor"] + "==")
-        made_up = urlsafe_b64encode(cursor[:-8] + last.to_bytes(8)).decode().rstrip("=")
-        return served.api.request("GET", f"{path}&cursor={made_up}").document
+        forged = urlsafe_b64encode(cursor[:-8] + last.to_bytes(8)).decode().rstrip("=")
+        return served.api.request("GET", f"{path}&cursor={forged}").document
 
     statement = f"/v1/accounts/{served.bob}/transactions?asset=issuer/MYR&order=asc&limit=1"
     assert second_page(statement, 1)["code"] == "invalid_cursor"

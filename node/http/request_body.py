@@ -1,0 +1,63 @@
+"""Reads request bodies, with limits on their size and on the time that they take to arrive."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+from aiohttp import web
+
+from ledger.errors import LedgerError
+from ledger.json_codec import load_json
+from node.http.problems import (
+    BodyTimeout,
+    BodyTooLarge,
+    InvalidBody,
+    LengthRequired,
+    UnsupportedMediaType,
+)
+from node.http.routing import JSON_TYPE, MSGPACK_TYPE
+
+BODY_BYTES_MAX: Final = 1024 * 1024
+BODY_TIMEOUT_S: Final = 15.0
+"""Time allowed for a body to arrive. It is enough for the largest body at 70 KB/s."""
+
+
+async def read_body(request: web.Request) -> bytes:
+    """Return the whole request body. The declared length is checked before anything is read.
+
+    Raises:
+        LengthRequired: The request has no Content-Length header.
+        BodyTooLarge: The declared length is above ``BODY_BYTES_MAX``.
+        BodyTimeout: The body did not arrive within ``BODY_TIMEOUT_S``.
+    """
+    length = request.content_length
+    if length is None:
+        raise LengthRequired("this route needs a request body with a Content-Length header")
+    if length > BODY_BYTES_MAX:
+        raise BodyTooLarge(f"the body has {length} bytes, but the limit is {BODY_BYTES_MAX}")
+    # A small body usually arrives with the headers. A timer would then cost more than the read.
+    if request.content.is_eof():
+        return await request.read()
+    try:
+        async with asyncio.timeout(BODY_TIMEOUT_S):
+            return await request.read()
+    except TimeoutError as error:
+        detail = f"the body of {length} bytes did not arrive within {BODY_TIMEOUT_S:g} s"
+        raise BodyTimeout(detail) from error
+
+
+async def read_json(request: web.Request) -> Any:
+    """Return the request body as JSON values. The caller must validate their shape.
+
+    Raises:
+        Problem: The media type is wrong, the JSON is invalid, or :func:`read_body` failed.
+    """
+    if request.content_type != JSON_TYPE:
+        raise UnsupportedMediaType(
+            f"set Content-Type to {JSON_TYPE}; transactions can also be sent as {MSGPACK_TYPE}"
+        )
+    try:
+        return load_json(await read_body(request), BODY_BYTES_MAX)
+    except LedgerError as error:
+        raise InvalidBody(str(error)) from error

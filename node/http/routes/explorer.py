@@ -1,0 +1,83 @@
+"""Routes that serve the explorer, the static web application in ``node/explorer``.
+
+The explorer does its own routing in the browser, so every page URL returns the same ``index.html``.
+"""
+
+from __future__ import annotations
+
+import re
+from importlib.resources import files
+from pathlib import PurePosixPath
+from typing import Annotated, Final
+
+from aiohttp import web
+
+from node.http.problems import COMMON_HEADERS, NotFound
+from node.http.routing import Parser, get
+from node.node import Node
+
+EXPLORER_DIRECTORY: Final = files("node").joinpath("explorer")
+SAFE_FILE_NAME: Final = re.compile(r"([\w-]+/)*[\w-]{1,64}\.\w+", re.ASCII)
+"""Matches a relative path that cannot leave the explorer's directory."""
+MEDIA_TYPES: Final = {
+    ".css": "text/css",
+    ".html": "text/html",
+    ".js": "text/javascript",
+    ".svg": "image/svg+xml",
+}
+PAGE_NAMES: Final = (
+    "tx",
+    "account",
+    "block",
+    "asset",
+    "title",
+    "settlement",
+    "orders",
+    "organisations",
+    "validators",
+    "developers",
+    "problems",
+)
+"""The first path segment of each page. It must match PAGE_MODULES in ``node/explorer/app.js``."""
+EXPLORER_HEADERS: Final = {
+    **COMMON_HEADERS,
+    "Cache-Control": "no-cache",
+    "Referrer-Policy": "no-referrer",
+    "Content-Security-Policy": (
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+        "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+    ),
+}
+"""The headers of the explorer's files. The policy lets pages load resources from this node only."""
+
+AnyText = Annotated[str, Parser(str)]
+"""A parameter that accepts any text. A plain ``str`` parameter must not be empty."""
+
+
+@get("/explorer/{name:.+}", media_type="text/javascript")
+async def explorer_file(node: Node, name: str) -> web.Response:
+    """Get a static file of the explorer."""
+    file = EXPLORER_DIRECTORY.joinpath(name)
+    media_type = MEDIA_TYPES.get(PurePosixPath(name).suffix)
+    if not SAFE_FILE_NAME.fullmatch(name) or media_type is None or not file.is_file():
+        raise NotFound(f"the explorer has no file {name}")
+    return web.Response(
+        body=file.read_bytes(), content_type=media_type, charset="utf-8", headers=EXPLORER_HEADERS
+    )
+
+
+@get("/", media_type="text/html")
+async def explorer(node: Node) -> web.Response:
+    """Get the explorer's home page."""
+    return await explorer_file(node, "index.html")
+
+
+@get("/{kind:" + "|".join(PAGE_NAMES) + "}{rest:.*}", media_type="text/html")
+async def explorer_page(node: Node, kind: str, rest: AnyText = "") -> web.Response:
+    """Get any other page of the explorer.
+
+    Args:
+        kind: One of ``PAGE_NAMES``.
+        rest: The remainder of the path, which only the browser interprets.
+    """
+    return await explorer_file(node, "index.html")

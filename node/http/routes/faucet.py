@@ -1,0 +1,135 @@
+"""Routes for development networks: the faucet and the test accounts. Elsewhere they return 404."""
+
+from __future__ import annotations
+
+import secrets
+from typing import Final
+
+from aiohttp import web
+from msgspec import Struct
+
+from ledger.errors import LedgerError
+from ledger.instruments.accounts import RegisterAccount, address_of
+from ledger.instruments.assets import Transfer
+from ledger.json_codec import from_json
+from ledger.operation import Operation
+from ledger.records import HOLDING_ASSET_OFFSET, Holding, KeyWeight
+from ledger.transaction import sign_transaction
+from ledger.values import Address, Amount, AmountField, PublicKey
+from node.core.clock import now_ms
+from node.http.problems import InvalidBody, NotFound
+from node.http.request_body import read_json
+from node.http.routes.submission import rejection_problem
+from node.http.routing import RequestBody, ResponseModel, get, post
+from node.http.transaction_models import Outcome, find_outcome
+from node.node import Node
+
+FAUCET_VALID_MS: Final = 60_000
+"""Time after which a payment from the faucet expires."""
+FAUCET_WAIT_S: Final = 5.0
+"""Longest wait for the payment to become final. The client usually wants to spend it right away."""
+
+
+class FaucetRequest(Struct):
+    """A request for test money. It must contain an address or a public key."""
+
+    amount: AmountField
+    """The amount in minor units."""
+    address: Address | None = None
+    """The address of an existing account."""
+    public_key: PublicKey | None = None
+    """An Ed25519 public key. The faucet pays the account that has only this key, and registers that
+    account first if necessary. This field takes precedence over `address`."""
+    asset: str | None = None
+    """The asset id. The default is the first asset that the faucet holds."""
+
+
+class FaucetPayment(ResponseModel):
+    """A payment from the faucet."""
+
+    address: Address
+    """The account that was paid."""
+    asset: str
+    amount: Amount
+    """The amount in minor units."""
+    outcome: Outcome
+    """The status of the faucet's transaction."""
+
+
+async def _read_faucet_request(request: web.Request) -> FaucetRequest:
+    try:
+        return from_json(FaucetRequest, await read_json(request))
+    except LedgerError as error:
+        raise InvalidBody(str(error)) from error
+
+
+_FAUCET_BODY: Final = RequestBody(
+    read=_read_faucet_request,
+    json_type=FaucetRequest,
+    example={"address": "mbi1...", "amount": "1000"},
+)
+
+
+@post("/dev/faucet", _FAUCET_BODY)
+async def faucet(node: Node, body: FaucetRequest) -> FaucetPayment:
+    """Get test money on a development network.
+
+    The response waits up to 5 seconds for the payment to become final.
+    """
+    faucet_key = node.home.faucet_key()
+    faucet_address = node.genesis.faucet
+    if faucet_key is None or faucet_address is None:
+        raise NotFound("this node has no faucet; only nodes of a development network have one")
+    recipient = address_of(body.public_key) if body.public_key else body.address
+    if recipient is None:
+        raise InvalidBody("the request must contain an address or a public_key")
+    asset = body.asset or _first_asset(node, faucet_address)
+
+    operations: list[Operation] = []
+    faucet_account = node.state.account(faucet_address)
+    if body.public_key and faucet_account and node.state.account(recipient) is None:
+        registration = RegisterAccount(
+            source=None,
+            organisation=faucet_account.organisation,
+            keys=(KeyWeight(public_key=body.public_key, weight=1),),
+            transfer_threshold=1,
+            admin_threshold=1,
+        )
+        operations.append(registration)
+    operations.append(Transfer(source=None, to=recipient, asset=asset, amount=body.amount))
+
+    nonce = secrets.randbits(64)
+    until_ms = now_ms() + FAUCET_VALID_MS
+    wire = sign_transaction(
+        node.chain_id, faucet_address, nonce, until_ms, operations, "faucet", (faucet_key,)
+    )
+    (result,) = await node.admission.submit([wire])
+    if result.id is None or result.status == "rejected":
+        raise rejection_problem(result)
+    await node.progress.wait_transaction(result.id, FAUCET_WAIT_S)
+    return FaucetPayment(
+        address=recipient, asset=asset, amount=body.amount, outcome=find_outcome(node, result.id)
+    )
+
+
+def _first_asset(node: Node, address: Address) -> str:
+    """Return the id of the first asset that an account holds, or "" if it holds none."""
+    holding_key = next(node.state.keys(Holding.prefix + address), b"")
+    return holding_key[HOLDING_ASSET_OFFSET:].decode()
+
+
+class DevelopmentAccount(ResponseModel):
+    """A test account of a development network. Its private key is not secret."""
+
+    name: str
+    address: str
+
+
+@get("/dev/accounts")
+async def known_accounts(node: Node) -> dict[str, list[DevelopmentAccount]]:
+    """List the test accounts of a development network."""
+    if not node.genesis.dev:
+        raise NotFound("this route exists only on development networks")
+    names = node.home.config.http.names
+    accounts = [DevelopmentAccount(name=name, address=address) for address, name in names.items()]
+    return {"items": accounts}

@@ -1,0 +1,140 @@
+"""The route behind the explorer's search field.
+
+There is no search index. Accounts, transactions and assets are found by a prefix of their id, which
+is a range scan in the database. Only small collections are scanned by name.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from itertools import chain, islice
+from typing import Final
+
+from ledger.records import Account, Asset, Organisation
+from ledger.values import ADDRESS_BYTES, BECH32, DIGEST_BYTES, Address, Digest, format_address
+from node.http.routing import ResponseModel, get
+from node.node import Node
+from storage.schema import TRANSACTION_PREFIX
+
+RESULTS_MAX: Final = 8
+SCAN_ASSETS_MAX: Final = 1000
+"""Maximum number of assets whose ids are searched for a word that is not at the start."""
+
+_ADDRESS_DATA_CHARACTERS: Final = 32
+"""An address is "mbi1", then 32 characters that encode five bits each, and then a checksum."""
+
+
+class SearchResult(ResponseModel):
+    """An object that matches a search."""
+
+    kind: str
+    """`Account`, `Asset`, `Block`, `Organisation`, `Title` or `Transaction`."""
+    name: str
+    """The name or id to display."""
+    page: str
+    """The path of the object's page in this node's explorer."""
+
+
+@get("/v1/search")
+async def search(node: Node, q: str) -> dict[str, list[SearchResult]]:
+    """Search for blocks, transactions, accounts, organisations, assets and titles.
+
+    The response contains at most 8 results.
+
+    Args:
+        q: A block height or hash, or the start of a name, an address or an id.
+    """
+    query = q.strip()
+    matches = chain(
+        _pending_transactions(node, query),
+        _blocks(node, query),
+        _organisations(node, query),
+        _named_accounts(node, query),
+        _assets(node, query),
+        _accounts_by_address(node, query),
+        _final_transactions(node, query),
+    )
+    unique = {(match.name, match.page): match for match in matches}
+    return {"items": list(unique.values())[:RESULTS_MAX]}
+
+
+def _starts_a_word(query: str, text: str) -> bool:
+    return re.search(rf"\b{re.escape(query)}", text, re.IGNORECASE) is not None
+
+
+def _parse_hash(query: str) -> Digest | None:
+    return Digest(bytes.fromhex(query)) if re.fullmatch("[0-9a-f]{64}", query) else None
+
+
+def _transaction_result(id_text: str) -> SearchResult:
+    return SearchResult(kind="Transaction", name=id_text, page=f"/tx/{id_text}")
+
+
+def _pending_transactions(node: Node, query: str) -> Iterator[SearchResult]:
+    transaction_id = _parse_hash(query)
+    if transaction_id is not None and node.mempool.get_by_id(transaction_id) is not None:
+        yield _transaction_result(query)
+
+
+def _final_transactions(node: Node, query: str) -> Iterator[SearchResult]:
+    if not re.fullmatch("[0-9a-f]{6,64}", query):
+        return
+    lowest = TRANSACTION_PREFIX + bytes.fromhex(query.ljust(2 * DIGEST_BYTES, "0"))
+    highest = TRANSACTION_PREFIX + bytes.fromhex(query.ljust(2 * DIGEST_BYTES, "f"))
+    # The end of the range is exclusive, so it is extended by one byte.
+    for key, _ in node.home.store.iterate(lowest, highest + b"\0", limit=RESULTS_MAX):
+        yield _transaction_result(key.removeprefix(TRANSACTION_PREFIX).hex())
+
+
+def _blocks(node: Node, query: str) -> Iterator[SearchResult]:
+    block_hash = _parse_hash(query)
+    digits = query.replace(",", "")
+    height: int | None = None
+    if block_hash is not None:
+        height = node.chain.height_of(block_hash)
+    elif re.fullmatch("[0-9]{1,15}", digits):
+        height = int(digits)
+    if height is not None and height <= node.progress.height:
+        yield SearchResult(kind="Block", name=f"Block {height:,}", page=f"/block/{height}")
+
+
+def _organisations(node: Node, query: str) -> Iterator[SearchResult]:
+    for key in node.state.keys(Organisation.prefix):
+        record = node.state.record(key)
+        if isinstance(record, Organisation) and _starts_a_word(query, f"{record.id} {record.name}"):
+            page = f"/organisations#{record.id}"
+            yield SearchResult(kind="Organisation", name=record.name, page=page)
+
+
+def _named_accounts(node: Node, query: str) -> Iterator[SearchResult]:
+    for address, name in node.home.config.http.names.items():
+        if _starts_a_word(query, name):
+            yield SearchResult(kind="Account", name=name, page=f"/account/{address}")
+
+
+def _assets(node: Node, query: str) -> Iterator[SearchResult]:
+    exact_match = [Asset.key(query)] if node.state.asset(query) else []
+    prefix_matches = islice(node.state.keys(Asset.key(query)), RESULTS_MAX)
+    first_assets = islice(node.state.keys(Asset.prefix), SCAN_ASSETS_MAX)
+    for key in chain(exact_match, prefix_matches, first_assets):
+        asset_id = key.removeprefix(Asset.prefix).decode()
+        if _starts_a_word(query, asset_id):
+            kind = "Title" if ":" in asset_id else "Asset"
+            yield SearchResult(kind=kind, name=asset_id, page=f"/asset/{asset_id}")
+
+
+def _accounts_by_address(node: Node, query: str) -> Iterator[SearchResult]:
+    if not re.fullmatch(f"mbi1[{BECH32}]{{4,38}}", query):
+        return
+    # Compute the lowest address with this prefix by filling the missing characters with zero bits.
+    data = query.removeprefix("mbi1")[:_ADDRESS_DATA_CHARACTERS]
+    lowest = 0
+    for character in data.ljust(_ADDRESS_DATA_CHARACTERS, BECH32[0]):
+        lowest = (lowest << 5) | BECH32.index(character)
+    # The scan starts after the given bytes. Dropping the last byte makes it include `lowest`.
+    after = lowest.to_bytes(ADDRESS_BYTES)[:-1]
+    for key in islice(node.state.keys(Account.prefix, after), RESULTS_MAX):
+        address = format_address(Address(key.removeprefix(Account.prefix)))
+        if address.startswith(query):
+            yield SearchResult(kind="Account", name=address, page=f"/account/{address}")

@@ -1,0 +1,239 @@
+"""Routes that take signed transactions: submitting one, submitting a batch, and simulating one."""
+
+from __future__ import annotations
+
+import re
+from functools import cache
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+from aiohttp import web
+from msgspec import Meta, Struct
+
+from ledger.errors import InvalidSignature
+from ledger.execution import AdmissionRules, simulate
+from ledger.registry import AnyEvent
+from ledger.transaction import OK_CODE, decode_transaction
+from ledger.values import Height
+from node.admission.queue import SubmitResult
+from node.core.clock import now_ms
+from node.http.problems import InvalidBody, Problem
+from node.http.request_body import read_body, read_json
+from node.http.routing import (
+    MSGPACK_TYPE,
+    JsonResponse,
+    RequestBody,
+    ResponseModel,
+    Seconds,
+    post,
+    serializer_for,
+)
+from node.http.transaction_models import Outcome, find_outcome
+from node.node import Node
+
+BATCH_TRANSACTIONS_MAX: Final = 1000
+"""Maximum number of transactions in a batch. Verifying their signatures takes about 20 ms."""
+WAITERS_MAX: Final = 1000
+"""Maximum number of transactions that requests may be waiting for. Beyond this, a request does not
+wait, and receives the same response as after a timeout."""
+WAIT_S: Final = 10.0
+"""Default time for which a request waits for a block."""
+WAIT_S_MAX: Final = 30.0
+"""Longest time for which a request waits for a block."""
+
+
+# --- Request bodies -------------------------------------------------------------------------------
+
+
+class SignedTransaction(Struct):
+    """A signed transaction, wrapped in JSON."""
+
+    tx: bytes
+    """The encoded and signed transaction, in hex."""
+
+
+def _decode_json_transaction(item: object) -> bytes:
+    """Return the bytes of ``"HEX"`` or ``{"tx": "HEX"}``, or empty bytes for any other value."""
+    text = item.get("tx") if isinstance(item, dict) and len(item) == 1 else item
+    if isinstance(text, str) and re.fullmatch(r"(?:[0-9a-f]{2})+", text):
+        return bytes.fromhex(text)
+    return b""
+
+
+async def _read_transaction(request: web.Request) -> bytes:
+    if request.content_type == MSGPACK_TYPE:
+        return await read_body(request)
+    wire = _decode_json_transaction(await read_json(request))
+    if not wire:
+        raise InvalidBody('expected {"tx": "<lower-case hex>"}')
+    return wire
+
+
+_BATCH_DECODER: Final = msgspec.msgpack.Decoder(
+    Annotated[list[bytes], Meta(min_length=1, max_length=BATCH_TRANSACTIONS_MAX)]
+)
+
+
+async def _read_batch(request: web.Request) -> list[bytes]:
+    """Return the transactions of a batch.
+
+    A malformed JSON item becomes empty bytes, so admission rejects that item and not the batch.
+    """
+    expected = f"expected a list of 1 to {BATCH_TRANSACTIONS_MAX} transactions as bytes or hex"
+    body = await read_body(request)
+    if request.content_type == MSGPACK_TYPE:
+        try:
+            return list(_BATCH_DECODER.decode(body))
+        except msgspec.MsgspecError as error:
+            raise InvalidBody(f"{expected}: {error}") from error
+    # A body can hold half a million tiny items, and parsing them would block the event loop.
+    # Counting the commas first is much cheaper.
+    if body.count(b",") >= BATCH_TRANSACTIONS_MAX:
+        raise InvalidBody(expected)
+    items = await read_json(request)
+    if not isinstance(items, list) or not items:
+        raise InvalidBody(expected)
+    return [_decode_json_transaction(item) for item in items]
+
+
+_TRANSACTION_BODY: Final = RequestBody(
+    read=_read_transaction,
+    json_type=SignedTransaction,
+    example={"tx": "9801c414..."},
+    accepts_msgpack=True,
+)
+_BATCH_BODY: Final = RequestBody(
+    read=_read_batch, json_type=list[bytes], example=["9801c414..."], accepts_msgpack=True
+)
+
+
+# --- Submitting -----------------------------------------------------------------------------------
+
+
+@post("/v1/transactions", _TRANSACTION_BODY, may_return_202=True)
+async def submit_transaction(
+    node: Node, body: bytes, wait: Literal["finalized"] | None = None, timeout: Seconds = WAIT_S
+) -> JsonResponse[Outcome]:
+    """Submit a signed transaction.
+
+    The response has status 202 while the transaction is pending, and status 200 once its outcome is
+    known. Status 200 does not imply success, so check the `status` field. Submitting the same
+    transaction again is always safe, because it is executed at most once.
+
+    Args:
+        body: The signed transaction, either wrapped in JSON or as raw bytes.
+        wait: Set this to `finalized` to delay the response until the transaction is final.
+        timeout: The longest time to wait, in seconds. The default is 10, and the maximum is 30.
+    """
+    (result,) = await node.admission.submit([body])
+    outcome = _to_outcome(node, result)
+    if result.id is None or outcome.status == "rejected":
+        raise rejection_problem(outcome)
+    should_wait = wait is not None and outcome.status == "pending"
+    if should_wait and node.progress.awaited_transactions < WAITERS_MAX:
+        await node.progress.wait_transaction(result.id, min(timeout, WAIT_S_MAX))
+        outcome = find_outcome(node, result.id)
+    status = 202 if outcome.status == "pending" else 200
+    location = f"/v1/transactions/{result.id.hex()}"
+    return JsonResponse(serializer_for(Outcome)(outcome), status, Location=location)
+
+
+@post("/v1/transactions/batch", _BATCH_BODY)
+async def submit_batch(node: Node, body: list[bytes]) -> JsonResponse[dict[str, list[Outcome]]]:
+    """Submit up to 1,000 signed transactions.
+
+    Each transaction is accepted or rejected on its own. The `items` of the response give the
+    outcomes in the order of the request, without waiting for finality. If some rejections are
+    temporary, the `Retry-After` header gives the longest of their waiting times.
+
+    Args:
+        body: A JSON array of hex strings, or a msgpack array of binary values.
+    """
+    results = await node.admission.submit(body)
+
+    # Serializing each outcome separately would be slow. Most outcomes are "pending" and differ only
+    # in their id. Under overload, most of the others are the same rejection.
+    serialize = serializer_for(Outcome)
+    pending = serialize(Outcome(id=None, status="pending"))
+
+    @cache
+    def serialize_result(result: SubmitResult) -> Any:
+        return serialize(_to_outcome(node, result))
+
+    items = []
+    for result in results:
+        if result.id and result.status == "accepted":
+            items.append({**pending, "id": result.id.hex()})
+        else:
+            items.append(serialize_result(result))
+
+    delays_s = [result.retry_after_s for result in results if result.retry_after_s is not None]
+    headers = {"Retry-After": str(max(delays_s))} if delays_s else {}
+    return JsonResponse({"items": items}, 200, **headers)
+
+
+def _to_outcome(node: Node, result: SubmitResult) -> Outcome:
+    """Convert a result from admission to its API form."""
+    if result.status == "finalized" and result.id is not None:
+        return find_outcome(node, result.id)
+    return Outcome(
+        id=result.id,
+        status="rejected" if result.status == "rejected" else "pending",
+        code=result.code,
+        detail=result.detail,
+        retry_after_s=result.retry_after_s,
+    )
+
+
+def rejection_problem(rejection: Outcome | SubmitResult) -> Problem:
+    """Return the error for a transaction that was rejected."""
+    return Problem(
+        rejection.detail or "the transaction was rejected",
+        code=rejection.code or "bad_request",
+        retry_after_s=rejection.retry_after_s,
+    )
+
+
+# --- Simulating -----------------------------------------------------------------------------------
+
+
+class Simulation(ResponseModel):
+    """The result that a transaction would have if it were executed now."""
+
+    height: Height
+    """The height of the block whose state was used."""
+    would_succeed: bool
+    code: str
+    """`ok`, or the error code with which the transaction would fail."""
+    detail: str | None
+    """An explanation of the error."""
+    events: tuple[AnyEvent, ...]
+    """The events that the transaction would produce."""
+
+
+@post("/v1/transactions/simulate", _TRANSACTION_BODY)
+async def simulate_transaction(node: Node, body: bytes) -> Simulation:
+    """Simulate a signed transaction without submitting it.
+
+    The transaction is executed on the current state, and its effects are discarded. The real result
+    can differ if other transactions are executed first.
+
+    Args:
+        body: The signed transaction, either wrapped in JSON or as raw bytes.
+    """
+    time_ms = now_ms()
+    # Validating the public keys inside operations is expensive, so it is done only after the
+    # signatures have shown that the transaction comes from a registered account.
+    unverified = decode_transaction(node.chain_id, body, validate_keys=False)
+    AdmissionRules(node.state, time_ms, node.chain.head().header.time_ms).validate(unverified)
+    if not all(await node.verifier.verify_in_thread(unverified.signature_items())):
+        raise InvalidSignature(f"transaction {unverified.id.hex()}: a signature is not valid")
+    transaction = decode_transaction(node.chain_id, body)
+    receipt, detail = simulate(node.state, transaction, time_ms)
+    return Simulation(
+        height=node.progress.height,
+        would_succeed=receipt.code == OK_CODE,
+        code=receipt.code,
+        detail=detail or None,
+        events=receipt.events,
+    )

@@ -1,0 +1,265 @@
+"""The JSON form of a transaction, which lists, histories and the event stream all share.
+
+Besides the signed contents and the outcome, the form includes the names of the accounts and the
+decimal places of the assets involved. A client can therefore display a page of transactions without
+further requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
+from typing import Any, Final, Literal
+
+from msgspec import Struct, field
+
+from ledger.block import Block
+from ledger.errors import InvariantViolation
+from ledger.json_codec import field_types, union_members
+from ledger.registry import AnyEvent, AnyOperation, event_accounts
+from ledger.transaction import OK_CODE, DecodedTransaction, Receipt, decode_transaction
+from ledger.values import Address, AssetField, Digest, Height, TimeMs, encode, format_address
+from node.http.routing import PageRequest, ResponseModel
+from node.node import Node
+from storage.schema import Location
+
+PAGE_BYTES: Final = 64 * 1024
+"""A page ends early once its encoded operations and events reach this size. One transaction can be
+as large as a thousand others, and this limit keeps a page to about 0.1 s of CPU time."""
+
+TransactionStatus = Literal["pending", "finalized", "failed", "rejected", "expired", "unknown"]
+
+
+class Outcome(ResponseModel):
+    """The status of a transaction, as far as this node knows it."""
+
+    id: Digest | None
+    """The transaction id. It is null if the submitted bytes were malformed, or were rejected before
+    they were decoded."""
+    status: TransactionStatus
+    """`pending`: waiting for a block. `finalized`: executed successfully in a final block.
+    `failed`: included in a final block, but its operations had no effect. `rejected`: not accepted
+    by this node. `expired`: not included before its `until_ms`, so it can never be executed.
+    `unknown`: this node has no record of it."""
+    code: str | None = None
+    """The error code if the transaction failed, expired or was rejected. `/problems/CODE` explains
+    each code."""
+    detail: str | None = None
+    """An explanation of the error. For a pending transaction, the reason why the network is not
+    finalizing transactions, if there is one."""
+    height: Height | None = None
+    """The height of the block that contains the transaction."""
+    index: int | None = None
+    """The position of the transaction in its block, starting at 0."""
+    retry_after_s: int | None = None
+    """The number of seconds to wait before submitting the same transaction again. It is set only
+    for a temporary rejection."""
+
+
+class BalanceChange(ResponseModel):
+    """A change to one account's balance of one asset."""
+
+    account: Address
+    asset: str
+    amount: str
+    """The change in minor units, as a decimal string. A debit starts with a minus sign."""
+
+
+class Party(ResponseModel):
+    """Display information about an account."""
+
+    organisation: str
+    """The id of the organisation that sponsors the account."""
+    organisation_name: str
+    name: str | None
+    """The account's name from this node's `http.names` setting. Without that, an organisation's
+    admin account has the name of the organisation, and other accounts have null."""
+
+
+class Transaction(Outcome):
+    """A transaction with its contents and its effects."""
+
+    time_ms: TimeMs | None = None
+    """The time of the block that contains the transaction."""
+    sender: Address | None = None
+    memo: str | None = None
+    """Public text that the sender attached."""
+    until_ms: TimeMs | None = None
+    """The expiry time: the latest block time at which the transaction can be included."""
+    operations: tuple[AnyOperation, ...] = ()
+    """The operations that the sender signed."""
+    events: tuple[AnyEvent, ...] = ()
+    """The events that the operations produced, in order."""
+    changes: tuple[BalanceChange, ...] = ()
+    """The changes to available balances. Locking an amount in a settlement or under a court order
+    counts as a debit."""
+    parties: dict[str, Party] = field(default_factory=dict)
+    """Display information about the registered accounts involved, by address."""
+    decimals: dict[str, int] = field(default_factory=dict)
+    """The number of decimal places of the assets involved, by asset id."""
+
+
+# --- Outcomes -------------------------------------------------------------------------------------
+
+
+def find_outcome(node: Node, transaction_id: Digest) -> Outcome:
+    """Look up the status of a transaction, without reading or decoding the transaction itself."""
+    location = node.chain.locate_transaction(transaction_id)
+    if location is not None:
+        receipt = node.chain.receipt(location.height, location.index)
+        if receipt is None:
+            raise InvariantViolation("chain_index", f"block {location.height} has no receipts")
+        return Outcome(**_final_outcome_fields(receipt, location))
+    if node.mempool.get_by_id(transaction_id) is not None:
+        return Outcome(id=transaction_id, status="pending", detail=node.readiness.reason)
+    dropped = node.mempool.drop_reason(transaction_id)
+    if dropped is not None:
+        return Outcome(
+            id=transaction_id, status=dropped.stage, code=dropped.code, detail=dropped.detail
+        )
+    return Outcome(id=transaction_id, status="unknown")
+
+
+def _final_outcome_fields(receipt: Receipt, location: Location) -> dict[str, Any]:
+    """Return the fields of :class:`Outcome` for a transaction in a final block."""
+    succeeded = receipt.code == OK_CODE
+    return {
+        "id": receipt.transaction_id,
+        "status": "finalized" if succeeded else "failed",
+        "code": None if succeeded else receipt.code,
+        "height": location.height,
+        "index": location.index,
+    }
+
+
+# --- Transactions ---------------------------------------------------------------------------------
+
+
+def require_block(node: Node, height: Height) -> Block:
+    """Return a final block with its transactions. A missing block is an InvariantViolation."""
+    block = node.chain.block(height)
+    if block is None:
+        raise InvariantViolation("chain_index", f"block {height} has no body")
+    return block
+
+
+def final_transactions(node: Node, height: Height, indices: Iterable[int]) -> Iterator[Transaction]:
+    """Yield transactions of one final block, which is read from the database only once.
+
+    Args:
+        node: The running node.
+        height: The height of an executed block.
+        indices: The positions of the transactions in the block, in the order to yield them.
+    """
+    block = require_block(node, height)
+    receipts = node.chain.receipts(height)
+    for index in indices:
+        decoded = decode_transaction(node.chain_id, block.transactions[index], validate_keys=False)
+        receipt = receipts[index]
+        yield Transaction(
+            time_ms=block.header.time_ms,
+            **_final_outcome_fields(receipt, Location(height, index)),
+            **content_fields(node, decoded, receipt.events),
+        )
+
+
+def final_transaction(node: Node, location: Location) -> Transaction:
+    """Return the transaction at a location in the chain."""
+    return next(final_transactions(node, location.height, [location.index]))
+
+
+def content_fields(
+    node: Node, decoded: DecodedTransaction, events: Sequence[AnyEvent]
+) -> dict[str, Any]:
+    """Return the fields of :class:`Transaction` that describe its contents and effects.
+
+    Args:
+        node: The running node, whose state provides names and decimal places.
+        decoded: The transaction.
+        events: The events in its receipt. A pending transaction has none.
+    """
+    body = decoded.transaction
+    addresses = [body.sender, *_field_values(body.operations, Address)]
+    for event in events:
+        addresses += event_accounts(event)
+    assets = _field_values([*body.operations, *events], AssetField)
+    return {
+        "sender": body.sender,
+        "memo": body.memo or None,
+        "until_ms": body.until_ms,
+        "operations": body.operations,
+        "events": tuple(events),
+        "changes": tuple(balance_changes(events)),
+        "parties": describe_parties(node, addresses),
+        "decimals": asset_decimals(node, assets),
+    }
+
+
+def _field_values(structs: Iterable[Struct], field_type: Any) -> Iterator[Any]:
+    """Yield the value of every field that is declared with the given type, unless it is None."""
+    for struct in structs:
+        for name in _fields_of_type(type(struct), field_type):
+            value = getattr(struct, name)
+            if value is not None:
+                yield value
+
+
+@cache
+def _fields_of_type(struct_type: type[Struct], field_type: Any) -> list[str]:
+    return [
+        name
+        for name, annotation in field_types(struct_type).items()
+        if annotation == field_type or field_type in union_members(annotation)
+    ]
+
+
+def balance_changes(events: Iterable[Any]) -> Iterator[BalanceChange]:
+    """Yield the debits and credits that the events declare, in order."""
+    for event in events:
+        if event.debited_field:
+            account = getattr(event, event.debited_field)
+            yield BalanceChange(account=account, asset=event.asset, amount=f"-{event.amount}")
+        if event.credited_field:
+            account = getattr(event, event.credited_field)
+            yield BalanceChange(account=account, asset=event.asset, amount=str(event.amount))
+
+
+def is_page_full(items: Sequence[Transaction], page: PageRequest) -> bool:
+    """Return whether a page of transactions has reached its item limit or ``PAGE_BYTES``."""
+    contents = [(item.operations, item.events) for item in items]
+    return len(items) == page.limit or len(encode(contents)) >= PAGE_BYTES
+
+
+# --- Display information --------------------------------------------------------------------------
+
+
+def describe_parties(node: Node, addresses: Iterable[Address]) -> dict[str, Party]:
+    """Return display information by address. Addresses that are not registered are left out."""
+    configured_names = node.home.config.http.names
+    parties = {}
+    for address in dict.fromkeys(addresses):
+        account = node.state.account(address)
+        if account is None:
+            continue
+        address_text = format_address(address)
+        sponsor = node.state.organisation(account.organisation)
+        # Only the admin account acts for an organisation. The others belong to its customers.
+        default_name = sponsor.name if sponsor and sponsor.admin == address else None
+        parties[address_text] = Party(
+            organisation=account.organisation,
+            organisation_name=organisation_name(node, account.organisation),
+            name=configured_names.get(address_text, default_name),
+        )
+    return parties
+
+
+def organisation_name(node: Node, organisation_id: str) -> str:
+    """Return the display name of an organisation, or its id if it is not registered."""
+    organisation = node.state.organisation(organisation_id)
+    return organisation_id if organisation is None else organisation.name
+
+
+def asset_decimals(node: Node, asset_ids: Iterable[str]) -> dict[str, int]:
+    """Return the decimal places by asset id. Assets that do not exist are left out."""
+    assets = (node.state.asset(asset_id) for asset_id in asset_ids)
+    return {asset.id: asset.decimals for asset in assets if asset is not None}
