@@ -1,7 +1,8 @@
-"""The node process: ``python -m node --home HOME`` runs a node until SIGTERM or SIGINT.
+"""The entry point of the node process: ``python -m node --home HOME``.
 
-``mbi node start`` becomes this process, and `mbi` has all other commands. Exit codes: 0 stopped as
-told, 1 failed, 2 configuration. The last line on standard error says why a node has stopped.
+``mbi node start`` replaces itself with this program, which runs until SIGTERM or SIGINT. The exit
+code is 0 after such a signal, 1 after a failure, and 2 if the configuration or the home directory
+is unusable. After a failure, the last line on standard error gives the reason.
 """
 
 from __future__ import annotations
@@ -21,31 +22,36 @@ EXIT_CONFIGURATION: Final = 2
 
 
 def main() -> int:
-    """Run the node; return the exit code."""
+    """Run the node and return the exit code."""
     parser = argparse.ArgumentParser(prog="python -m node", description="Run one MBI node.")
-    meaning = "directory with config.toml, genesis.json and keys/"
-    parser.add_argument("--home", required=True, type=Path, help=meaning)
+    parser.add_argument(
+        "--home",
+        required=True,
+        type=Path,
+        help="the directory that contains config.toml, genesis.json and keys/",
+    )
     home: Path = parser.parse_args().home
-    # aiohttp reads the system's list of certificate authorities when it is imported, a fifth of the
-    # time that a node takes to start. A node trusts no authority but that of its network.
+    # Importing aiohttp loads the system's certificate authorities, which takes a fifth of the
+    # start-up time. A node trusts only its network's authority, so hide the others first.
     os.environ["SSL_CERT_FILE"] = os.devnull
     from node.process import EXIT_FAILED, run_process
 
     try:
         return run_process(home, os.environ)
     except (ConfigError, HomeError, IdentityError, KeyFileError, OpenError) as error:
-        return _complain(error.code, error, EXIT_CONFIGURATION)
+        _print_error(error.code, error)
+        return EXIT_CONFIGURATION
     except StorageError as error:
-        return _complain(error.code, error, EXIT_FAILED)
+        _print_error(error.code, error)
+        return EXIT_FAILED
     except OSError as error:
-        # With a name it is a path that the operator can change.
-        status = EXIT_FAILED if error.filename is None else EXIT_CONFIGURATION
-        return _complain("system_refused", error, status)
+        _print_error("os_error", error)
+        # An error about a specific path is one that the operator can fix in the home directory.
+        return EXIT_FAILED if error.filename is None else EXIT_CONFIGURATION
 
 
-def _complain(code: str, error: Exception, status: int) -> int:
-    print(f"{code}: {error}", file=sys.stderr)  # noqa: T201 - the last line an operator sees
-    return status
+def _print_error(code: str, error: Exception) -> None:
+    print(f"{code}: {error}", file=sys.stderr)  # noqa: T201 - logging may not be configured yet
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
-"""Settings of one node: ``config.toml`` in its home, overridden by the environment.
+"""The settings of one node, read from ``config.toml`` in its home directory.
 
-Parsed once into frozen records and then passed on. A variable is called ``MBI_SECTION__KEY``, for
-instance ``MBI_HTTP__PORT``. What nobody knows is refused. Everything that validators must agree on
-is in the genesis file, not here.
+An environment variable named ``MBI_SECTION__KEY``, such as ``MBI_HTTP__PORT``, overrides the file.
+Unknown sections and keys are rejected. Settings that all validators must agree on are not here but
+in the genesis file.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 ENVIRONMENT_PREFIX: Final = "MBI_"
 PEERS_MAX: Final = 200
-"""Validators (at most 128) and observers of one network that a node may list."""
+"""Limit on the configured peers. It allows for 128 validators and some observers."""
 
 PORT_MAX: Final = 65535
 
@@ -31,48 +31,50 @@ Text = Annotated[str, Meta(min_length=1, max_length=256)]
 
 
 class Section(Struct, frozen=True, forbid_unknown_fields=True):
-    """A table of the file."""
+    """The base class of the tables in ``config.toml``."""
 
 
 class PeerEntry(Section, frozen=True):
-    """Another node of the network that this node may talk to."""
+    """A peer that this node may connect to."""
 
     name: Name
     node_id: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
-    """Ed25519 public key of its channel in hex; the only identity that counts."""
+    """The peer's Ed25519 node key in hex, which identifies it. The name is only a label."""
     address: str | None = None
-    """``host:port``; None: the peer dials us."""
+    """The peer's ``host:port``. Without an address, this node waits for the peer to connect."""
 
     def __post_init__(self) -> None:
-        """Refuse an address that cannot be dialled."""
-        if self.address is not None:
-            host, _, port = self.address.rpartition(":")
-            if not (host and port.isascii() and port.isdigit() and 0 < int(port) <= PORT_MAX):
-                raise ValueError(f"{self.address!r} must look like host:port")
+        """Reject a malformed address."""
+        if self.address is None:
+            return
+        host, _, port = self.address.rpartition(":")
+        is_valid_port = port.isascii() and port.isdigit() and 0 < int(port) <= PORT_MAX
+        if not host or not is_valid_port:
+            raise ValueError(f"{self.address!r} must look like host:port")
 
 
 class HttpConfig(Section, frozen=True):
-    """Where the HTTP API listens."""
+    """The listening address and access rules of the HTTP API."""
 
     host: Text = "127.0.0.1"
     port: Port = 26101
     allowed_origins: tuple[str, ...] = ()
-    """Origins of other sites whose pages may send requests."""
+    """The origins of other web sites whose pages may call the API."""
     allowed_hosts: tuple[str, ...] = ()
-    """Names, besides addresses and localhost, under which requests may reach this node."""
+    """The host names that the ``Host`` header may contain, besides IP addresses and localhost."""
     names: dict[str, str] = {}
-    """What this node's pages call accounts, by address. Nothing on the chain."""
+    """Display names for accounts, by address. They are local to this node and not on the chain."""
 
 
 class P2pConfig(Section, frozen=True):
-    """Where other nodes reach this node, and which they are."""
+    """The listening address for other nodes, and the list of peers."""
 
     host: Text = "127.0.0.1"
     port: Port = 26100
     peers: Annotated[tuple[PeerEntry, ...], Meta(max_length=PEERS_MAX)] = ()
 
     def __post_init__(self) -> None:
-        """Refuse two nodes with one key."""
+        """Reject two peers with the same node key."""
         names: dict[str, str] = {}
         for peer in self.peers:
             if peer.node_id in names:
@@ -81,32 +83,32 @@ class P2pConfig(Section, frozen=True):
 
 
 class ConsensusConfig(Section, frozen=True):
-    """Local timing; never influences safety."""
+    """Local timing settings. They cannot affect the safety of consensus."""
 
     min_block_interval_ms: Annotated[int, Meta(ge=0, le=10_000)] = 50
-    """Shortest time between a leader's proposal and its parent under load."""
+    """Shortest time between the previous proposal and a proposal of this node that is not full."""
     idle_beat_ms: Annotated[int, Meta(ge=1_000, le=86_400_000)] = 30_000
-    """An idle network makes one empty block after this time as a sign of life."""
+    """Time after which an idle network produces an empty block to show that it is alive."""
 
 
 class LogConfig(Section, frozen=True):
-    """What is logged and how."""
+    """The level and format of the log."""
 
     level: Literal["debug", "info", "warning", "error"] = "info"
     format: Literal["json", "console"] = "json"
 
 
 class KeysConfig(Section, frozen=True):
-    """Files beside the keys, relative to the home."""
+    """The paths of files that contain secrets, relative to the home directory."""
 
     passphrase_file: Text | None = None
-    """With the passphrase of ``keys/validator.pem``; needed unless it is a dev network."""
+    """The file with the passphrase of ``keys/validator.pem``. Optional on a development network."""
     faucet_seed_file: Text | None = None
-    """Dev networks only: with the hex seed of the faucet account's key."""
+    """The file with the hex seed of the faucet account's key, on development networks only."""
 
 
 class NameConfig(Section, frozen=True):
-    """How this node calls itself in its answers and logs."""
+    """The name under which this node appears in API responses and logs."""
 
     name: Name = "node"
 
@@ -123,18 +125,19 @@ class NodeConfig(Section, frozen=True):
 
     @property
     def name(self) -> str:
-        """Name of the node, for people."""
+        """The display name of the node."""
         return self.node.name
 
 
 def load_config(home: Path, environment: Mapping[str, str]) -> NodeConfig:
-    """Read ``home/config.toml`` and the environment.
+    """Read ``config.toml`` in a home directory, and apply the overrides from the environment.
 
     Raises:
-        ConfigError: naming the first key that is wrong, and what is allowed.
+        ConfigError: A setting is invalid. The message names the key and the allowed values.
     """
     path = home / "config.toml"
-    document, source = read_toml(path), str(path)
+    document = read_toml(path)
+    source = str(path)
     for variable, text in environment.items():
         section, separator, key = variable.removeprefix(ENVIRONMENT_PREFIX).lower().partition("__")
         if separator and variable.startswith(ENVIRONMENT_PREFIX):
@@ -146,7 +149,11 @@ def load_config(home: Path, environment: Mapping[str, str]) -> NodeConfig:
 
 
 def read_toml(path: Path) -> dict[str, Any]:
-    """Return the content of a file of settings; raises ConfigError."""
+    """Read a TOML file.
+
+    Raises:
+        ConfigError: The file is missing or is not valid TOML.
+    """
     try:
         return tomllib.loads(path.read_text(encoding="utf-8"))
     except FileNotFoundError as error:
@@ -156,9 +163,21 @@ def read_toml(path: Path) -> dict[str, Any]:
 
 
 def parse_settings(document: dict[str, Any], kind: type[T], source: str) -> T:
-    """Return settings with the types of their class; raises ConfigError, naming the source."""
+    """Validate raw settings and convert them to a typed record.
+
+    Args:
+        document: The settings as read from TOML or the environment.
+        kind: The ``msgspec`` struct type that describes the settings.
+        source: The origin of the settings, such as a file name, for the error message.
+
+    Returns:
+        An instance of ``kind``.
+
+    Raises:
+        ConfigError: A setting is unknown, missing or invalid.
+    """
     try:
-        # Not strict: a number in the environment is a text.
+        # The conversion is not strict, because numbers from the environment arrive as strings.
         return msgspec.convert(document, kind, strict=False)
     except msgspec.ValidationError as error:
         raise ConfigError(f"{source}: {str(error).replace('$.', '')}") from error

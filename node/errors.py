@@ -1,43 +1,44 @@
-"""Errors of the running node.
+"""The expected errors of a node. Each has a stable ``code`` that is shown to the operator.
 
 ::
 
     NodeError
-    ├── ConfigError          the configuration cannot be used
-    ├── HomeError            the node's directory is missing something or belongs to another chain
-    ├── KeyFileError         a key file cannot be used: see ``node.keyfiles``
-    └── FatalError           the process must end: disk failure, disagreement, dead task
+    ├── ConfigError    the configuration is invalid
+    ├── HomeError      the home directory is incomplete or damaged
+    ├── KeyFileError   a key file is unusable (``node.keyfiles``)
+    ├── Mismatch       an audit has found an inconsistency (``node.audit``)
+    └── FatalError     the process must stop, for example after a failed disk write
 
-``InvariantViolation`` of the ledger is not listed: nothing handles it, it ends the process.
+The ledger's ``InvariantViolation`` is not among them. It indicates a bug and stops the node.
 """
 
 from __future__ import annotations
 
 
 class NodeError(Exception):
-    """Root: expected, and handled at the edge that caused it."""
+    """The base class of the errors that are reported as one line, without a traceback."""
 
     code = "node_error"
 
 
 class ConfigError(NodeError):
-    """The configuration cannot be used."""
+    """A configuration file or environment variable is missing or invalid."""
 
     code = "config_invalid"
 
 
 class HomeError(NodeError):
-    """The node's home directory cannot be used as it is."""
+    """The node's home directory is incomplete, inconsistent or damaged."""
 
     code = "home_invalid"
 
 
 class FatalError(NodeError):
-    """The process must end with a non-zero code; code and message are its last line."""
+    """The node cannot continue. The process prints the cause and the message, and exits with 1."""
 
     code = "fatal"
 
     def __init__(self, message: str, *, cause: str = "fatal") -> None:
-        """``cause``: code of what forced the end, for instance ``disk_full``."""
-        self.cause = cause
         super().__init__(message)
+        self.cause = cause
+        """The error code of the underlying failure, such as ``disk_full``."""

@@ -22,8 +22,8 @@ from p2p.network import Network
 RESEND_AFTER_MS: Final = 1_000
 """Age at which a pending transaction is sent again."""
 RESEND_TRANSACTIONS: Final = 20
-"""Number of transactions that are sent again. A few are enough to make the other validators
-advance their views, until this node leads and proposes the rest."""
+"""Number of transactions that are sent again. A few are enough to give the next leader work,
+which keeps the views advancing."""
 RECONNECT_TRANSACTIONS: Final = 1_000
 """Number of pending transactions that are sent to a newly connected peer."""
 

@@ -1,9 +1,11 @@
-"""Makes proof files from the chain on disk: ``docs/protocol.md`` 10.3 says what they contain.
+"""Builds proof files, which show offline that a transaction or a state record is final.
 
-A file holds a claim about one block and all that binds the block to the genesis, so that anyone
-with the genesis file checks it alone (``mbi/cli/check_proof.py``). All of it is final, so what was
-once read stays true: the changes of the validator set are kept in their encoded form, and each is
-read from disk once.
+A proof file (``docs/protocol.md``, section 10.3) contains a claim about one block and everything
+that links the block to the genesis: each change of the validator set, and a finalized header whose
+history root covers the block. ``mbi/cli/check_proof.py`` verifies it with only the genesis file.
+
+Execution lags consensus, so the newest blocks are not yet covered by a finalized header. Claims
+about them become provable a few blocks later.
 """
 
 from __future__ import annotations
@@ -30,48 +32,64 @@ PROOF_TAG: Final = tag("MBI-PROOF-v1")
 TRANSACTION_CLAIM: Final = 1
 STATE_CLAIM: Final = 2
 
-CERTIFIED_HEADERS_MAX: Final = 256
-"""Certified headers looked at; the first or second one nearly always covers the block."""
+SEARCHED_HEADERS_MAX: Final = 256
+"""Limit on the search for a header that covers a block. The first or second one usually does."""
 
 
 def with_checksum(data: bytes) -> bytes:
-    """Return a proof file with its last field put right: a digest of all that is before it."""
-    before = data[: -len(encode(ZERO_DIGEST))]
-    return data[:-DIGEST_BYTES] + sha256(PROOF_TAG + before).digest()
+    """Return a proof file with its last field set to the checksum of all preceding bytes."""
+    content = data[: -len(encode(ZERO_DIGEST))]
+    return data[:-DIGEST_BYTES] + sha256(PROOF_TAG + content).digest()
 
 
-class KeyProof(NamedTuple):
-    """What the state holds under a key now; provable once a header covers the height."""
+class KeySnapshot(NamedTuple):
+    """The Merkle proof of a state key at one height. It stays valid while the state moves on."""
 
     key: bytes
     height: Height
     proof: StateProof
 
 
+class _CertifiedHeader(NamedTuple):
+    """A header and its own finalization certificate."""
+
+    header: Header
+    certificate: Certificate
+
+
 class Prover:
-    """Answers with proof files; None where no certified header covers the block yet."""
+    """Builds proof files from the stored chain and the current state."""
 
     def __init__(self, chain: ChainStore, state: State) -> None:
         self._chain = chain
         self._state = state
-        self._changes: list[msgspec.Raw] = []
-        """Encoded set changes by epoch; all of them together fit into one file's limit."""
+        self._set_changes: list[msgspec.Raw] = []
+        """A cache of the encoded validator set changes, by epoch. They are final, so it never goes
+        stale, and it is no larger than one proof file."""
 
     def transaction_proof(self, transaction_id: Digest, *, newest: bool = False) -> bytes | None:
-        """Return the proof of a final transaction and its outcome.
+        """Build the proof of a final transaction and its receipt.
 
-        The first certified header that covers its block makes the smallest file; ``newest`` takes
-        the last one, so that the file passes through all checkpoints up to now.
+        Args:
+            transaction_id: The id of the transaction.
+            newest: Whether to end the proof at the newest certified header, so that it includes
+                every epoch checkpoint so far. By default it ends at the first header that covers
+                the block, which gives the smallest file.
+
+        Returns:
+            The proof file, or None if the transaction is not final or no header covers it yet.
         """
         location = self._chain.locate_transaction(transaction_id)
         if location is None:
             return None
-        covering = self._covering(location.height, newest=newest)
-        block = self._chain.block(location.height)
-        if covering is None or block is None:
+        height = location.height
+        certified = self._newest_covering(height) if newest else self._first_covering(height)
+        block = self._chain.block(height)
+        if certified is None or block is None:
             return None
-        executed = self._chain.require_executed(location.height)
-        index, receipts = location.index, self._chain.receipts(location.height)
+        executed = self._chain.require_executed(height)
+        index = location.index
+        receipts = self._chain.receipts(height)
         claim = [
             TRANSACTION_CLAIM,
             block.transactions[index],
@@ -81,84 +99,92 @@ class Prover:
             dense_path([receipt_leaf(encode(receipt)) for receipt in receipts], index),
             executed.state_root,
         ]
-        return self._file(executed, covering, claim)
+        return self._encode_file(executed, certified, claim)
 
-    def snapshot_key(self, key: bytes) -> KeyProof:
-        """Return what the state holds under a key now, for ``key_file``.
+    def snapshot_key(self, key: bytes) -> KeySnapshot:
+        """Capture the current value or absence of a state key, for :meth:`key_proof`.
 
-        As of the last height that a header certifies, if nothing has changed since: an idle network
-        makes no block for the sake of its last one.
+        If the state has not changed since the last certified height, the snapshot is dated to that
+        height. It is then provable at once, even on an idle network that produces no further block.
         """
-        height, covering = self._state.height, self._last_covering(Height(0))
-        if covering is not None:
-            certified = covering[0].executed_height
-            if self._chain.require_executed(certified).state_root == self._state.root:
-                height = certified
-        return KeyProof(key, height, self._state.prove(key))
+        height = self._state.height
+        certified = self._newest_covering(Height(0))
+        if certified is not None:
+            certified_height = certified.header.executed_height
+            if self._chain.require_executed(certified_height).state_root == self._state.root:
+                height = certified_height
+        return KeySnapshot(key=key, height=height, proof=self._state.prove(key))
 
-    def key_proof(self, found: KeyProof) -> bytes | None:
-        """Return the proof file of what the state held under a key."""
-        executed = self._chain.executed(found.height)
-        covering = self._covering(found.height, newest=True)
-        if executed is None or covering is None:
+    def key_proof(self, snapshot: KeySnapshot) -> bytes | None:
+        """Return the proof file for a snapshot, or None if no header covers its height yet."""
+        executed = self._chain.executed(snapshot.height)
+        certified = self._newest_covering(snapshot.height)
+        if executed is None or certified is None:
             return None
-        claim = [STATE_CLAIM, found.key, found.proof, executed.state_root, executed.receipts_root]
-        return self._file(executed, covering, claim)
+        claim = [
+            STATE_CLAIM,
+            snapshot.key,
+            snapshot.proof,
+            executed.state_root,
+            executed.receipts_root,
+        ]
+        return self._encode_file(executed, certified, claim)
 
-    def _file(
-        self, executed: ExecutedBlock, covering: tuple[Header, Certificate], claim: list[object]
+    def _encode_file(
+        self, executed: ExecutedBlock, certified: _CertifiedHeader, claim: list[object]
     ) -> bytes:
-        certified, certificate = covering
-        while len(self._changes) < certified.epoch:
-            self._changes.append(self._change(Epoch(len(self._changes))))
-        data = encode(
-            [
-                PROOF_VERSION,
-                self._state.chain_id,
-                self._changes[: certified.epoch],
-                certified,
-                certificate,
-                self._state.history_path(certified.executed_height + 1, executed.height),
-                executed.header,
-                claim,
-                ZERO_DIGEST,
-            ]
-        )
-        return with_checksum(data)
+        header = certified.header
+        for epoch in range(len(self._set_changes), header.epoch):
+            self._set_changes.append(self._encode_set_change(Epoch(epoch)))
+        fields = [
+            PROOF_VERSION,
+            self._state.chain_id,
+            self._set_changes[: header.epoch],
+            header,
+            certified.certificate,
+            self._state.history_path(header.executed_height + 1, executed.height),
+            executed.header,
+            claim,
+            ZERO_DIGEST,  # A placeholder for the checksum.
+        ]
+        return with_checksum(encode(fields))
 
-    def _covering(self, height: Height, *, newest: bool) -> tuple[Header, Certificate] | None:
-        """Return a certified header whose ``history_root`` covers a height."""
-        if newest:
-            return self._last_covering(height)
-        after = Height(height + 1)
-        for _ in range(CERTIFIED_HEADERS_MAX):
-            found = self._chain.first_certified_at_or_after(after)
+    def _first_covering(self, height: Height) -> _CertifiedHeader | None:
+        """Return the oldest certified header whose history root covers a height."""
+        search_from = Height(height + 1)
+        for _ in range(SEARCHED_HEADERS_MAX):
+            found = self._chain.first_certified_at_or_after(search_from)
             if found is None:
                 return None
-            certified, certificate = found
-            header = self._chain.require_executed(certified).header
+            certified_height, certificate = found
+            header = self._chain.require_executed(certified_height).header
             if header.executed_height >= height:
-                return header, certificate
-            after = Height(certified + 1)
+                return _CertifiedHeader(header, certificate)
+            search_from = Height(certified_height + 1)
         return None
 
-    def _last_covering(self, height: Height) -> tuple[Header, Certificate] | None:
-        head = self._chain.head().height
-        for at in range(head, max(height, head - CERTIFIED_HEADERS_MAX), -1):
-            header = self._chain.require_executed(at).header
+    def _newest_covering(self, height: Height) -> _CertifiedHeader | None:
+        """Return the newest certified header, if its history root covers a height."""
+        head_height = self._chain.head().height
+        search_floor = max(height, head_height - SEARCHED_HEADERS_MAX)
+        for candidate_height in range(head_height, search_floor, -1):
+            header = self._chain.require_executed(candidate_height).header
             if header.executed_height < height:
                 return None
-            certificate = self._chain.certificate(at)
+            certificate = self._chain.certificate(candidate_height)
             if certificate is not None:
-                return header, certificate
+                return _CertifiedHeader(header, certificate)
         return None
 
-    def _change(self, epoch: Epoch) -> msgspec.Raw:
-        """Return how an epoch was closed: its last header, the finalization, and the next set."""
+    def _encode_set_change(self, epoch: Epoch) -> msgspec.Raw:
+        """Encode the end of an epoch: the last header, its certificate, and the next set."""
         record = self._state.epoch(epoch)
-        assert record is not None  # a later epoch has a final block
+        assert record is not None  # The epoch is closed, because a later epoch has a final block.
         block = self._chain.block(record.closed_height)
-        closing = self._chain.certificate(record.closed_height)
-        if block is None or closing is None:
-            raise InvariantViolation("closing_certificates", f"nothing closes epoch {epoch}")
-        return msgspec.Raw(encode([block.header, closing, block.next_validators]))
+        certificate = self._chain.certificate(record.closed_height)
+        if block is None or certificate is None:
+            raise InvariantViolation(
+                "closing_certificates",
+                f"the block or the certificate that closed epoch {epoch} is missing",
+            )
+        return msgspec.Raw(encode([block.header, certificate, block.next_validators]))

@@ -1,4 +1,4 @@
-"""Configuration: what is wrong is refused with its key and what is allowed."""
+"""The configuration is read from a file and the environment, and errors name the invalid key."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def write(home: Path, text: str) -> Path:
 
 
 def test_an_empty_file_gives_loopback_defaults(tmp_path: Path) -> None:
-    """Nothing listens on other interfaces unless told to."""
+    """By default, a node listens only on the loopback interface."""
     config = load_config(write(tmp_path, ""), {})
     assert (config.http.host, config.p2p.host) == ("127.0.0.1", "127.0.0.1")
     assert (config.http.port, config.p2p.port) == (26101, 26100)
@@ -57,14 +57,15 @@ def test_the_environment_overrides_the_file(tmp_path: Path) -> None:
         (PEER + PEER, "com-1 and com-1 have the same node_id"),
     ],
 )
-def test_a_wrong_setting_is_refused_by_its_name(tmp_path: Path, text: str, expected: str) -> None:
-    """Unknown key, limit out of range, wrong type, two nodes with one key."""
+def test_an_invalid_setting_is_rejected_with_its_name(
+    tmp_path: Path, text: str, expected: str
+) -> None:
     with pytest.raises(ConfigError) as caught:
         load_config(write(tmp_path, text), {})
     assert expected in str(caught.value)
 
 
-def test_a_wrong_variable_is_named(tmp_path: Path) -> None:
+def test_an_invalid_environment_variable_is_rejected_with_its_name(tmp_path: Path) -> None:
     for name, value in (("MBI_HTTP__SPEED", "1"), ("MBI_P2P__PORT", "many")):
         with pytest.raises(ConfigError, match=name):
             load_config(write(tmp_path, ""), {name: value})
@@ -77,7 +78,7 @@ def test_broken_toml_is_a_config_error(tmp_path: Path, text: str) -> None:
         load_config(tmp_path, {})
 
 
-def test_a_missing_file_is_named(tmp_path: Path) -> None:
+def test_a_missing_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="is this the home of a node"):
         load_config(tmp_path, {})
 
@@ -86,7 +87,7 @@ def test_a_missing_file_is_named(tmp_path: Path) -> None:
     ("section", "settings"),
     [("http", HttpConfig), ("p2p", P2pConfig), ("consensus", ConsensusConfig), ("log", LogConfig)],
 )
-def test_every_setting_is_described_with_its_default(section: str, settings: type) -> None:
+def test_every_setting_is_documented_with_its_default(section: str, settings: type) -> None:
     rows = [row for row in OPERATIONS.read_text().splitlines() if row.startswith("|")]
     for setting in msgspec.structs.fields(settings):
         (row,) = (row for row in rows if f"`{section}.{setting.name}`" in row)

@@ -49,15 +49,15 @@ def harness() -> Harness:
     return Harness()
 
 
-def test_proof_from_a_peer_is_kept_and_passed_on_once(harness: Harness) -> None:
-    """To everyone but its source, and never again, not even after a restart."""
+def test_evidence_from_a_peer_is_stored_and_relayed_once(harness: Harness) -> None:
+    """It is not sent back to its source, and it is not relayed again after a restart."""
     harness.evidence.on_message(PEER, EvidenceMessage(*VOTES))
     harness.evidence.on_message(PEER, EvidenceMessage(*VOTES[::-1]))
-    assert harness.verify.call_count == 2, "to repeat a proof costs others nothing"
-    again = harness.load_pool()
-    assert again.cases() == harness.evidence.cases()
-    again.on_message(PEER, EvidenceMessage(*VOTES))
-    again.add(Evidence(*VOTES))
+    assert harness.verify.call_count == 2, "repeated evidence is not verified again"
+    restarted = harness.load_pool()
+    assert restarted.cases() == harness.evidence.cases()
+    restarted.on_message(PEER, EvidenceMessage(*VOTES))
+    restarted.add(Evidence(*VOTES))
     assert list(harness.chain.chain.evidence()) == [Evidence(*VOTES)]
     harness.network.broadcast.assert_called_once_with(
         EvidenceMessage(*VOTES), priority=Priority.CONSENSUS, exclude=(PEER,)
@@ -65,8 +65,7 @@ def test_proof_from_a_peer_is_kept_and_passed_on_once(harness: Harness) -> None:
     harness.penalize.assert_not_called()
 
 
-def test_what_proves_nothing_costs_its_sender(harness: Harness) -> None:
-    """Forged, incomplete, about nobody: nothing is kept, nothing is passed on."""
+def test_invalid_evidence_is_dropped_and_its_sender_is_penalized(harness: Harness) -> None:
     first, second = VOTES
     forged = replace(second, signature=bytes(64))
     pairs = [(first, first), (first, forged), (forged, first)]
@@ -80,10 +79,10 @@ def test_what_proves_nothing_costs_its_sender(harness: Harness) -> None:
 
 
 @pytest.mark.parametrize("epoch", [1, 2, 2**63, 2**64 - 1])
-def test_an_epoch_that_has_not_begun_here_is_no_fault_of_the_peer(
+def test_evidence_from_a_future_epoch_is_ignored_without_a_penalty(
     harness: Harness, epoch: int
 ) -> None:
-    """It may be ahead. Any number decodes; a small message must not end the process."""
+    """The peer may be ahead. Any epoch number can be decoded, and none may crash the node."""
     first, second = (replace(vote, epoch=Epoch(epoch)) for vote in VOTES)
     decoded = decode_message(encode(EvidenceMessage(first, second)))
     assert isinstance(decoded, EvidenceMessage)
@@ -92,7 +91,7 @@ def test_an_epoch_that_has_not_begun_here_is_no_fault_of_the_peer(
     harness.penalize.assert_not_called()
 
 
-def test_what_is_known_is_shown_with_the_accused_and_told_to_who_comes(harness: Harness) -> None:
+def test_known_evidence_is_listed_and_sent_to_newly_connected_peers(harness: Harness) -> None:
     harness.evidence.on_connected(PEER)
     assert harness.evidence.cases() == []
     harness.network.send.assert_not_called()

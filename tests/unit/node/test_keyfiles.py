@@ -1,4 +1,4 @@
-"""Key files: standard tools can read them, strangers cannot, and each defect has its reason."""
+"""Key files are private, work with standard tools, and have a specific error for each defect."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ PASSPHRASE = b"correct horse battery"
 
 @pytest.fixture(scope="module")
 def encrypted() -> bytes:
-    """An encrypted key file's content: making one takes a quarter of a second."""
+    """Return the content of an encrypted key file. It is shared, because encryption is slow."""
     return encode_key(SEED, PASSPHRASE)
 
 
-def place(folder: Path, content: bytes, mode: int = 0o600) -> Path:
+def write_file(folder: Path, content: bytes, mode: int = 0o600) -> Path:
     path = folder / "key.pem"
     path.write_bytes(content)
     path.chmod(mode)
@@ -42,8 +42,8 @@ def place(folder: Path, content: bytes, mode: int = 0o600) -> Path:
 
 
 @contextmanager
-def refused(code: str, reason: str = "") -> Iterator[None]:
-    """Expect one line that names the file, with neither key nor passphrase in it or its cause."""
+def raises_key_file_error(code: str, reason: str = "") -> Iterator[None]:
+    """Expect a one-line error that names the file and reveals neither key nor passphrase."""
     with pytest.raises(KeyFileError, match=rf"^key file /.*key.pem: .*{reason}.*\Z") as caught:
         yield
     assert caught.value.code == code
@@ -54,14 +54,15 @@ def refused(code: str, reason: str = "") -> Iterator[None]:
 
 
 def test_encrypted_key_is_read_back(tmp_path: Path, encrypted: bytes) -> None:
-    assert read_key(place(tmp_path, encrypted, 0o400), PASSPHRASE) == SEED
+    assert read_key(write_file(tmp_path, encrypted, 0o400), PASSPHRASE) == SEED
 
 
 @pytest.mark.skipif(shutil.which("ssh-keygen") is None, reason="needs ssh-keygen")
-def test_openssh_reads_our_file(tmp_path: Path, encrypted: bytes) -> None:
-    """With the passphrase, which bcrypt stretches, and not without."""
+def test_ssh_keygen_reads_an_encrypted_key_only_with_its_passphrase(
+    tmp_path: Path, encrypted: bytes
+) -> None:
     assert b"bcrypt" in base64.b64decode(b"".join(encrypted.splitlines()[1:-1]))
-    words = ["ssh-keygen", "-y", "-f", str(place(tmp_path, encrypted)), "-P"]
+    words = ["ssh-keygen", "-y", "-f", str(write_file(tmp_path, encrypted)), "-P"]
     shown = subprocess.run([*words, PASSPHRASE], capture_output=True, check=True).stdout
     public = Ed25519PrivateKey.from_private_bytes(SEED).public_key().public_bytes_raw()
     assert base64.b64decode(shown.split()[1])[-32:] == public
@@ -69,32 +70,35 @@ def test_openssh_reads_our_file(tmp_path: Path, encrypted: bytes) -> None:
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs the openssl command")
-def test_openssl_reads_a_plain_key(tmp_path: Path) -> None:
-    """The key of a node's channel is given to TLS, which knows no OpenSSH keys."""
-    path = place(tmp_path, encode_key(SEED, None))
+def test_openssl_reads_an_unencrypted_key(tmp_path: Path) -> None:
+    """TLS needs the node key in PKCS#8, because it cannot read the OpenSSH format."""
+    path = write_file(tmp_path, encode_key(SEED, None))
     subprocess.run(["openssl", "pkey", "-in", path, "-noout"], capture_output=True, check=True)
 
 
-def test_file_of_another_tool_is_read(tmp_path: Path) -> None:
+def test_a_key_file_written_by_another_tool_is_read(tmp_path: Path) -> None:
     key = Ed25519PrivateKey.from_private_bytes(SEED)
     content = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(b"x"))
-    assert read_key(place(tmp_path, content), b"x") == SEED
+    assert read_key(write_file(tmp_path, content), b"x") == SEED
 
 
 def test_files_are_private_and_never_replaced(tmp_path: Path) -> None:
     path = tmp_path / "key.pem"
     write_key(path, SEED, None)
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    with refused("key_file_exists"):
+    with raises_key_file_error("key_file_exists"):
         write_key(path, bytes(32), None)
     assert read_key(path, None) == SEED
 
 
 @pytest.mark.parametrize("mode", [0o604, 0o640, 0o644, 0o660, 0o601])
-def test_file_open_to_others_is_refused(tmp_path: Path, mode: int) -> None:
-    """A key that another user can read or change is not used, and the reason names the cure."""
-    path = place(tmp_path, encode_key(SEED, None), mode)
-    with refused("key_file_permissions", f"{mode:04o} lets other users in; run: chmod 600"):
+def test_a_file_that_other_users_can_access_is_rejected_with_a_remedy(
+    tmp_path: Path, mode: int
+) -> None:
+    path = write_file(tmp_path, encode_key(SEED, None), mode)
+    with raises_key_file_error(
+        "key_file_permissions", f"{mode:04o} gives other users access; run: chmod 600"
+    ):
         read_key(path, None)
 
 
@@ -104,61 +108,64 @@ def other_algorithm(kind: str) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("spoil", "code", "reason"),
+    ("damage", "code", "reason"),
     [
         (lambda good: good[: len(good) // 2], "key_file_damaged", "truncated"),
         (lambda good: good[:100] + b"\n" + good.splitlines()[-1], "key_file_damaged", "truncated"),
         (lambda _: b"", "key_file_damaged", "not a private key in PEM form"),
         (lambda _: b"hello world", "key_file_damaged", "not a private key in PEM form"),
-        (lambda good: good + b"\n" * 20_000, "key_file_damaged", "at most 16384"),
+        (lambda good: good + b"\n" * 20_000, "key_file_damaged", "the limit is 16384"),
         (lambda _: other_algorithm("X25519"), "key_file_algorithm", "X25519 key; expected Ed25519"),
         (lambda _: other_algorithm("RSA"), "key_file_algorithm", "expected Ed25519"),
     ],
 )
-def test_each_defect_has_its_own_reason(
-    tmp_path: Path, encrypted: bytes, spoil: Callable[[bytes], bytes], code: str, reason: str
+def test_each_defect_has_its_own_error(
+    tmp_path: Path, encrypted: bytes, damage: Callable[[bytes], bytes], code: str, reason: str
 ) -> None:
-    with refused(code, reason):
-        read_key(place(tmp_path, spoil(encrypted)), PASSPHRASE)
+    with raises_key_file_error(code, reason):
+        read_key(write_file(tmp_path, damage(encrypted)), PASSPHRASE)
 
 
-def test_what_is_missing_is_not_a_wrong_passphrase(tmp_path: Path, encrypted: bytes) -> None:
-    with refused("key_file_missing", "does not exist"):
+def test_a_missing_file_a_missing_passphrase_and_a_wrong_passphrase_are_distinguished(
+    tmp_path: Path, encrypted: bytes
+) -> None:
+    with raises_key_file_error("key_file_missing", "does not exist"):
         read_key(tmp_path / "key.pem", PASSPHRASE)
-    with refused("passphrase_required", "no passphrase was given"):
-        read_key(place(tmp_path, encrypted), None)
-    with refused("passphrase_wrong", "wrong passphrase"):
-        read_key(place(tmp_path, encrypted), b"canary")
+    with raises_key_file_error("passphrase_required", "no passphrase was given"):
+        read_key(write_file(tmp_path, encrypted), None)
+    with raises_key_file_error("passphrase_wrong", "wrong passphrase"):
+        read_key(write_file(tmp_path, encrypted), b"canary")
 
 
 @pytest.mark.parametrize("make", [os.mkdir, os.mkfifo])
-def test_what_is_no_file_is_not_waited_for(tmp_path: Path, make: Callable[[Path], None]) -> None:
+def test_a_directory_or_pipe_is_rejected_without_blocking(
+    tmp_path: Path, make: Callable[[Path], None]
+) -> None:
     make(tmp_path / "key.pem")
-    with refused("key_file_damaged", "not a regular file"):
+    with raises_key_file_error("key_file_damaged", "not a regular file"):
         read_key(tmp_path / "key.pem", None)
 
 
-def test_unencrypted_key_is_refused_where_encryption_is_demanded(tmp_path: Path) -> None:
-    """A validator outside a development network may ask for an encrypted file."""
-    path = place(tmp_path, encode_key(SEED, None))
-    with refused("key_file_unencrypted", "is not encrypted"):
+def test_an_unencrypted_key_is_rejected_if_encryption_is_required(tmp_path: Path) -> None:
+    """A validator outside a development network must have an encrypted key."""
+    path = write_file(tmp_path, encode_key(SEED, None))
+    with raises_key_file_error("key_file_unencrypted", "is not encrypted"):
         read_key(path, None, require_encryption=True)
 
 
-def test_empty_passphrase_is_a_mistake_of_the_caller() -> None:
-    with pytest.raises(ValueError, match="protects nothing"):
+def test_an_empty_passphrase_raises_value_error() -> None:
+    with pytest.raises(ValueError, match="passphrase is empty"):
         encode_key(SEED, b"")
 
 
-def test_passphrase_file_obeys_the_same_rule(tmp_path: Path) -> None:
-    """A passphrase that others can read protects nothing."""
-    path = place(tmp_path, b"four random words here\nsecond line\n")
+def test_a_passphrase_file_must_be_private(tmp_path: Path) -> None:
+    path = write_file(tmp_path, b"four random words here\nsecond line\n")
     assert read_passphrase_file(path) == b"four random words here"
     path.chmod(0o644)
-    with refused("key_file_permissions"):
+    with raises_key_file_error("key_file_permissions"):
         read_passphrase_file(path)
 
 
-def test_passphrase_file_must_hold_one(tmp_path: Path) -> None:
-    with refused("key_file_damaged", "first line"):
-        read_passphrase_file(place(tmp_path, b"\n"))
+def test_a_passphrase_file_must_not_be_empty(tmp_path: Path) -> None:
+    with raises_key_file_error("key_file_damaged", "first line"):
+        read_passphrase_file(write_file(tmp_path, b"\n"))

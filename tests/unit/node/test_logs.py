@@ -10,15 +10,15 @@ from node.logs import EventFormatter
 
 
 def record(**fields: object) -> logging.LogRecord:
-    """Return what a call with these fields makes."""
-    made = logging.getLogger("node").makeRecord(
+    """Return a log record with these extra fields."""
+    log_record = logging.getLogger("node").makeRecord(
         "node", logging.WARNING, "file", 1, "not_ready", (), None, extra=fields
     )
-    made.created = 1.5
-    return made
+    log_record.created = 1.5
+    return log_record
 
 
-def test_a_line_for_programs_is_one_document_with_every_field() -> None:
+def test_a_json_line_contains_every_field() -> None:
     line = EventFormatter("gov-1", is_json=True).format(record(reason="a\nb", missing=["com-1"]))
     assert "\n" not in line
     assert json.loads(line) == {
@@ -32,16 +32,16 @@ def test_a_line_for_programs_is_one_document_with_every_field() -> None:
     }
 
 
-def test_a_line_for_people_has_the_fields_as_words() -> None:
+def test_a_console_line_contains_the_fields_as_key_value_pairs() -> None:
     line = EventFormatter("gov-1", is_json=False).format(record(height=7))
     assert line.endswith("[warning] not_ready node=gov-1 logger=node height=7")
 
 
-def test_an_exception_is_in_the_same_document() -> None:
-    made = record()
+def test_a_traceback_is_a_field_of_the_json_line() -> None:
+    log_record = record()
     try:
         raise ValueError("out of range")
     except ValueError:
-        made.exc_info = sys.exc_info()
-    line = EventFormatter("gov-1", is_json=True).format(made)
+        log_record.exc_info = sys.exc_info()
+    line = EventFormatter("gov-1", is_json=True).format(log_record)
     assert "ValueError: out of range" in json.loads(line)["exception"]

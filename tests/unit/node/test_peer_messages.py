@@ -1,4 +1,4 @@
-"""What peers are told, who takes what they send, and who may connect."""
+"""A node gossips transactions, routes the messages of peers, and maintains its peer list."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def node(network: Mock) -> Node:
 
 
 def add_pending(node: Node, count: int, received_ms: int = GENESIS_TIME_MS) -> list[bytes]:
-    """Let transactions wait in the mempool; return their bytes."""
+    """Add transactions to the mempool, and return their encodings."""
     chain, operation = Chain(), pay("bob", 1)
     transactions = [chain.transaction("alice", operation) for _ in range(count)]
     for transaction in transactions:
@@ -61,8 +61,8 @@ def add_pending(node: Node, count: int, received_ms: int = GENESIS_TIME_MS) -> l
     return [transaction.wire for transaction in transactions]
 
 
-def test_a_transaction_crosses_each_link_once(node: Node, network: Mock) -> None:
-    """A validator has told every other one itself; passing on once more would be a storm."""
+def test_transactions_from_a_validator_are_not_relayed(node: Node, network: Mock) -> None:
+    """The validator has already sent them to all of its peers."""
     node.gossip.publish([b"own"], None)
     node.gossip.publish([b"an observer's"], OBSERVER)
     node.gossip.publish([b"a validator's"], VALIDATOR)
@@ -72,8 +72,8 @@ def test_a_transaction_crosses_each_link_once(node: Node, network: Mock) -> None
     ]
 
 
-def test_a_part_of_what_waits_long_is_told_again(node: Node, network: Mock) -> None:
-    """A connection may have been down when it was told first."""
+def test_the_oldest_overdue_transactions_are_sent_again(node: Node, network: Mock) -> None:
+    """A connection may have been down when they were first sent."""
     old = add_pending(node, RESEND_TRANSACTIONS + 5)
     node.gossip.resend_overdue(TimeMs(GENESIS_TIME_MS + RESEND_AFTER_MS - 1))
     network.gossip.assert_not_called()
@@ -81,14 +81,16 @@ def test_a_part_of_what_waits_long_is_told_again(node: Node, network: Mock) -> N
     network.gossip.assert_called_once_with(old[:RESEND_TRANSACTIONS])
 
 
-def test_a_clock_that_went_back_does_not_silence_a_node(node: Node, network: Mock) -> None:
-    """Who alone has a transaction would keep it to itself for as long as the clock was set back."""
+def test_transactions_are_sent_again_after_the_clock_was_set_back(
+    node: Node, network: Mock
+) -> None:
+    """Otherwise the node would withhold the transaction until its clock has caught up."""
     only = add_pending(node, 1)
     node.gossip.resend_overdue(TimeMs(GENESIS_TIME_MS - 3_600_000))
     network.gossip.assert_called_once_with(only)
 
 
-def test_a_peer_that_comes_hears_what_is_pending_and_proven(node: Node, network: Mock) -> None:
+def test_a_new_peer_is_sent_pending_transactions_and_evidence(node: Node, network: Mock) -> None:
     wires = add_pending(node, 2)
     node.evidence.add(Evidence(EVIDENCE.first, EVIDENCE.second))
     node.on_connected(OBSERVER)
@@ -100,7 +102,7 @@ def test_a_peer_that_comes_hears_what_is_pending_and_proven(node: Node, network:
     assert list(node.driver.inbox) == [PeerConnected(OBSERVER), PeerDisconnected(OBSERVER)]
 
 
-def test_each_message_has_its_taker(node: Node) -> None:
+def test_each_message_is_routed_to_its_component(node: Node) -> None:
     with patch.object(node.admission, "on_gossip") as on_gossip:
         node.on_message(OBSERVER, TransactionBatch((b"w" * 100,)))
     on_gossip.assert_called_once_with(OBSERVER, (b"w" * 100,))
@@ -117,8 +119,8 @@ def test_each_message_has_its_taker(node: Node) -> None:
     )
 
 
-def test_a_proposal_with_another_payload_costs_its_sender(node: Node, network: Mock) -> None:
-    """The leader signs the header only, so whoever passes it on could change the list."""
+def test_a_proposal_with_the_wrong_payload_penalizes_its_sender(node: Node, network: Mock) -> None:
+    """The leader signs only the header, so a relaying peer could replace the payload."""
     header = replace(genesis(MEMBERS), transactions_root=transactions_root([]))
     right = Proposal(header.epoch, header.view, NULL_VALUE, header, b"", None, (), None, VOTE)
     node.on_message(OBSERVER, replace(right, payload=bytes(32)))
@@ -128,7 +130,7 @@ def test_a_proposal_with_another_payload_costs_its_sender(node: Node, network: M
     assert list(node.driver.inbox) == [Received(OBSERVER, right)]
 
 
-def test_members_of_coming_sets_may_connect_and_the_configured_stay(
+def test_the_peer_list_has_the_configured_peers_and_all_current_and_scheduled_validators(
     node: Node, network: Mock
 ) -> None:
     def listed_names() -> list[str]:

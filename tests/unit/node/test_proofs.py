@@ -28,14 +28,14 @@ def chain() -> Chain:
 def check(
     chain: Chain, data: bytes | None, checkpoints: dict[int, bytes] | None = None
 ) -> dict[str, Any]:
-    """Return what a file proves to the checker that shares no code with the prover."""
+    """Verify a proof file with the independent checker, and return the proven facts."""
     assert data is not None
     validators = msgspec.msgpack.decode(encode(chain.genesis.validators))
     facts: dict[str, Any] = check_proof(data, chain.chain_id, validators, checkpoints or {})
     return facts
 
 
-def test_every_transaction_of_every_epoch_is_proved(chain: Chain) -> None:
+def test_every_transaction_of_every_epoch_can_be_proved(chain: Chain) -> None:
     chain.run()
     prover = Prover(chain.chain, chain.state)
     epochs = set()
@@ -49,8 +49,8 @@ def test_every_transaction_of_every_epoch_is_proved(chain: Chain) -> None:
     assert epochs == {0, 1, 2, 3}
 
 
-def test_proofs_that_end_with_the_latest_header_pass_every_checkpoint(chain: Chain) -> None:
-    """Also of a prover that had begun before the set changed."""
+def test_a_proof_up_to_the_newest_header_includes_every_checkpoint(chain: Chain) -> None:
+    """This also holds for a prover that was first used before the set changed."""
     chain.blocks(6)
     prover = Prover(chain.chain, chain.state)
     assert check(chain, prover.key_proof(prover.snapshot_key(KEYS[0])))["set_changes"] == 0
@@ -68,11 +68,13 @@ KEYS = [
     b"\0",
     b"\xff",
 ]
-"""Two that are there, and three that are not."""
+"""Two keys that exist in the state, followed by three that do not."""
 
 
 @pytest.mark.parametrize("key", KEYS[:3])
-def test_a_key_is_proved_once_a_later_header_covers_the_state(chain: Chain, key: bytes) -> None:
+def test_a_key_can_be_proved_once_a_later_header_covers_its_snapshot(
+    chain: Chain, key: bytes
+) -> None:
     chain.run()
     chain.record()
     prover = Prover(chain.chain, chain.state)
@@ -85,7 +87,7 @@ def test_a_key_is_proved_once_a_later_header_covers_the_state(chain: Chain, key:
     assert proven["value"] == (None if record is None else encode(record))
 
 
-def test_a_key_proof_outlives_a_set_change(chain: Chain) -> None:
+def test_a_key_snapshot_can_be_proved_after_a_set_change(chain: Chain) -> None:
     chain.blocks(3)
     found = Prover(chain.chain, chain.state).snapshot_key(ValidatorsRecord.key())
     chain.run()
@@ -105,7 +107,7 @@ def test_the_newest_transaction_is_not_provable_yet(chain: Chain) -> None:
     assert prover.transaction_proof(Digest(bytes(32))) is None
 
 
-def test_a_closing_finalization_that_is_gone_is_a_broken_invariant(chain: Chain) -> None:
+def test_a_missing_closing_certificate_is_an_invariant_violation(chain: Chain) -> None:
     chain.run()
     prover = Prover(chain.chain, chain.state)
     with written(chain.store) as batch:
@@ -114,11 +116,8 @@ def test_a_closing_finalization_that_is_gone_is_a_broken_invariant(chain: Chain)
         prover.transaction_proof(chain.ids[0], newest=True)
 
 
-def test_what_has_not_changed_is_proved_at_once() -> None:
-    """On an idle network no block is made for the sake of the last, which certifies its parent.
-
-    A last block that changed anything, by a transaction or as a boundary, is not passed over.
-    """
+def test_an_unchanged_state_can_be_proved_at_once() -> None:
+    """An idle network produces no further block, so the proof uses the last certified height."""
     chain = Chain(make_network(), lag=0)
     prover = Prover(chain.chain, chain.state)
     assert prover.snapshot_key(KEYS[0]).height == 0

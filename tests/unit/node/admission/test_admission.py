@@ -1,4 +1,4 @@
-"""The intake: cheap checks before the signature, one result per item, nothing lost on the way."""
+"""Admission limits the load, validates cheaply first, and gives every transaction one result."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class Harness:
             self._monkeypatch.setattr(module, name, value)
 
     def finalize(self, transaction: DecodedTransaction, height: int = 1) -> None:
-        """Let the chain grow to a block of this height with the transaction."""
+        """Extend the chain so that the transaction is in the block at this height."""
         self.chain.blocks(height - 1)
         self.chain.records.used_nonces.add_block(self.chain.next_time_ms, [transaction])
         self.chain.execute(transaction)
@@ -90,15 +90,15 @@ async def harness(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Harness]:
     task.cancel()
 
 
-def damaged(wire: bytes) -> bytes:
-    """Flip a bit of the signature's S that keeps it below the group order."""
+def with_bad_signature(wire: bytes) -> bytes:
+    """Flip the lowest bit of the signature's scalar, which leaves the signature well-formed."""
     return wire[:-32] + bytes([wire[-32] ^ 1]) + wire[-31:]
 
 
 async def test_a_batch_has_one_result_per_item_in_order(harness: Harness) -> None:
     good = harness.wire()
     results = await harness.admission.submit(
-        [good, b"\x90", damaged(harness.wire()), good, harness.wire()]
+        [good, b"\x90", with_bad_signature(harness.wire()), good, harness.wire()]
     )
     assert [(result.status, result.code) for result in results] == [
         ("accepted", None),
@@ -112,36 +112,38 @@ async def test_a_batch_has_one_result_per_item_in_order(harness: Harness) -> Non
     assert harness.mempool_sizes == [2]
 
 
-async def test_a_bad_signature_is_refused_and_not_remembered_against_the_sender(
+async def test_a_bad_signature_is_rejected_but_not_recorded_under_the_transaction_id(
     harness: Harness,
 ) -> None:
-    """Anybody can post a bad signature under the id of another's transaction."""
+    """Anyone can submit a victim's transaction with a bad signature, and the id is the same."""
     wire = harness.wire()
-    result = await harness.submit_one(damaged(wire))
+    result = await harness.submit_one(with_bad_signature(wire))
     assert result.code == "invalid_signature"
     assert result.id is not None
     assert harness.mempool.drop_reason(result.id) is None
     assert (await harness.submit_one(wire)).status == "accepted"
 
 
-async def test_an_unregistered_sender_is_refused_before_the_signature_is_checked(
+async def test_an_unregistered_sender_is_rejected_before_the_signature_is_verified(
     harness: Harness,
 ) -> None:
-    result = await harness.submit_one(damaged(harness.wire("mallory")))
+    result = await harness.submit_one(with_bad_signature(harness.wire("mallory")))
     assert result.code == "account_unknown"
     assert harness.verifier.group_sizes == []
 
 
 async def test_a_final_transaction_is_reported_with_its_height(harness: Harness) -> None:
-    """Replaying a finalised transaction changes nothing and says where it is."""
+    """Submitting a finalized transaction again changes nothing."""
     transaction = harness.chain.transaction("alice", PAY)
     harness.finalize(transaction, height=9)
     result = await harness.submit_one(transaction.wire)
     assert (result.status, result.height) == ("finalized", 9)
 
 
-async def test_a_payment_that_was_final_long_ago_is_not_called_expired(harness: Harness) -> None:
-    """Its nonce is forgotten by then. Who hears "expired" may sign anew, and pay twice."""
+async def test_a_transaction_finalized_long_ago_is_not_reported_as_expired(
+    harness: Harness,
+) -> None:
+    """Its nonce has been released by then. A client that is told "expired" might pay twice."""
     transaction = harness.chain.transaction("alice", PAY)
     harness.finalize(transaction, height=9)
     harness.now_ms = transaction.transaction.until_ms + DAY_MS
@@ -151,8 +153,8 @@ async def test_a_payment_that_was_final_long_ago_is_not_called_expired(harness: 
     assert (result.status, result.height) == ("finalized", 9)
 
 
-async def test_one_nonce_of_a_sender_belongs_to_one_transaction(harness: Harness) -> None:
-    """Same nonce, two bodies: the second is refused while the first waits and once it is final."""
+async def test_a_second_transaction_with_the_same_nonce_is_rejected(harness: Harness) -> None:
+    """This holds while the first transaction is pending, and after it is final."""
     final = harness.chain.transaction("alice", PAY_TWO, nonce=5)
     harness.finalize(final)
     assert (await harness.submit_one(harness.wire(nonce=5))).code == "nonce_used"
@@ -166,23 +168,22 @@ async def test_one_nonce_of_a_sender_belongs_to_one_transaction(harness: Harness
     assert [one.code for one in await harness.admission.submit(both)] == [None, "nonce_reserved"]
 
 
-async def test_a_transaction_that_becomes_final_during_its_check_does_not_wait_again(
+async def test_a_transaction_finalized_during_verification_does_not_enter_the_mempool(
     harness: Harness,
 ) -> None:
-    """A node that wakes up late must not offer final transactions as pending ones."""
     transaction = harness.chain.transaction("alice", PAY)
     harness.verifier.gate.clear()
-    posting = asyncio.create_task(harness.submit_one(transaction.wire))
+    submitting = asyncio.create_task(harness.submit_one(transaction.wire))
     await until(lambda: bool(harness.verifier.group_sizes))
     harness.finalize(transaction, height=4)
     harness.verifier.gate.set()
-    result = await posting
+    result = await submitting
     assert (result.status, result.height) == ("finalized", 4)
     assert len(harness.mempool) == 0
 
 
-async def test_a_transaction_is_expired_once_a_final_block_is_later(harness: Harness) -> None:
-    """What this node's clock says is not the last word: a leader elsewhere may still take it."""
+async def test_a_transaction_expires_only_when_a_later_block_is_final(harness: Harness) -> None:
+    """The local clock cannot decide expiry, because another leader may still include it."""
     harness.now_ms = GENESIS_TIME_MS + 5_000
     wire = harness.chain.wire("alice", PAY, until_ms=GENESIS_TIME_MS)
     assert (await harness.submit_one(wire)).status == "accepted"
@@ -192,7 +193,7 @@ async def test_a_transaction_is_expired_once_a_final_block_is_later(harness: Har
     assert time_text(GENESIS_TIME_MS - 1) in (result.detail or "")
 
 
-async def test_a_temporary_refusal_says_when_to_try_again(harness: Harness) -> None:
+async def test_a_temporary_rejection_says_when_to_retry(harness: Harness) -> None:
     harness.set_limits(TRANSACTIONS_MAX=0)
     result = await harness.submit_one(harness.wire())
     assert (result.code, result.retry_after_s) == ("mempool_full", RETRY_AFTER_S)
@@ -201,7 +202,9 @@ async def test_a_temporary_refusal_says_when_to_try_again(harness: Harness) -> N
     assert harness.penalties == [], "overload must not make honest validators ban each other"
 
 
-async def test_overload_is_refused_before_signatures_pile_up(harness: Harness) -> None:
+async def test_a_submission_is_rejected_while_the_validation_backlog_is_full(
+    harness: Harness,
+) -> None:
     harness.set_limits(BACKLOG_MAX=3, CAPACITY_WAIT_S_MAX=0)
     harness.verifier.gate.clear()
     harness.admission.on_gossip(PEER, [harness.wire() for _ in range(4)])
@@ -212,16 +215,18 @@ async def test_overload_is_refused_before_signatures_pile_up(harness: Harness) -
     assert (await harness.submit_one(harness.wire())).status == "accepted"
 
 
-async def test_a_request_waits_for_room_before_it_is_refused(harness: Harness) -> None:
-    """Refused at once, all would come back together and be refused again."""
+async def test_a_request_waits_for_capacity_before_it_is_rejected(harness: Harness) -> None:
+    """If requests were rejected at once, they would all retry together and be rejected again."""
     harness.set_limits(BACKLOG_MAX=3, CAPACITY_WAIT_S_MAX=int(NEVER_S))
     harness.admission.on_gossip(PEER, [harness.wire() for _ in range(4)])
     assert (await harness.submit_one(harness.wire())).status == "accepted"
     assert not harness.admission.rejected
 
 
-async def test_who_comes_back_when_it_was_told_gets_the_next_room(harness: Harness) -> None:
-    """Coming too early earns nothing, and whoever is within its share waits behind nobody."""
+async def test_a_retry_after_the_advised_delay_gets_the_next_free_capacity(
+    harness: Harness,
+) -> None:
+    """An early retry gets no priority, and an organisation below its share does not wait."""
     harness.set_limits(ADMISSION_LIMIT_MIN=2, CAPACITY_WAIT_S_MAX=0)
     harness.mempool.set_weights({"bank": 1, "regulator": 1})
     await harness.admission.submit([harness.wire(), harness.wire()])
@@ -230,17 +235,19 @@ async def test_who_comes_back_when_it_was_told_gets_the_next_room(harness: Harne
         for _ in range(2):
             assert (await harness.submit_one(wire)).retry_after_s == RETRY_AFTER_S
         harness.now_ms += 1000 * RETRY_AFTER_S
-        back = asyncio.create_task(harness.submit_one(wire))
+        retry = asyncio.create_task(harness.submit_one(wire))
         assert (await harness.submit_one(harness.wire("regulator"))).status == "accepted"
         assert (await harness.submit_one(harness.wire())).code == "mempool_full"
-        assert not back.done()
+        assert not retry.done()
         first, _, third = (entry.transaction for entry in harness.mempool.oldest(3))
         harness.mempool.remove_finalized([first, third], TimeMs(harness.now_ms))
-        assert (await back).status == "accepted"
+        assert (await retry).status == "accepted"
 
 
-async def test_a_large_request_that_comes_back_does_not_stand_in_the_door(harness: Harness) -> None:
-    """It takes whatever room there is first, and does so once."""
+async def test_a_large_retried_request_enters_as_soon_as_there_is_any_capacity(
+    harness: Harness,
+) -> None:
+    """The priority applies only once, so the third attempt is rejected again."""
     harness.set_limits(ADMISSION_LIMIT_MIN=2, CAPACITY_WAIT_S_MAX=0)
     async with asyncio.timeout(DEADLINE_S):
         for code in ("mempool_full", "malformed_encoding", "mempool_full"):
@@ -248,18 +255,18 @@ async def test_a_large_request_that_comes_back_does_not_stand_in_the_door(harnes
             harness.now_ms += 1000 * RETRY_AFTER_S
 
 
-async def test_whom_the_door_let_in_is_not_refused_for_what_peers_brought_meanwhile(
+async def test_a_queued_submission_is_not_rejected_because_of_gossip_that_arrived_later(
     harness: Harness,
 ) -> None:
     harness.set_limits(TRANSACTIONS_MAX=8)
     harness.mempool.set_weights({"bank": 1, "regulator": 3})
-    posting = asyncio.create_task(harness.submit_one(harness.wire()))
+    submitting = asyncio.create_task(harness.submit_one(harness.wire()))
     await asyncio.sleep(0)
     harness.admission.on_gossip(PEER, [harness.wire() for _ in range(4)])
-    assert (await posting).status == "accepted"
+    assert (await submitting).status == "accepted"
 
 
-async def test_copies_of_one_transaction_take_a_place_each(harness: Harness) -> None:
+async def test_copies_of_one_transaction_each_count_towards_the_backlog(harness: Harness) -> None:
     harness.set_limits(BACKLOG_MAX=3, CAPACITY_WAIT_S_MAX=0, GROUP_TRANSACTIONS=1)
     harness.verifier.gate.clear()
     copies = asyncio.create_task(harness.admission.submit([harness.wire()] * 9))
@@ -269,41 +276,43 @@ async def test_copies_of_one_transaction_take_a_place_each(harness: Harness) -> 
     copies.cancel()
 
 
-async def test_the_quota_of_a_sender_holds_within_a_group(harness: Harness) -> None:
-    """Peers have little more room, and would have to fetch the rest."""
+async def test_the_sender_quota_is_enforced_within_a_group(harness: Harness) -> None:
+    """Peers have little headroom above the quota, and would have to fetch the excess."""
     harness.set_limits(GROUP_TRANSACTIONS=3, SENDER_TRANSACTIONS_MAX=2)
     await harness.admission.submit([harness.wire() for _ in range(6)])
     assert len(harness.mempool) == 2
 
 
-async def test_what_is_not_let_in_is_not_even_decoded(harness: Harness) -> None:
-    """Overload must not be paid with the time that what was let in needs."""
+async def test_transactions_over_capacity_are_rejected_without_decoding(harness: Harness) -> None:
+    """Rejected load must not take CPU time from admitted transactions."""
     harness.set_limits(CAPACITY_WAIT_S_MAX=0, ADMISSION_LIMIT_MIN=2)
     harness.mempool.set_weights({"bank": 1, "regulator": 1})
     results = await harness.admission.submit(
         [harness.wire(), harness.wire(), harness.wire(), b"\x90"]
     )
-    full = SubmitResult(None, "rejected", "mempool_full", ANY, None, RETRY_AFTER_S)
+    over_capacity = SubmitResult(None, "rejected", "mempool_full", ANY, None, RETRY_AFTER_S)
     assert [result.status for result in results[:2]] == ["accepted", "accepted"]
-    assert results[2:] == [full, full]
+    assert results[2:] == [over_capacity, over_capacity]
     assert harness.admission.rejected == {"mempool_full": 2}
     assert sum(harness.verifier.group_sizes) == 2
 
 
-async def test_peers_are_not_kept_out_by_the_door(harness: Harness) -> None:
-    """Validators that refuse each other's transactions must fetch them for every block."""
+async def test_gossip_is_not_subject_to_the_admission_limit(harness: Harness) -> None:
+    """Validators that rejected each other's transactions would have to fetch them later."""
     harness.set_limits(ADMISSION_LIMIT_MIN=2)
     harness.admission.on_gossip(PEER, [harness.wire() for _ in range(5)])
     await until(lambda: len(harness.mempool) == 5)
 
 
-async def test_a_line_that_takes_too_long_lets_nobody_in(harness: Harness) -> None:
-    """A node that cannot keep up with the checks says so instead of keeping its clients waiting."""
+async def test_a_congested_queue_admits_only_organisations_below_their_share(
+    harness: Harness,
+) -> None:
+    """A node that cannot keep up rejects requests instead of keeping its clients waiting."""
     harness.set_limits(CAPACITY_WAIT_S_MAX=0)
     harness.verifier.gate.clear()
     harness.mempool.set_weights({"bank": 1, "regulator": CONGESTED_SLOTS})
     waiting = []
-    for _ in range(2):  # one in check, one in line
+    for _ in range(2):  # One submission is being verified, and one is queued.
         waiting.append(asyncio.create_task(harness.submit_one(harness.wire())))
         for _ in range(5):
             await asyncio.sleep(0)
@@ -317,8 +326,10 @@ async def test_a_line_that_takes_too_long_lets_nobody_in(harness: Harness) -> No
     assert (await harness.submit_one(harness.wire())).status == "accepted"
 
 
-async def test_an_organisation_below_its_share_is_let_in_at_any_time(harness: Harness) -> None:
-    """Whoever fills the mempool keeps nobody out who wants a fair part of it."""
+async def test_an_organisation_below_its_share_is_admitted_when_the_node_is_full(
+    harness: Harness,
+) -> None:
+    """An organisation that fills the mempool cannot lock out the others."""
     harness.set_limits(CAPACITY_WAIT_S_MAX=0, ADMISSION_LIMIT_MIN=4)
     harness.mempool.set_weights({"bank": 1, "regulator": 1})
     await harness.admission.submit([harness.wire() for _ in range(4)])
@@ -329,7 +340,9 @@ async def test_an_organisation_below_its_share_is_let_in_at_any_time(harness: Ha
     assert (await harness.submit_one(harness.wire("mallory"))).code == "mempool_full"
 
 
-async def test_gossip_is_verified_admitted_and_passed_on_with_its_source(harness: Harness) -> None:
+async def test_gossip_is_deduplicated_verified_and_published_with_its_source(
+    harness: Harness,
+) -> None:
     wires = [harness.wire() for _ in range(3)]
     harness.admission.on_gossip(PEER, wires + wires[:1])
     harness.admission.on_gossip(PEER, wires[1:])
@@ -338,14 +351,16 @@ async def test_gossip_is_verified_admitted_and_passed_on_with_its_source(harness
     assert harness.verifier.group_sizes == [3]
 
 
-async def test_a_peer_that_sends_rubbish_is_penalised(harness: Harness) -> None:
-    harness.admission.on_gossip(PEER, [b"\xc1", damaged(harness.wire())])
+async def test_a_peer_is_penalized_for_malformed_or_forged_transactions(harness: Harness) -> None:
+    harness.admission.on_gossip(PEER, [b"\xc1", with_bad_signature(harness.wire())])
     await until(lambda: len(harness.penalties) == 2)
     assert harness.penalties == ["malformed_encoding", "invalid_signature"]
     assert len(harness.mempool) == 0
 
 
-async def test_what_a_proposal_needs_is_checked_before_the_rest(harness: Harness) -> None:
+async def test_prioritized_gossip_is_validated_before_the_rest_of_the_queue(
+    harness: Harness,
+) -> None:
     wires = [harness.wire() for _ in range(5)]
     harness.admission.on_gossip(PEER, wires)
     await harness.admission.prioritize([wire_hash(wires[4]), wire_hash(wires[3])])
@@ -355,26 +370,26 @@ async def test_what_a_proposal_needs_is_checked_before_the_rest(harness: Harness
     assert sum(harness.verifier.group_sizes) == 5
 
 
-async def test_what_a_proposal_needs_is_taken_from_the_line_of_own_ones_too(
+async def test_local_submissions_can_be_prioritized_too(
     harness: Harness,
 ) -> None:
-    """A client may post to several nodes; where its transaction waits, a block must not wait."""
+    """A client may submit to several nodes, so a proposal can contain a queued local submission."""
     harness.set_limits(GROUP_TRANSACTIONS=2)
     harness.admission.on_gossip(PEER, [harness.wire() for _ in range(50)])
     posted = harness.wire()
-    posting = asyncio.create_task(harness.submit_one(posted))
+    submitting = asyncio.create_task(harness.submit_one(posted))
     await asyncio.sleep(0)
     assert not harness.is_pending(posted)
     await harness.admission.prioritize([wire_hash(posted)])
     assert harness.is_pending(posted)
     assert len(harness.mempool) < 50
-    assert (await posting).status == "accepted"
+    assert (await submitting).status == "accepted"
 
 
-async def test_posts_that_come_in_together_are_checked_together(harness: Harness) -> None:
-    """A hand-over to the verifying thread costs as much as a signature."""
+async def test_concurrent_submissions_are_verified_as_one_group(harness: Harness) -> None:
+    """Passing work to the verifier thread costs as much as verifying a signature."""
     wires = [harness.wire() for _ in range(9)]
-    wires[4] = damaged(wires[4])
+    wires[4] = with_bad_signature(wires[4])
     results = await asyncio.gather(*(harness.submit_one(wire) for wire in wires))
     assert harness.verifier.group_sizes == [9]
     assert [result.status for result in results] == ["accepted"] * 4 + ["rejected"] + [
@@ -383,19 +398,19 @@ async def test_posts_that_come_in_together_are_checked_together(harness: Harness
     assert (len(harness.published), harness.mempool_sizes) == (1, [8])
 
 
-async def test_no_transaction_is_measured_by_itself(harness: Harness) -> None:
-    """A look at the clock is a system call: one for each would cost more than what it measures."""
-    looks = []
+async def test_the_cpu_clock_is_read_per_group_and_not_per_transaction(harness: Harness) -> None:
+    """Reading the clock is a system call, which costs more than the work on one transaction."""
+    clock_readings = []
     for count in (10, 100):
         with patch.object(time, "thread_time", wraps=time.thread_time) as clock:
             results = await harness.admission.submit([harness.wire() for _ in range(count)])
         assert {result.status for result in results} == {"accepted"}
-        looks.append(clock.call_count)
-    assert looks[0] == looks[1] > 0
+        clock_readings.append(clock.call_count)
+    assert clock_readings[0] == clock_readings[1] > 0
 
 
-async def test_a_full_group_does_not_wait_for_the_one_before(harness: Harness) -> None:
-    """The verifying thread has the next one when it needs it; what trickles in is gathered."""
+async def test_a_second_group_starts_only_when_it_is_full(harness: Harness) -> None:
+    """A full group keeps the verifier busy, while single submissions accumulate."""
     harness.set_limits(GROUP_TRANSACTIONS=3)
     sizes = harness.verifier.group_sizes
 
@@ -419,45 +434,48 @@ async def test_a_full_group_does_not_wait_for_the_one_before(harness: Harness) -
     assert sizes == [1, 3, 3, 3, 1]
 
 
-async def test_transactions_of_peers_go_first_but_not_for_ever(harness: Harness) -> None:
-    """Peers propose theirs soon, so own ones fill the groups; a flood of gossip lets some in."""
+async def test_gossip_goes_first_but_does_not_starve_local_submissions(harness: Harness) -> None:
     harness.set_limits(GROUP_TRANSACTIONS=4, LOCAL_SHARE_DIVISOR=4)
-    own, heard = [harness.wire() for _ in range(6)], [harness.wire() for _ in range(7)]
-    harness.admission.on_gossip(PEER, heard)
-    await harness.admission.submit(own)
+    local, gossiped = [harness.wire() for _ in range(6)], [harness.wire() for _ in range(7)]
+    harness.admission.on_gossip(PEER, gossiped)
+    await harness.admission.submit(local)
     order = [entry.transaction.wire for entry in harness.mempool.oldest(100)]
-    assert "".join("o" if wire in own else "p" for wire in order) == "pppopppopoooo"
+    assert "".join("l" if wire in local else "g" for wire in order) == "ggglggglgllll"
 
 
-async def test_arrival_waits_on_while_some_are_being_checked(harness: Harness) -> None:
-    """Others that come meanwhile are not what is waited for."""
+async def test_the_wait_for_transactions_is_extended_while_they_are_being_validated(
+    harness: Harness,
+) -> None:
+    """The wait for a transaction that never arrived still times out."""
     harness.verifier.gate.clear()
     wire = harness.wire()
     harness.admission.on_gossip(PEER, [wire])
     waiting = asyncio.create_task(harness.admission.wait_until_pending([wire_hash(wire)], 0.001))
-    in_vain = asyncio.create_task(harness.admission.wait_until_pending([Digest(bytes(32))], 0.001))
+    never_arrives = asyncio.create_task(
+        harness.admission.wait_until_pending([Digest(bytes(32))], 0.001)
+    )
     await asyncio.sleep(0)
     harness.monotonic_s += 1
     async with asyncio.timeout(DEADLINE_S):
-        await in_vain
+        await never_arrives
         assert not waiting.done()
         harness.verifier.gate.set()
         await waiting
     assert harness.is_pending(wire)
 
 
-async def test_a_caller_that_leaves_takes_nothing_back(harness: Harness) -> None:
+async def test_a_submission_is_admitted_even_if_its_caller_is_cancelled(harness: Harness) -> None:
     wire = harness.wire()
-    leaving = asyncio.create_task(harness.submit_one(wire))
+    cancelled = asyncio.create_task(harness.submit_one(wire))
     await asyncio.sleep(0)
-    leaving.cancel()
+    cancelled.cancel()
     await until(lambda: harness.is_pending(wire))
 
 
-async def test_a_flood_of_refused_transactions_is_dropped_unseen_and_charged_to_nobody(
+async def test_a_flood_of_expired_gossip_is_rate_limited_without_a_penalty(
     harness: Harness,
 ) -> None:
-    """Who passed them on could not know that they would come too late."""
+    """The peer could not know that the transactions would arrive too late."""
     harness.set_limits(PEER_REJECTIONS_PER_S=10)
     expired = [harness.chain.wire("alice", PAY, until_ms=GENESIS_TIME_MS - 1) for _ in range(25)]
     harness.admission.on_gossip(PEER, expired)
@@ -475,7 +493,9 @@ async def test_the_gossip_queue_is_bounded(harness: Harness) -> None:
     assert harness.admission.rejected["gossip_queue_full"] == 3
 
 
-async def test_arrival_ends_when_the_last_transaction_is_pending(harness: Harness) -> None:
+async def test_the_wait_for_transactions_ends_when_the_last_one_is_pending(
+    harness: Harness,
+) -> None:
     wire = harness.wire()
     digest = wire_hash(wire)
     waiting = asyncio.create_task(harness.admission.wait_until_pending([digest], NEVER_S))
@@ -486,10 +506,10 @@ async def test_arrival_ends_when_the_last_transaction_is_pending(harness: Harnes
     assert harness.is_pending(wire)
 
 
-async def test_what_comes_while_a_proposal_waits_does_not_wait_for_its_turn(
+async def test_gossip_that_a_proposal_waits_for_skips_the_queue(
     harness: Harness,
 ) -> None:
-    """A proposal may overtake the gossip of its transactions, and the line may be long."""
+    """A proposal may overtake the gossip of its transactions, and the queue may be long."""
     harness.set_limits(GROUP_TRANSACTIONS=2)
     late = harness.wire()
     waiting = asyncio.create_task(harness.admission.wait_until_pending([wire_hash(late)], NEVER_S))
@@ -512,13 +532,13 @@ async def test_transactions_of_a_block_are_verified_only_if_they_are_not_pending
     assert sum(harness.verifier.group_sizes) == before + 1
 
 
-async def test_a_block_with_a_bad_signature_is_refused(harness: Harness) -> None:
+async def test_a_block_with_a_bad_signature_is_rejected(harness: Harness) -> None:
     with pytest.raises(LedgerError, match="signature is not valid"):
-        await harness.admission.decode_and_verify([damaged(harness.wire())])
+        await harness.admission.decode_and_verify([with_bad_signature(harness.wire())])
 
 
-async def seen_between_turns(work: Awaitable[object], count: Callable[[], int]) -> set[int]:
-    """Return the counts that another task sees while this work is done."""
+async def values_seen_during(work: Awaitable[object], count: Callable[[], int]) -> set[int]:
+    """Return the values of ``count`` that another task can observe while the work runs."""
     working, seen = asyncio.ensure_future(work), set()
     while not working.done():
         seen.add(count())
@@ -527,13 +547,13 @@ async def seen_between_turns(work: Awaitable[object], count: Callable[[], int]) 
     return seen
 
 
-async def test_large_transactions_are_examined_in_turns_of_their_own(harness: Harness) -> None:
-    """A stranger's batch full of keys held the loop for 1.5 s."""
-    posting = harness.admission.submit([bytes([n]) * 60_000 for n in range(3)])
-    assert {1, 2} <= await seen_between_turns(posting, harness.admission.rejected.total)
+async def test_decoding_large_submissions_yields_to_the_event_loop(harness: Harness) -> None:
+    """Without slices, one batch full of public keys blocks the event loop for 1.5 s."""
+    submitting = harness.admission.submit([bytes([n]) * 60_000 for n in range(3)])
+    assert {1, 2} <= await values_seen_during(submitting, harness.admission.rejected.total)
 
 
-async def test_a_fetched_block_of_few_large_transactions_is_decoded_in_turns(
+async def test_decoding_large_fetched_transactions_yields_to_the_event_loop(
     harness: Harness,
 ) -> None:
     large = [pay("bob", 1, "€" * 110)] * 100
@@ -541,25 +561,31 @@ async def test_a_fetched_block_of_few_large_transactions_is_decoded_in_turns(
         [harness.chain.wire("alice", *large) for _ in range(3)]
     )
     with patch("node.admission.pipeline.decode_transaction", wraps=decode_transaction) as decode:
-        assert 2 in await seen_between_turns(fetching, lambda: decode.call_count)
+        assert 2 in await values_seen_during(fetching, lambda: decode.call_count)
 
 
-async def test_no_key_is_checked_for_a_stranger(harness: Harness) -> None:
-    """Whether it has no account, names that of another, or repeats what another has signed."""
-    own, forged, copied = (harness.chain.wire(x, register("dave")) for x in ("eve", "bank", "bank"))
+async def test_public_keys_are_not_validated_for_unauthenticated_or_duplicate_transactions(
+    harness: Harness,
+) -> None:
+    """The cases are an unknown sender, a forged signature, and a copy of a pending transaction."""
+    unknown, forged, copied = (
+        harness.chain.wire(x, register("dave")) for x in ("eve", "bank", "bank")
+    )
     assert (await harness.submit_one(copied)).status == "accepted"
     with patch("ledger.instruments.accounts.validate_public_key") as check:
-        results = await harness.admission.submit([own, damaged(forged), copied])
+        results = await harness.admission.submit([unknown, with_bad_signature(forged), copied])
     assert [one.code for one in results] == ["account_unknown", "invalid_signature", None]
     check.assert_not_called()
 
 
-async def test_weak_keys_are_refused_though_signed_and_in_turns(harness: Harness) -> None:
+async def test_weak_public_keys_are_rejected_on_every_path_and_validated_in_slices(
+    harness: Harness,
+) -> None:
     harness.set_limits(SLICE_BYTES=1)
     weak = SetKeys(None, (KeyWeight(PublicKey(bytes(32)), 1),), 1, 1)
     with patch("ledger.instruments.accounts.validate_public_key"):
         wires = [harness.chain.wire("alice", weak, PAY) for _ in range(3)]
-    assert {1, 2} <= await seen_between_turns(
+    assert {1, 2} <= await values_seen_during(
         harness.admission.submit(wires), harness.admission.rejected.total
     )
     harness.admission.on_gossip(PEER, wires)

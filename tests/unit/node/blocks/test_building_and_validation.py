@@ -1,4 +1,4 @@
-"""Blocks: what one node builds, another accepts; others get the verdict the rules say."""
+"""One node's blocks are valid on other nodes, and blocks that break a rule are invalid."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class ManualEpochs(Epochs):
 
 
 @dataclass
-class Bench:
+class Harness:
     """A block builder and a block validator, with a manual clock and simulated peers."""
 
     chain: Chain = field(default_factory=Chain)
@@ -116,7 +116,7 @@ class Bench:
         return block
 
     async def validate(self, block: PoolBlock, **changes: Any) -> Verdict:
-        """Let a second node judge the block, with some header fields changed."""
+        """Validate the block as a proposal, with some header fields changed."""
         header = replace(block.header, **changes)
         digest = block_hash(self.chain.chain_id, header)
         payload = b"".join(transaction.wire_hash for transaction in block.transactions)
@@ -127,70 +127,70 @@ class Bench:
 
 
 @pytest.fixture
-def bench() -> Bench:
-    return Bench()
+def harness() -> Harness:
+    return Harness()
 
 
-def test_time_grows_even_if_the_clock_stands_still(bench: Bench) -> None:
-    """Block time strictly grows."""
-    first = bench.build_block().header
-    assert bench.build_block(first).header.time_ms == first.time_ms + 1
+def test_block_time_increases_even_if_the_clock_stands_still(harness: Harness) -> None:
+    first = harness.build_block().header
+    assert harness.build_block(first).header.time_ms == first.time_ms + 1
 
 
-def test_nothing_is_built_without_need(bench: Bench) -> None:
-    assert bench.build(empty_allowed=False) is None
-    bench.add_pending()
-    assert bench.build(empty_allowed=False) is not None
+def test_no_empty_block_is_built_unless_the_engine_allows_it(harness: Harness) -> None:
+    assert harness.build(empty_allowed=False) is None
+    harness.add_pending()
+    assert harness.build(empty_allowed=False) is not None
 
 
-def test_a_child_does_not_repeat_its_ancestors_transactions(bench: Bench) -> None:
-    first = bench.add_pending(2)
-    parent = bench.build_block()
-    second = bench.add_pending(1)
-    child = bench.build_block(parent.header)
+def test_a_child_does_not_repeat_its_ancestors_transactions(harness: Harness) -> None:
+    first = harness.add_pending(2)
+    parent = harness.build_block()
+    second = harness.add_pending(1)
+    child = harness.build_block(parent.header)
     assert list(parent.transactions) == first
     assert list(child.transactions) == second
 
 
-def test_used_nonces_and_foreign_validity_windows_are_left_out(bench: Bench) -> None:
-    """What would make the block invalid never enters it."""
-    (replayed,) = bench.add_pending(1, nonce=77)
-    bench.core.used_nonces.add_block(TimeMs(GENESIS_TIME_MS), [replayed])
-    bench.add_pending(1, until_ms=NOW - 1)
-    bench.add_pending(1, until_ms=NOW + 600_001)
-    (good,) = bench.add_pending(1)
-    assert list(bench.build_block().transactions) == [good]
+def test_transactions_with_a_used_nonce_or_an_invalid_expiry_are_left_out(harness: Harness) -> None:
+    (replayed,) = harness.add_pending(1, nonce=77)
+    harness.core.used_nonces.add_block(TimeMs(GENESIS_TIME_MS), [replayed])
+    harness.add_pending(1, until_ms=NOW - 1)
+    harness.add_pending(1, until_ms=NOW + 600_001)
+    (good,) = harness.add_pending(1)
+    assert list(harness.build_block().transactions) == [good]
 
 
-def test_what_became_too_large_while_it_was_checked_is_left_out() -> None:
-    """With it the block would be invalid for everyone, in every view that this node leads."""
+def test_a_transaction_above_a_lowered_size_limit_is_left_out() -> None:
+    """It would make every block that this node proposes invalid."""
     limits = replace(DEFAULT_PARAMETERS, transaction_bytes_max=16_384)
-    bench = Bench(Chain(make_genesis(parameters=limits)))
-    [small] = bench.add_pending()
-    large = bench.chain.transaction(
+    harness = Harness(Chain(make_genesis(parameters=limits)))
+    [small] = harness.add_pending()
+    large = harness.chain.transaction(
         "alice", *[pay("bob", 1, "€" * 110)] * 50, until_ms=NOW + 60_000
     )
     assert len(large.wire) > 16_384
-    bench.mempool.add(large, "bank", TimeMs(NOW))
-    header = bench.build_block().header
+    harness.mempool.add(large, "bank", TimeMs(NOW))
+    header = harness.build_block().header
     assert (header.transaction_count, header.body_bytes) == (1, len(small.wire))
 
 
-def test_far_above_the_executed_height_blocks_are_empty(bench: Bench) -> None:
-    """Back-pressure: a block further than the lag above execution carries nothing."""
-    parent = replace(bench.genesis, height=Height(EXECUTION_LAG_MAX))
-    bench.add_pending()
-    header = bench.build_block(parent).header
+def test_a_block_far_above_the_executed_height_is_empty(harness: Harness) -> None:
+    """Empty blocks let execution catch up (rule V4)."""
+    parent = replace(harness.genesis, height=Height(EXECUTION_LAG_MAX))
+    harness.add_pending()
+    header = harness.build_block(parent).header
     assert header.transaction_count == 0
 
 
-def test_nothing_is_built_on_a_parent_that_knows_more_than_we_executed(bench: Bench) -> None:
-    ahead = replace(bench.genesis, height=Height(5), executed_height=Height(4))
-    assert bench.build(ahead) is None
+def test_no_block_is_built_on_a_parent_that_certifies_an_unexecuted_height(
+    harness: Harness,
+) -> None:
+    ahead = replace(harness.genesis, height=Height(5), executed_height=Height(4))
+    assert harness.build(ahead) is None
 
 
-async def test_what_one_node_builds_another_accepts() -> None:
-    """Through three set changes, both get the very blocks that the rules give."""
+async def test_a_built_block_is_valid_on_another_node() -> None:
+    """Across three set changes, both nodes get exactly the blocks of the reference chain."""
     chain = Chain(make_network(), lag=0)
     for digest, block, _, _ in Chain(make_network(), lag=0).run().steps[1:]:
         header = block.header
@@ -227,19 +227,18 @@ async def test_what_one_node_builds_another_accepts() -> None:
     ids=lambda value: next(iter(value)) if isinstance(value, dict) else "",
 )
 async def test_a_wrong_header_field_changes_the_verdict(
-    bench: Bench, changes: dict[str, Any], expected: Verdict
+    harness: Harness, changes: dict[str, Any], expected: Verdict
 ) -> None:
-    """One mutation per field that the application judges."""
-    bench.add_pending(3)
-    block = bench.build_block()
-    other = Bench(chain=bench.chain, mempool=bench.mempool, now_ms=NOW + 60_001)
+    harness.add_pending(3)
+    block = harness.build_block()
+    other = Harness(chain=harness.chain, mempool=harness.mempool, now_ms=NOW + 60_001)
     assert await other.validate(block, **changes) is expected
 
 
-async def test_missing_transactions_are_asked_for_by_position(bench: Bench) -> None:
-    transactions = bench.add_pending(3)
-    block = bench.build_block()
-    other = Bench(chain=bench.chain)
+async def test_missing_transactions_are_requested_by_index(harness: Harness) -> None:
+    transactions = harness.add_pending(3)
+    block = harness.build_block()
+    other = Harness(chain=harness.chain)
     other.mempool.add(transactions[1], "bank", TimeMs(NOW))
     assert await other.validate(block) is Verdict.NOT_YET
     assert [sorted(missing) for missing in other.fetches] == [[0, 2]]
@@ -252,21 +251,21 @@ async def test_missing_transactions_are_asked_for_by_position(bench: Bench) -> N
     [({}, Verdict.VALID), ({"state_root": Digest(bytes(32))}, Verdict.INVALID)],
     ids=["agrees", "differs"],
 )
-async def test_what_is_executed_while_transactions_come_counts(
-    bench: Bench, changes: dict[str, Any], expected: Verdict
+async def test_execution_during_a_fetch_is_reflected_in_the_verdict(
+    harness: Harness, changes: dict[str, Any], expected: Verdict
 ) -> None:
-    """Consensus hears of the execution before it hears the verdict, and would not ask again."""
-    transactions = bench.add_pending()
-    block = bench.build_block()
-    other = Bench(chain=bench.chain, height_during_fetch=Height(1))
+    """The engine learns of the execution before the verdict, and would not ask again."""
+    transactions = harness.add_pending()
+    block = harness.build_block()
+    other = Harness(chain=harness.chain, height_during_fetch=Height(1))
     other.at_peers = {transaction.wire_hash: transaction for transaction in transactions}
     assert await other.validate(block, executed_height=Height(1), **changes) is expected
 
 
-def test_a_payload_belongs_to_one_header(bench: Bench) -> None:
-    """Whoever relays a proposal can forge its payload, because the leader signs the header."""
-    bench.add_pending(2)
-    block = bench.build_block()
+def test_a_payload_must_match_its_header(harness: Harness) -> None:
+    """The leader signs only the header, so a relaying peer could replace the payload."""
+    harness.add_pending(2)
+    block = harness.build_block()
     payload = b"".join(transaction.wire_hash for transaction in block.transactions)
     assert payload_matches_header(payload, block.header)
     for forged in (b"", payload[:32], payload[32:] + payload[:32], payload + b"x", payload * 2):
@@ -276,106 +275,110 @@ def test_a_payload_belongs_to_one_header(bench: Bench) -> None:
 def test_a_repeated_boundary_block_needs_no_payload() -> None:
     """Otherwise a boundary block that misses its first view would never become final."""
     net = Net()
-    boundary = net.boundary(1, None, FOLLOWING)
+    boundary = net.boundary(1, None, NEXT_SET)
     assert not has_valid_payload(net.proposal(boundary, payload=b""))
     assert has_valid_payload(net.repeated(boundary, 2))
 
 
-async def test_an_invalid_block_does_not_hide_its_transactions(bench: Bench) -> None:
-    """A leader's wrong block must not put the chain to sleep with work pending."""
-    bench.add_pending(2)
-    block = bench.build_block()
-    other = Bench(chain=bench.chain, mempool=bench.mempool)
+async def test_the_transactions_of_an_invalid_block_still_count_as_work(harness: Harness) -> None:
+    """Otherwise an invalid proposal would let the network go idle with pending transactions."""
+    harness.add_pending(2)
+    block = harness.build_block()
+    other = Harness(chain=harness.chain, mempool=harness.mempool)
     assert await other.validate(block, transaction_count=0) is Verdict.INVALID
     assert list(other.pool) == []
-    assert other.builder.has_work(bench.genesis_hash, View(1))
+    assert other.builder.has_work(harness.genesis_hash, View(1))
 
 
-async def test_a_block_that_arrives_whole_ends_the_search_for_its_parts(bench: Bench) -> None:
-    bench.add_pending(2)
-    block = bench.build_block()
-    other = Bench(chain=bench.chain)
+async def test_a_block_that_arrives_complete_during_a_transaction_fetch_is_used(
+    harness: Harness,
+) -> None:
+    harness.add_pending(2)
+    block = harness.build_block()
+    other = Harness(chain=harness.chain)
     other.block_during_fetch = block
     assert await other.validate(block) is Verdict.VALID
 
 
-def test_a_full_pool_builds_nothing(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.blocks.pool.BLOCKS_MAX", 0)
-    bench.add_pending()
-    assert bench.build() is None
-
-
-def test_a_full_pool_forgets_what_consensus_forgot(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+def test_no_block_is_built_while_the_pool_is_full(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Memory is bounded, and yet the pool never stays full of dead blocks."""
+    monkeypatch.setattr("node.blocks.pool.BLOCKS_MAX", 0)
+    harness.add_pending()
+    assert harness.build() is None
+
+
+def test_a_full_pool_evicts_the_blocks_that_consensus_no_longer_needs(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("node.blocks.pool.BLOCKS_MAX", 3)
     digests = [Digest(bytes([number]) * 32) for number in range(6)]
-    bench.retained = {digests[0]}
+    harness.retained = {digests[0]}
     for digest in digests:
-        bench.pool.add(assemble(digest, bench.genesis, None, []))
-    assert bench.pool.get(digests[0]) is not None
-    assert bench.pool.get(digests[1]) is None
-    assert bench.pool.get(digests[5]) is not None
-    assert len(list(bench.pool)) <= 3
+        harness.pool.add(assemble(digest, harness.genesis, None, []))
+    assert harness.pool.get(digests[0]) is not None
+    assert harness.pool.get(digests[1]) is None
+    assert harness.pool.get(digests[5]) is not None
+    assert len(list(harness.pool)) <= 3
 
 
-def test_work_is_what_no_living_block_contains(bench: Bench) -> None:
-    """A block of an earlier view that was not notarized is dead: its transactions wait again."""
-    work = bench.builder.has_work
-    assert not work(bench.genesis_hash, View(1))
-    bench.add_pending()
-    assert work(bench.genesis_hash, View(1))
-    block = bench.build_block()
-    assert not work(bench.genesis_hash, View(1))
-    assert work(bench.genesis_hash, View(2))
+def test_there_is_work_while_a_transaction_is_in_no_live_block(harness: Harness) -> None:
+    """A block of an earlier view that was not notarized is abandoned."""
+    work = harness.builder.has_work
+    assert not work(harness.genesis_hash, View(1))
+    harness.add_pending()
+    assert work(harness.genesis_hash, View(1))
+    block = harness.build_block()
+    assert not work(harness.genesis_hash, View(1))
+    assert work(harness.genesis_hash, View(2))
     assert not work(block.block_hash, View(2))
 
 
-# --- Changes of the set ---------------------------------------------------------------------------
+# --- Changes of the validator set -----------------------------------------------------------------
 
 
-FOLLOWING = validators(1, 1)
+NEXT_SET = validators(1, 1)
 
 
 @pytest.mark.parametrize("due", [True, False])
-async def test_a_boundary_that_is_not_due_is_invalid_and_one_that_is_missing_too(
-    bench: Bench, due: bool
+async def test_a_premature_or_missing_boundary_block_is_invalid(
+    harness: Harness, due: bool
 ) -> None:
-    """V5: the next set in a header is judged like its roots."""
-    bench.epochs.scheduled = {0: FOLLOWING} if due else {}
-    block = bench.build_block()
-    bench.pool.prune(block.header.height)
-    bench.epochs.scheduled = {} if due else {0: FOLLOWING}
-    assert await bench.validate(block) is Verdict.INVALID
+    """The next validator set in a header must match local execution (rule V5)."""
+    harness.epochs.scheduled = {0: NEXT_SET} if due else {}
+    block = harness.build_block()
+    harness.pool.prune(block.header.height)
+    harness.epochs.scheduled = {} if due else {0: NEXT_SET}
+    assert await harness.validate(block) is Verdict.INVALID
 
 
-async def test_a_set_that_is_scheduled_later_waits(bench: Bench) -> None:
-    """V5: what the block certifies as executed decides; a later schedule is for a later block."""
-    bench.epochs.scheduled = {1: FOLLOWING}
-    block = bench.build_block()
+async def test_a_set_scheduled_above_the_certified_height_is_not_due_yet(harness: Harness) -> None:
+    """The header's executed height decides which set is due (rule V5)."""
+    harness.epochs.scheduled = {1: NEXT_SET}
+    block = harness.build_block()
     assert block.header.next_validator_set_hash == bytes(32)
-    bench.pool.prune(block.header.height)
-    assert await bench.validate(block) is Verdict.VALID
+    harness.pool.prune(block.header.height)
+    assert await harness.validate(block) is Verdict.VALID
 
 
-async def test_a_boundary_with_another_set_in_its_body_is_invalid(bench: Bench) -> None:
-    """The header names one set, the payload holds another."""
-    bench.epochs.scheduled[0] = FOLLOWING
-    block = bench.build_block()
-    bench.pool.prune(block.header.height)
-    others = FOLLOWING.members[1:]
+async def test_a_boundary_block_whose_payload_contains_another_set_is_invalid(
+    harness: Harness,
+) -> None:
+    harness.epochs.scheduled[0] = NEXT_SET
+    block = harness.build_block()
+    harness.pool.prune(block.header.height)
+    others = NEXT_SET.members[1:]
     block = assemble(block.block_hash, block.header, None, [], others)
-    assert await bench.validate(block) is Verdict.INVALID
+    assert await harness.validate(block) is Verdict.INVALID
     assert not payload_matches_header(encode(others), block.header)
-    assert payload_matches_header(encode(FOLLOWING.members), block.header)
+    assert payload_matches_header(encode(NEXT_SET.members), block.header)
     assert not payload_matches_header(b"", block.header)
 
 
-def test_a_scheduled_set_is_work_until_its_epoch_begins(bench: Bench) -> None:
-    """An idle network reaches the boundary by itself."""
-    tip = bench.genesis_hash
-    assert not bench.builder.has_work(tip, View(1))
-    bench.epochs.scheduled[0] = FOLLOWING
-    assert bench.builder.has_work(tip, View(1))
-    assert bench.build(empty_allowed=False) is not None
+def test_a_scheduled_set_is_work_until_its_epoch_begins(harness: Harness) -> None:
+    """An idle network must still produce the boundary block."""
+    tip = harness.genesis_hash
+    assert not harness.builder.has_work(tip, View(1))
+    harness.epochs.scheduled[0] = NEXT_SET
+    assert harness.builder.has_work(tip, View(1))
+    assert harness.build(empty_allowed=False) is not None

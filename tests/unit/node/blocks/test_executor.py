@@ -1,4 +1,4 @@
-"""Execution of final blocks: in slices, and durable before anyone hears of it."""
+"""The executor works in slices, and reports each block only after it is durable."""
 
 from __future__ import annotations
 
@@ -63,20 +63,20 @@ def harness() -> Iterator[Harness]:
     harness.writer.close()
 
 
-async def test_blocks_are_on_disk_when_they_are_told_in_their_order(harness: Harness) -> None:
+async def test_blocks_are_reported_in_order_and_after_they_are_stored(harness: Harness) -> None:
     assert await harness.execute(2) == [(1, 1, "ok"), (2, 2, "ok")]
     assert not harness.executor.queue
     assert all(harness.core.cpu_timers.seconds[stage] > 0 for stage in ("execute", "tree", "write"))
 
 
-async def test_the_pace_follows_the_time_of_each_block(harness: Harness) -> None:
-    with patch.object(harness.pacing, "record_execution_time") as told:
+async def test_pacing_receives_the_execution_time_of_each_block(harness: Harness) -> None:
+    with patch.object(harness.pacing, "record_execution_time") as recorded:
         await harness.execute(2)
-    first_s, second_s = (call.args[0] for call in told.call_args_list)
+    first_s, second_s = (call.args[0] for call in recorded.call_args_list)
     assert first_s + second_s > harness.core.cpu_timers.seconds["tree"]
 
 
-async def test_others_get_a_turn_between_the_slices_of_a_block(
+async def test_execution_yields_to_the_event_loop_between_slices(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A vote must not wait until a full block is executed."""
@@ -91,19 +91,19 @@ async def test_others_get_a_turn_between_the_slices_of_a_block(
     assert len(seen) > SLICES
 
 
-async def test_a_defect_of_a_rule_is_told_once_per_block(
+async def test_a_bug_in_a_rule_is_logged_once_per_block(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """All nodes record the failure and go on: only the log says that the program is wrong."""
+    """All nodes fail the transaction and continue, so only the log reveals the bug."""
     monkeypatch.setattr(Transfer, "apply", lambda *_: 1 // 0)
     assert await harness.execute(1) == [(1, 1, "execution_error")]
-    (told,) = [record for record in caplog.records if record.levelname == "ERROR"]
-    assert told.message == "rule_defect"
+    (recorded,) = [record for record in caplog.records if record.levelname == "ERROR"]
+    assert recorded.message == "rule_defect"
     assert "ZeroDivisionError" in caplog.text
 
 
-def test_a_boundary_block_is_kept_with_its_own_finalization_only(harness: Harness) -> None:
-    """Whoever is behind is shown it for ever."""
+def test_a_boundary_block_cannot_be_stored_without_its_own_certificate(harness: Harness) -> None:
+    """Lagging peers need that certificate to enter the next epoch."""
     members = make_genesis().validators
     block = assemble(ZERO_DIGEST, make_header(1), None, [], members)
     with pytest.raises(InvariantViolation, match="closing_kept"):

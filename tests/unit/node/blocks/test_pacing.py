@@ -1,4 +1,4 @@
-"""Blocks are as large as can be agreed on quickly, and grow while there is no time to spare."""
+"""The block size follows the notarization time, and the batching delay the execution time."""
 
 from __future__ import annotations
 
@@ -31,11 +31,12 @@ INTERVAL_MS = 50
 
 
 class Leader:
-    """A leader's pacing with the clock in the test's hand."""
+    """The pacing of a leader, with a manual clock."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, network_limit: int = 4096) -> None:
-        """Lead a network that allows so many transactions in a block."""
-        self.now_s, self.view = 100.0, 1
+        """Use a network that allows ``network_limit`` transactions per block."""
+        self.now_s = 100.0
+        self.view = 1
         monkeypatch.setattr(pacing, "time", SimpleNamespace(monotonic=lambda: self.now_s))
         limits = msgspec.structs.replace(DEFAULT_PARAMETERS, block_transactions_max=network_limit)
         self.core = make_core(Chain(make_genesis(parameters=limits)))
@@ -46,8 +47,8 @@ class Leader:
     def delay_s(self) -> float:
         return self.pacing.delay_s(self.validator_count, self.admission_idle_s)
 
-    def block(self, seconds: float, transactions: int) -> int:
-        """Let a block take so long; return how large the next may be."""
+    def run_view(self, seconds: float, transactions: int) -> int:
+        """Simulate a view that lasts ``seconds``, and return the new size limit."""
         header = make_header(self.view)
         header = msgspec.structs.replace(header, transaction_count=transactions)
         started: list[Effect] = [RequestVerification(ZERO_DIGEST, header, b"", None)]
@@ -58,10 +59,10 @@ class Leader:
         return self.pacing.transactions_max
 
     def batching_delay_s(self, execution_s: float) -> float:
-        """Let some blocks take so long to execute; return how long the next one grows."""
+        """Record this execution time for several blocks, and return the resulting delay."""
         for _ in range(EXECUTIONS_KEPT):
             self.pacing.record_execution_time(execution_s)
-        self.block(0.0, 1)
+        self.run_view(0.0, 1)
         began_s = self.now_s
         while (wait_s := round(self.delay_s(), 3)) > 0:
             self.now_s += wait_s
@@ -73,43 +74,47 @@ def leader(monkeypatch: pytest.MonkeyPatch) -> Leader:
     return Leader(monkeypatch)
 
 
-def test_slow_blocks_make_blocks_smaller_down_to_a_floor(leader: Leader) -> None:
-    assert leader.block(SLOW, 1) == TRANSACTIONS_INITIAL // 2
-    assert [leader.block(SLOW, 0) for _ in range(20)][-1] == TRANSACTIONS_MIN
+def test_slow_blocks_shrink_the_size_limit_down_to_a_minimum(leader: Leader) -> None:
+    assert leader.run_view(SLOW, 1) == TRANSACTIONS_INITIAL // 2
+    assert [leader.run_view(SLOW, 0) for _ in range(20)][-1] == TRANSACTIONS_MIN
 
 
-def test_quick_full_blocks_let_them_grow_to_the_limit(leader: Leader) -> None:
+def test_fast_full_blocks_raise_the_size_limit_up_to_the_network_limit(leader: Leader) -> None:
     sizes = [leader.pacing.transactions_max]
     while sizes[-1] < 4096:
-        sizes.append(leader.block(FAST, sizes[-1]))
+        sizes.append(leader.run_view(FAST, sizes[-1]))
         assert sizes[-1] > sizes[-2]
-    assert leader.block(FAST, 4096) == 4096
+    assert leader.run_view(FAST, 4096) == 4096
 
 
-def test_quick_small_blocks_say_nothing_about_large_ones(leader: Leader) -> None:
-    """A burst after hours of little traffic must not begin with blocks that nobody has tried."""
+def test_fast_small_blocks_do_not_raise_the_size_limit(leader: Leader) -> None:
+    """A burst after hours of light traffic must not start with an untested block size."""
     for _ in range(1000):
-        leader.block(FAST, TRANSACTIONS_INITIAL // 2)
+        leader.run_view(FAST, TRANSACTIONS_INITIAL // 2)
     assert leader.pacing.transactions_max == TRANSACTIONS_INITIAL
 
 
-def test_between_quick_and_slow_nothing_changes(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert Leader(monkeypatch, 1000).block((FAST_BLOCK_S + SLOW_BLOCK_S) / 2, 1000) == 1000
+def test_a_block_that_is_neither_fast_nor_slow_leaves_the_limit_unchanged(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    assert Leader(monkeypatch, 1000).run_view((FAST_BLOCK_S + SLOW_BLOCK_S) / 2, 1000) == 1000
 
 
-def test_a_network_with_tiny_blocks_keeps_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert Leader(monkeypatch, 10).block(10.0, 10) == 10
+def test_a_network_limit_below_the_minimum_size_is_respected(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    assert Leader(monkeypatch, 10).run_view(10.0, 10) == 10
 
 
-def test_a_block_grows_for_the_rest_of_the_interval(leader: Leader) -> None:
+def test_the_leader_waits_for_the_rest_of_the_minimum_block_interval(leader: Leader) -> None:
     assert leader.delay_s() < 0, "no block was proposed yet"
-    leader.block(0.01, 1)
+    leader.run_view(0.01, 1)
     assert leader.delay_s() == pytest.approx(INTERVAL_MS / 1000 - 0.01)
     leader.now_s += 0.05
     assert leader.delay_s() < 0
 
 
-def test_blocks_grow_while_they_are_slow_to_execute_and_no_longer(leader: Leader) -> None:
+def test_the_batching_delay_follows_recent_execution_times(leader: Leader) -> None:
     assert [leader.batching_delay_s(each) for each in (0.01, 0.06, 0.1, 0.01)] == [
         0.05,
         0.12,
@@ -118,24 +123,24 @@ def test_blocks_grow_while_they_are_slow_to_execute_and_no_longer(leader: Leader
     ]
 
 
-def test_a_block_is_proposed_while_the_others_still_wait(leader: Leader) -> None:
+def test_the_batching_delay_is_shorter_than_the_leader_timeout(leader: Leader) -> None:
     assert leader.batching_delay_s(60.0) < Timing().lead_ms / 1000
 
 
-def test_a_lone_validator_lets_nothing_grow(leader: Leader) -> None:
+def test_a_lone_validator_has_no_batching_delay(leader: Leader) -> None:
     leader.validator_count = 1
     assert leader.batching_delay_s(0.1) == INTERVAL_MS / 1000
 
 
-def test_a_block_does_not_wait_for_transactions_that_have_stopped_coming(leader: Leader) -> None:
+def test_the_batching_delay_ends_when_transactions_stop_arriving(leader: Leader) -> None:
     leader.admission_idle_s = 0.06
     assert leader.batching_delay_s(0.1) == INTERVAL_MS / 1000
 
 
-def test_an_own_proposal_starts_the_clock_of_its_view(leader: Leader) -> None:
+def test_a_view_is_timed_from_this_nodes_proposal(leader: Leader) -> None:
     net = Net()
     leader.pacing.on_effects([], View(2))
-    leader.now_s += 3600  # an idle view is open for long
+    leader.now_s += 3600  # An idle view may stay open for a long time.
     leader.pacing.on_effects([Broadcast(net.proposal(net.block(2)))], View(2))
     leader.now_s += 0.25
     leader.pacing.on_effects([], View(3))

@@ -11,7 +11,7 @@ from node.core.clock import STAGES, CpuTimers
 
 
 def test_an_inner_stage_suspends_the_outer_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each look at the clock takes a second here; a part of the same stage needs none."""
+    """Each reading advances the clock by a second. Re-entering a stage does not read it."""
     readings = iter(range(100))
     monkeypatch.setattr(time, "thread_time", lambda: float(next(readings)))
     timers = CpuTimers()

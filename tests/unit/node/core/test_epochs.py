@@ -1,4 +1,4 @@
-"""What a node knows of validators: which set votes and follows, and what each one did."""
+"""A node tracks the current and scheduled validator sets, and the participation of each member."""
 
 from __future__ import annotations
 
@@ -19,38 +19,41 @@ from tests.world.node import make_core
 MEMBERS = Chain(make_network()).members
 
 
-def sizes(epochs: Epochs) -> list[int]:
-    """Return how large a set blocks must bring that certify the heights 0 to 4."""
+def next_set_sizes(epochs: Epochs) -> list[int]:
+    """Return the size of the next set for blocks that certify the heights 0 to 4."""
     epochs.reload()
     return [len(epochs.next_set(Height(height)) or ()) for height in range(5)]
 
 
-def test_a_set_counts_from_the_height_that_scheduled_it_until_its_boundary() -> None:
-    """V5: what a block certifies as executed decides; what came later waits for the next one."""
+def test_a_set_is_due_from_the_height_that_scheduled_it_until_its_boundary_block() -> None:
+    """A set that is scheduled after the certified height waits for the next epoch (rule V5)."""
     chain = Chain(make_network())
     epochs, joining = make_core(chain).epochs, validator("gov-8")
-    assert (epochs.current.base, epochs.closing_certificates(), sizes(epochs)) == (
+    assert (epochs.current.base, epochs.closing_certificates(), next_set_sizes(epochs)) == (
         chain.base,
         (),
         [0] * 5,
     )
-    chain.enact(SetParameters(chain.state.parameters))  # the same set again is a boundary too
+    chain.enact(SetParameters(chain.state.parameters))  # This also ends the epoch.
     chain.block()
     chain.request(joining)
-    assert sizes(epochs) == [0, 5, 5, 6, 6]
+    assert next_set_sizes(epochs) == [0, 5, 5, 6, 6]
     assert epochs.current_and_scheduled_members() == {
         one.node_key: one.name for one in (*MEMBERS, joining)
     }
     chain.blocks(1)
-    assert sizes(epochs) == [0, 0, 0, 6, 6]
+    assert next_set_sizes(epochs) == [0, 0, 0, 6, 6]
     assert (epochs.current.number, epochs.current.base_hash) == (1, chain.steps[4].digest)
 
 
-def test_a_closed_epoch_keeps_its_set_and_its_closing_finalization() -> None:
+def test_a_closed_epoch_keeps_its_set_and_its_closing_certificate() -> None:
     chain = Chain(make_network()).run()
-    epochs, ends = make_core(chain).epochs, [s for s in chain.steps if s.block.next_validators]
-    assert list(epochs.closing_certificates()) == [step.certificate for step in ends]
-    sets = [MEMBERS.members, *(step.block.next_validators for step in ends)]
+    epochs, boundaries = (
+        make_core(chain).epochs,
+        [s for s in chain.steps if s.block.next_validators],
+    )
+    assert list(epochs.closing_certificates()) == [step.certificate for step in boundaries]
+    sets = [MEMBERS.members, *(step.block.next_validators for step in boundaries)]
     assert [tuple(epochs.validators_of(Epoch(epoch)) or ()) for epoch in range(4)] == sets
     assert epochs.validators_of(Epoch(4)) is None
 
@@ -58,7 +61,7 @@ def test_a_closed_epoch_keeps_its_set_and_its_closing_finalization() -> None:
 # --- The body of a boundary block -----------------------------------------------------------------
 
 
-def test_a_body_holds_the_set_that_the_header_names() -> None:
+def test_the_next_validators_must_match_the_header() -> None:
     members = MEMBERS.members
     header = replace(make_header(1), next_validator_set_hash=MEMBERS.hash)
     validate_next_validators(header, members)
@@ -69,8 +72,7 @@ def test_a_body_holds_the_set_that_the_header_names() -> None:
         validate_next_validators(make_header(1), members)
 
 
-def test_members_are_decoded_strictly() -> None:
-    """One encoding only."""
+def test_validators_must_be_canonically_encoded() -> None:
     members = MEMBERS.members
     payload = encode(members)
     assert decode_validators(payload) == members
@@ -81,13 +83,13 @@ def test_members_are_decoded_strictly() -> None:
         decode_validators(b"\xdc\x00" + bytes([len(members)]) + payload[1:])
 
 
-# --- What validators did --------------------------------------------------------------------------
+# --- Participation --------------------------------------------------------------------------------
 
 
-def test_what_validators_did_is_counted_by_name_whatever_their_index_becomes() -> None:
+def test_participation_is_counted_by_name_across_set_changes() -> None:
     chain = Chain(make_network())
     epochs = make_core(chain).epochs
-    seen, proposed, signed = (
+    participation, proposed, signed = (
         Participation(chain.chain_id, chain.base, epochs),
         Counter[str](),
         Counter[str](),
@@ -97,11 +99,15 @@ def test_what_validators_did_is_counted_by_name_whatever_their_index_becomes() -
         signed.update(member.name for member in chain.members)
         chain.add(block)
         epochs.reload()
-        seen.on_executed(block.header, certificate)
-    assert (seen.proposed, seen.signed, seen.missed.total()) == (proposed, signed, 0)
-    # Views restart at 1 in another epoch: the leaders of 1 and 2 let theirs pass.
-    seen.on_executed(chain.add_boundary(chain.members.members), None)
+        participation.on_executed(block.header, certificate)
+    assert (participation.proposed, participation.signed, participation.missed.total()) == (
+        proposed,
+        signed,
+        0,
+    )
+    # Views restart at 1 in a new epoch, so a block in view 3 means that two leaders missed theirs.
+    participation.on_executed(chain.add_boundary(chain.members.members), None)
     epochs.reload()
-    seen.on_executed(replace(chain.next_block().header, view=3), None)
+    participation.on_executed(replace(chain.next_block().header, view=3), None)
     order = leader_order(chain.chain_id, chain.epoch, chain.members)
-    assert seen.missed == {chain.members[index].name: 1 for index in order[1:3]}
+    assert participation.missed == {chain.members[index].name: 1 for index in order[1:3]}

@@ -1,4 +1,4 @@
-"""The mempool: bounded, fair between organisations, and never silent about a drop."""
+"""The mempool is bounded, is fair between organisations, and records why it drops a transaction."""
 
 from __future__ import annotations
 
@@ -47,10 +47,10 @@ def rejection_code(
         ("SENDER_TRANSACTIONS_MAX", "sender_quota"),
     ],
 )
-def test_overload_is_refused_where_it_comes_in(
+def test_each_limit_is_enforced_with_headroom_for_gossip(
     monkeypatch: pytest.MonkeyPatch, bound: str, code: str
 ) -> None:
-    """What a peer admitted finds a quarter more room: nodes do not refuse each other's."""
+    """The headroom keeps nodes from rejecting transactions that their peers have admitted."""
     size = len(payment().wire) if bound == "BYTES_MAX" else 1
     monkeypatch.setattr(module, bound, 4 * size)
     monkeypatch.setattr(module, "SMALL_TRANSACTION_BYTES", 0)
@@ -64,7 +64,9 @@ def test_overload_is_refused_where_it_comes_in(
     assert (rejection_code(pool, payment("bob"), "bank") is None) == (code == "sender_quota")
 
 
-def test_large_transactions_keep_no_payment_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_transactions_cannot_crowd_out_small_payments(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(module, "BYTES_MAX", 4_000)
     large = payment(payments=100)
     pool = mempool_with(large, payment(payments=100))
@@ -72,7 +74,9 @@ def test_large_transactions_keep_no_payment_out(monkeypatch: pytest.MonkeyPatch)
     assert rejection_code(pool, payment("bob"), "bank") is None
 
 
-def test_a_greedy_organisation_leaves_room_for_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_organisation_above_its_share_leaves_room_for_the_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(module, "TRANSACTIONS_MAX", 8)
     pool = Mempool({"greedy": 1, "modest": 1})
     for _ in range(5):
@@ -81,7 +85,7 @@ def test_a_greedy_organisation_leaves_room_for_the_others(monkeypatch: pytest.Mo
     assert rejection_code(pool, payment(), "modest", from_peer=True) is None
 
 
-def test_blocks_are_filled_in_turns_by_weight(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_blocks_are_filled_by_weighted_round_robin(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "TURN_TRANSACTIONS", 1)
     pool = Mempool({"big": 2, "small": 1})
     organisation_of = {}
@@ -94,13 +98,13 @@ def test_blocks_are_filled_in_turns_by_weight(monkeypatch: pytest.MonkeyPatch) -
     assert chosen.count("big") == 8
     assert chosen.count("small") == 4
     first = {organisation_of[pool.select(1, 10**6, [], NOW)[0].id] for _ in range(2)}
-    assert first == {"big", "small"}, "whoever begins a block moves on"
+    assert first == {"big", "small"}, "each block starts with the next organisation"
     pool.set_weights({"big": 3, "small": 1})
     chosen = [organisation_of[item.id] for item in pool.select(12, 10**6, [], NOW)]
     assert (chosen.count("big"), chosen.count("small")) == (9, 3)
 
 
-def test_selection_is_oldest_first_and_skips_what_is_in_flight() -> None:
+def test_selection_is_oldest_first_and_skips_excluded_transactions() -> None:
     transactions = [payment() for _ in range(5)]
     pool = mempool_with(*transactions)
     excluded = {transactions[0].wire_hash, transactions[2].wire_hash}
@@ -113,7 +117,7 @@ def test_selection_is_oldest_first_and_skips_what_is_in_flight() -> None:
     assert pool.select(10, len(transactions[1].wire), [excluded], NOW) == [transactions[1]]
 
 
-def test_work_is_what_no_block_contains_yet() -> None:
+def test_a_pending_transaction_outside_the_given_blocks_is_detected() -> None:
     pool = Mempool({})
     transactions = [payment() for _ in range(2)]
     assert not pool.has_pending_outside([], NOW)
@@ -127,7 +131,7 @@ def test_work_is_what_no_block_contains_yet() -> None:
     assert pool.has_pending_outside([{transactions[0].wire_hash, foreign.wire_hash}], NOW)
 
 
-def test_final_transactions_leave_and_report_how_long_they_waited() -> None:
+def test_finalized_transactions_are_removed_and_their_latency_is_returned() -> None:
     transaction = payment()
     pool = mempool_with(transaction)
     assert pool.remove_finalized([transaction], TimeMs(NOW + 250)) == [0.25]
@@ -136,7 +140,7 @@ def test_final_transactions_leave_and_report_how_long_they_waited() -> None:
     assert pool.drop_reason(transaction.id) is None
 
 
-def test_arrivals_of_final_transactions_are_remembered_for_a_while(
+def test_arrival_times_of_finalized_transactions_are_kept_for_two_generations(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(module, "ARRIVAL_TIMES_KEPT", 1)
@@ -147,7 +151,7 @@ def test_arrivals_of_final_transactions_are_remembered_for_a_while(
     assert [pool.received_ms(one.id) for one in transactions] == [None, None, NOW, NOW, NOW]
 
 
-def test_a_rival_with_the_same_nonce_is_dropped_with_a_reason() -> None:
+def test_a_pending_transaction_with_a_finalized_nonce_is_dropped_with_a_reason() -> None:
     loser, winner = payment(nonce=9), payment(nonce=9, payments=2)
     pool = mempool_with(loser)
     pool.remove_finalized([winner], NOW)
@@ -157,7 +161,7 @@ def test_a_rival_with_the_same_nonce_is_dropped_with_a_reason() -> None:
     assert (outcome.stage, outcome.code) == ("rejected", "nonce_used")
 
 
-def test_an_expired_transaction_leaves_with_a_reason() -> None:
+def test_an_expired_transaction_is_dropped_with_a_reason() -> None:
     transaction = payment()
     pool = mempool_with(transaction)
     assert pool.expire(TimeMs(NOW + 60_000)) == []
@@ -168,8 +172,8 @@ def test_an_expired_transaction_leaves_with_a_reason() -> None:
     assert pool.expire(TimeMs(NOW + 62_000)) == []
 
 
-def test_what_has_ended_is_in_no_block_of_ours_and_wants_one_that_is_later() -> None:
-    """Another leader may take it until then, and on an idle network nothing else brings a block."""
+def test_a_transaction_past_its_expiry_is_not_selected_but_calls_for_a_later_block() -> None:
+    """It stays pending until a later block is final, which an idle network must then produce."""
     ended, lasting = payment(), payment()
     pool = mempool_with(ended)
     later = TimeMs(NOW + 60_001)
@@ -182,8 +186,8 @@ def test_what_has_ended_is_in_no_block_of_ours_and_wants_one_that_is_later() -> 
     assert not pool.has_pending_outside([{lasting.wire_hash}], later)
 
 
-def test_a_nonce_that_is_free_again_before_the_end_kills_nobody() -> None:
-    """A client told `rejected` signs again, and both could be final."""
+def test_a_transaction_that_outlives_the_conflicting_nonce_is_not_reported_as_rejected() -> None:
+    """A client that is told "rejected" signs again, and then both payments could become final."""
     lasting = payment(nonce=9, valid_ms=120_000)
     pool = mempool_with(lasting)
     pool.remove_finalized([payment(nonce=9)], NOW)
@@ -191,7 +195,7 @@ def test_a_nonce_that_is_free_again_before_the_end_kills_nobody() -> None:
     assert pool.drop_reason(lasting.id) is None
 
 
-def test_the_oldest_outcomes_are_forgotten_first(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_oldest_drop_reasons_are_evicted_first(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "DROP_REASONS_MAX", 2)
     transactions = [payment() for _ in range(3)]
     pool = mempool_with(*transactions)
@@ -203,8 +207,8 @@ def test_the_oldest_outcomes_are_forgotten_first(monkeypatch: pytest.MonkeyPatch
     ]
 
 
-def test_new_limits_drop_what_no_block_may_hold_and_say_why() -> None:
-    """A proposal with it would be refused by everyone, for as long as it waits."""
+def test_a_lower_size_limit_drops_large_transactions_with_a_reason() -> None:
+    """Every validator would reject a proposal that contains such a transaction."""
     small, large = payment(), payment(payments=9)
     pool = mempool_with(small, large)
     limits = msgspec.structs.replace(DEFAULT_PARAMETERS, transaction_bytes_max=len(small.wire))
@@ -215,21 +219,21 @@ def test_new_limits_drop_what_no_block_may_hold_and_say_why() -> None:
     assert (dropped.stage, dropped.code) == ("rejected", "too_large")
 
 
-def test_a_shorter_window_drops_what_is_valid_for_too_long() -> None:
-    """No block may hold it for minutes, and views would end without one for its sake."""
+def test_a_shorter_validity_window_drops_transactions_that_expire_too_late() -> None:
+    """They would count as work for minutes, although no block may include them."""
     soon, late = payment(valid_ms=1_000), payment(valid_ms=1_001)
     pool = mempool_with(soon, late)
     pool.apply_parameters(
         msgspec.structs.replace(DEFAULT_PARAMETERS, validity_window_ms=1_000), NOW
     )
     assert [entry.transaction for entry in pool.oldest(100)] == [soon]
-    assert pool.drop_reason(late.id) is None, "some minutes later a block may take it"
+    assert pool.drop_reason(late.id) is None, "the transaction becomes valid again later"
 
 
-def test_as_much_may_wait_as_became_final_in_a_second_of_late(
+def test_the_admission_limit_is_the_best_recent_throughput(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """And never too little: a rate that was is forgotten, and empty blocks say nothing."""
+    """Empty blocks do not lower it, and it falls back to its minimum after the window."""
     monkeypatch.setattr(module, "ADMISSION_LIMIT_MIN", 1)
     pool, transactions = Mempool({}), [payment() for _ in range(5)]
     assert pool.admission_limit == 1

@@ -1,4 +1,4 @@
-"""What a node tells about itself: metrics, processor time, and its log."""
+"""The batch histogram is equivalent to the standard Prometheus histogram."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.core.metrics import LATENCY_SECONDS, BatchHistogram
 
 
 @given(st.lists(st.sampled_from([*LATENCY_SECONDS, 0.0, 0.0049, 0.0051, 29.0, 31.0, 1000.0])))
-def test_fast_histogram_counts_like_the_library(values: list[float]) -> None:
+def test_a_batch_is_counted_like_single_observations(values: list[float]) -> None:
     fast, plain = CollectorRegistry(), CollectorRegistry()
     BatchHistogram("x", "x", registry=fast, buckets=LATENCY_SECONDS).observe_all(values)
     histogram = Histogram("x", "x", registry=plain, buckets=LATENCY_SECONDS)

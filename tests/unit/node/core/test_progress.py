@@ -13,7 +13,7 @@ from tests.world.node import DEADLINE_S
 NOW = TimeMs(1_700_000_000_000)
 
 
-async def test_who_waits_hears_of_blocks_and_of_what_can_never_be_in_one() -> None:
+async def test_waiters_are_woken_by_a_new_block_or_a_dropped_transaction() -> None:
     progress = Progress(Chain().chain)
     waiting = [
         asyncio.create_task(progress.wait_above(Height(0))),
@@ -29,7 +29,7 @@ async def test_who_waits_hears_of_blocks_and_of_what_can_never_be_in_one() -> No
     assert (progress.height, progress.awaited_transactions) == (1, 0)
 
 
-def test_steps_without_a_block_are_there_too() -> None:
+def test_the_history_includes_intervals_without_a_block() -> None:
     progress = Progress(Chain().chain)
     for height, later_ms in enumerate([0, 1, 2 * SAMPLE_INTERVAL_MS], 1):
         progress.on_executed(Height(height), [], TimeMs(NOW + later_ms), [0.5, 1.0])

@@ -1,4 +1,4 @@
-"""Threads beside the loop: in order, and nothing before a proposal."""
+"""Worker threads write batches in order, and verify urgent signatures ahead of gossip."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.world.node import DEADLINE_S
 
 
 class Disk(MemoryStore):
-    """A writer over a disk that notes what is written, once its gate is open, or fails."""
+    """A store with a writer. Each write waits for ``gate``, and then fails or is logged."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -55,8 +55,8 @@ def disk() -> Iterator[Disk]:
     made.writer.close()
 
 
-async def test_batches_are_written_in_order_while_the_loop_goes_on(disk: Disk) -> None:
-    """A later batch never carries a lower sign floor, so none may overtake another."""
+async def test_batches_are_written_in_order_without_blocking_the_event_loop(disk: Disk) -> None:
+    """An earlier batch that overtook a later one could lower the stored sign floor."""
     writes = [asyncio.create_task(disk.write_named(f"batch {number}")) for number in range(10)]
     await asyncio.sleep(0)
     assert not any(write.done() for write in writes)
@@ -67,8 +67,8 @@ async def test_batches_are_written_in_order_while_the_loop_goes_on(disk: Disk) -
     assert disk.cpu_timers.seconds["write"] > 0
 
 
-async def test_a_disk_that_refuses_is_fatal_and_a_defect_is_not_called_that(disk: Disk) -> None:
-    """After a failed sync nothing is known about what is on disk."""
+async def test_a_storage_error_is_fatal_and_other_errors_pass_through_unchanged(disk: Disk) -> None:
+    """The contents of the disk are unknown after a failed sync."""
     disk.gate.set()
     disk.error = WriteError(MemoryStore().path, "no space left", is_disk_full=True)
     with pytest.raises(FatalError) as caught:
@@ -79,16 +79,16 @@ async def test_a_disk_that_refuses_is_fatal_and_a_defect_is_not_called_that(disk
         await disk.write_named("no batch")
 
 
-def test_what_was_handed_over_is_written_though_nobody_waits_for_it(disk: Disk) -> None:
-    """The process stops: the loop is gone before the disk has answered."""
+def test_submitted_batches_are_written_even_if_their_callers_are_cancelled(disk: Disk) -> None:
+    """At shutdown, the event loop may end before the disk has finished."""
 
-    async def leave() -> None:
+    async def write_and_cancel() -> None:
         writes = [asyncio.create_task(disk.write_named(batch)) for batch in ("first", "second")]
         await asyncio.sleep(0)
         for write in writes:
             write.cancel()
 
-    asyncio.run(leave())
+    asyncio.run(write_and_cancel())
     disk.gate.set()
     disk.writer.close()
     assert disk.log == ["first", "second"]
@@ -100,7 +100,9 @@ BAD: SignatureItem = (KEY.public_key, b"another message", GOOD[2])
 
 
 @pytest.mark.parametrize("count", [threads.INLINE_SIGNATURES_MAX, 500])
-async def test_verdicts_are_in_order_and_charged_to_their_stage(count: int) -> None:
+async def test_verdicts_are_in_order_and_their_cpu_time_is_attributed_to_signatures(
+    count: int,
+) -> None:
     timers = CpuTimers()
     verifier = Verifier(timers)
     items = [BAD if index % 100 == 7 else GOOD for index in range(count)]
@@ -109,8 +111,10 @@ async def test_verdicts_are_in_order_and_charged_to_their_stage(count: int) -> N
     assert sum(timers.seconds.values()) == timers.seconds["signature"] > 0
 
 
-async def test_a_proposal_does_not_wait_for_gossip(monkeypatch: pytest.MonkeyPatch) -> None:
-    """However much gossip there is to check; and who stops waiting holds up nobody."""
+async def test_urgent_verification_does_not_wait_for_gossip(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Cancelling one queued verification does not affect the others."""
     is_proposal_done = threading.Event()
 
     def check(items: Sequence[SignatureItem]) -> list[bool]:
@@ -120,11 +124,11 @@ async def test_a_proposal_does_not_wait_for_gossip(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(threads, "verify_many", check)
     monkeypatch.setattr(threads, "INLINE_SIGNATURES_MAX", 0)
     verifier = Verifier(CpuTimers())
-    leaving, *gossip = [asyncio.create_task(verifier.verify([GOOD])) for _ in range(5)]
+    cancelled, *gossip = [asyncio.create_task(verifier.verify([GOOD])) for _ in range(5)]
     await asyncio.sleep(0)
     assert await verifier.verify([BAD], urgent=True) == [False]
     assert not any(one.done() for one in gossip)
-    leaving.cancel()
+    cancelled.cancel()
     is_proposal_done.set()
     assert await asyncio.gather(*gossip) == [[True]] * 4
     verifier.close()

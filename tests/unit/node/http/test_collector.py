@@ -14,8 +14,10 @@ from tests.world.node import metrics_page
 
 
 @pytest.mark.parametrize("sizes", [(1, 0), (2, 2), (5, 2), (3, 4)])
-def test_spare_is_how_many_may_fail_whoever_they_are(sizes: tuple[int, int]) -> None:
-    """Negative without a quorum; with one, it is one more than after the worst loss."""
+def test_spare_validators_is_the_number_of_failures_that_the_quorum_survives(
+    sizes: tuple[int, int],
+) -> None:
+    """It is negative without a quorum, and otherwise one more than after the worst failure."""
     members = validators(*sizes)
     for mask in range(1 << len(members)):
         up = set(members_of(mask))
@@ -25,7 +27,7 @@ def test_spare_is_how_many_may_fail_whoever_they_are(sizes: tuple[int, int]) -> 
             assert spare == 1 + min(spare_validators(members, up - {lost}) for lost in up)
 
 
-def test_every_metric_has_the_prefix_and_a_family() -> None:
+def test_every_metric_has_the_prefix_a_known_group_and_a_description() -> None:
     families = list(text_string_to_metric_families(metrics_page()))
     assert len(families) > 30
     pattern = re.compile(r"mbi_(chain|consensus|mempool|p2p|http|node|process)_[a-z_]+")

@@ -1,4 +1,4 @@
-"""Catching up from peers of which some lie: every synced block is proven, liars are left behind."""
+"""Fetched blocks are always verified, and dishonest or slow peers are replaced by others."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def make_server(chain: Chain, send: Callable[[PeerId, Response], None] | None = 
 
 @dataclass
 class Harness:
-    """A node at height 0 that fetches from scripted peers; the honest one serves a real chain."""
+    """A node at height 0 that fetches from scripted peers. The honest peer serves ``source``."""
 
     source: Chain = field(default_factory=lambda: Chain(make_network()))
     peers: dict[PeerId, Behaviour] = field(default_factory=dict)
@@ -124,7 +124,7 @@ class Harness:
         return [event.header.height for event in self.posted if isinstance(event, BlockReceived)]
 
     async def sync(self, liar: Behaviour | None = None) -> list[int]:
-        """Catch up, from a liar first if there is one; return the heights that were proven."""
+        """Fetch the chain, asking ``liar`` first if given, and return the delivered heights."""
         if liar is not None:
             self.peers = {LIAR: liar, **self.peers}
         async with asyncio.timeout(DEADLINE_S):
@@ -153,10 +153,10 @@ def harness(monkeypatch: pytest.MonkeyPatch) -> Harness:
 ALL = [1, 2, 3, 4, 5, 6]
 
 
-async def test_an_honest_peer_brings_the_whole_chain_with_the_proof_of_each_epoch(
+async def test_the_whole_chain_is_fetched_with_a_certificate_for_each_epoch(
     harness: Harness,
 ) -> None:
-    """Stretches stop at boundary blocks, and what follows waits until the boundary is executed."""
+    """A segment stops at a boundary block, and the next one waits until that block is executed."""
     assert await harness.sync() == ALL
     messages = [event.message for event in harness.posted if isinstance(event, Received)]
     proofs = [cast("CertificateMessage", message).certificates[0] for message in messages]
@@ -164,18 +164,18 @@ async def test_an_honest_peer_brings_the_whole_chain_with_the_proof_of_each_epoc
     assert harness.penalties == []
 
 
-# --- Liars ----------------------------------------------------------------------------------------
+# --- Dishonest and slow peers ---------------------------------------------------------------------
 
 Edit = Callable[[Block], Block]
 
 
 def edited(position: int, edit: Edit) -> Callable[[Harness, ChainResponse], Response]:
-    """Change one block of an answer."""
+    """Return a function that changes one block of a response."""
 
-    def lie(_: Harness, answer: ChainResponse) -> Response:
-        blocks = list(answer.blocks)
+    def lie(_: Harness, response: ChainResponse) -> Response:
+        blocks = list(response.blocks)
         blocks[position] = encode(edit(decode_block(blocks[position])))
-        return replace(answer, blocks=tuple(blocks))
+        return replace(response, blocks=tuple(blocks))
 
     return lie
 
@@ -190,15 +190,15 @@ def with_other_time(block: Block) -> Block:
     return replace(block, header=replace(block.header, time_ms=TimeMs(block.header.time_ms + 1)))
 
 
-def unsigned(_: Harness, answer: ChainResponse) -> Response:
+def unsigned(_: Harness, response: ChainResponse) -> Response:
     """Serve blocks with a certificate that no quorum signed."""
-    assert answer.certificate is not None
-    signatures = bytes(len(answer.certificate.signatures))
-    return replace(answer, certificate=replace(answer.certificate, signatures=signatures))
+    assert response.certificate is not None
+    signatures = bytes(len(response.certificate.signatures))
+    return replace(response, certificate=replace(response.certificate, signatures=signatures))
 
 
 def beyond_the_epoch(harness: Harness, _: ChainResponse) -> Response:
-    """Serve blocks that this epoch cannot prove."""
+    """Serve a segment that continues past the boundary block."""
     chain = harness.source.chain
     blocks = tuple(encode(block) for block in chain.blocks(1, 6))
     return ChainResponse(0, blocks, chain.certificate(Height(6)), 6)
@@ -217,23 +217,24 @@ def beyond_the_epoch(harness: Harness, _: ChainResponse) -> Response:
         beyond_the_epoch,
     ],
 )
-async def test_a_liar_is_penalised_and_another_peer_is_asked(
+async def test_a_peer_that_sends_an_invalid_segment_is_penalized_and_replaced(
     harness: Harness, lie: Callable[[Harness, ChainResponse], Response]
 ) -> None:
-    def answer(request: Request) -> Response:
+    def dishonest(request: Request) -> Response:
         return lie(harness, cast("ChainResponse", harness.honest(request)))
 
-    assert await harness.sync(answer) == ALL
+    assert await harness.sync(dishonest) == ALL
     assert harness.penalties == [(LIAR, "bad_response")]
 
 
-async def test_who_has_less_than_it_claims_is_passed_over(harness: Harness) -> None:
-    """A claim never decides anything, and to have nothing is no fault."""
+async def test_a_peer_with_fewer_blocks_than_it_claims_is_skipped_without_a_penalty(
+    harness: Harness,
+) -> None:
     assert await harness.sync(lambda _: ChainResponse(0, (), None, 10**9)) == ALL
     assert harness.penalties == []
 
 
-async def test_a_peer_that_stops_half_way_is_replaced(harness: Harness) -> None:
+async def test_a_peer_that_stops_responding_half_way_is_replaced(harness: Harness) -> None:
     def half(request: Request) -> Response | None:
         if not isinstance(request, GetChain) or request.first > 2:
             return None
@@ -242,46 +243,45 @@ async def test_a_peer_that_stops_half_way_is_replaced(harness: Harness) -> None:
     assert await harness.sync(half) == ALL
 
 
-async def test_a_slow_peer_is_left_for_a_faster_one(
+async def test_a_slow_peer_is_replaced_by_a_faster_one(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A peer that feeds one block at a time does not set the pace."""
     monkeypatch.setattr(fetches, "SLOW_SEGMENT_MS", -1)
-    asked = 0
+    request_count = 0
 
     def one_by_one(request: Request) -> Response | None:
-        nonlocal asked
-        asked += 1
+        nonlocal request_count
+        request_count += 1
         return harness.honest(replace(cast("GetChain", request), count=1))
 
     await harness.sync(one_by_one)
-    assert asked == 1
+    assert request_count == 1
 
 
-async def test_blocks_that_never_get_a_proof_are_bounded(
+async def test_pages_without_a_certificate_are_limited_and_discarded(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Endless pages without a finalization cost a bounded amount and are not kept."""
     monkeypatch.setattr(fetches, "SEGMENT_PAGES_MAX", 2)
-    asked = 0
+    request_count = 0
 
     def unproven(request: Request) -> Response:
-        nonlocal asked
-        asked += 1
-        answer = harness.honest(replace(cast("GetChain", request), count=1))
-        return replace(cast("ChainResponse", answer), certificate=None)
+        nonlocal request_count
+        request_count += 1
+        response = harness.honest(replace(cast("GetChain", request), count=1))
+        return replace(cast("ChainResponse", response), certificate=None)
 
     del harness.peers[HONEST]
     assert await harness.sync(unproven) == []
     assert list(harness.pool) == []
-    assert asked == 2 * fetches.ROUNDS_MAX
+    assert request_count == 2 * fetches.ROUNDS_MAX
 
 
 @pytest.mark.parametrize(("ahead", "expected"), [(2, [1, 2]), (64, [1, 2, 3, 4])])
-async def test_nothing_is_fetched_far_ahead_of_execution(
+async def test_fetching_pauses_when_execution_falls_behind(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, ahead: int, expected: list[int]
 ) -> None:
-    """Nor anything beyond a boundary block that is not executed: its set is not known for sure."""
+    """It also pauses at an unexecuted boundary block, because the next set is not installed yet."""
     monkeypatch.setattr(fetches, "BACKLOG_BLOCKS_MAX", ahead)
     monkeypatch.setattr(fetches, "BACKLOG_WAIT_MS_MAX", 0)
     harness.executes_blocks = False
@@ -290,27 +290,30 @@ async def test_nothing_is_fetched_far_ahead_of_execution(
     assert harness.penalties == []
 
 
-async def test_what_became_final_meanwhile_is_held_against_nobody(harness: Harness) -> None:
-    """The epoch may be over by the time the answer comes; its set is not the present one."""
+async def test_a_segment_that_was_executed_in_the_meantime_causes_no_penalty(
+    harness: Harness,
+) -> None:
+    """Its epoch may have ended, so its certificate would not match the current set."""
 
     def late(request: Request) -> Response | None:
-        answer = harness.honest(request)
+        response = harness.honest(request)
         if harness.core.progress.height == 0:
             harness.mark_executed(Height(4), is_boundary=True)
-        return answer
+        return response
 
     harness.peers = {HONEST: late}
     assert await harness.sync() == [5, 6]
     assert harness.penalties == []
-    # A liar that waits until its answer needs no proof could send megabytes of forged ones.
+    # Executed blocks are not verified again, or a late peer could waste CPU time with forged ones.
     assert sum(harness.verifier.group_sizes) == 2
 
 
 # --- Single blocks and transactions ---------------------------------------------------------------
 
 
-async def test_a_single_block_is_kept_under_its_own_hash_only(harness: Harness) -> None:
-    """The wrong block under the right request is refused; the right one is still taken."""
+async def test_a_block_with_the_wrong_hash_is_rejected_and_fetched_from_another_peer(
+    harness: Harness,
+) -> None:
     wanted = harness.source.chain.require_executed(1).block_hash
     other = encode(harness.source.chain.block(Height(2)))
     harness.peers = {LIAR: lambda _: BlockResponse(0, other), **harness.peers}
@@ -319,13 +322,11 @@ async def test_a_single_block_is_kept_under_its_own_hash_only(harness: Harness) 
     assert harness.heights() == [1]
 
 
-async def test_a_silent_peer_does_not_hold_up_the_next_one(
+async def test_an_unresponsive_peer_delays_a_block_fetch_only_briefly(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever offered a block and does not answer costs a moment, not a view."""
-    monkeypatch.setattr(
-        fetcher, "_monotonic_ms", count(step=25).__next__
-    )  # Reach the stagger delay sooner.
+    # Larger clock steps reach the stagger delay sooner.
+    monkeypatch.setattr(fetcher, "_monotonic_ms", count(step=25).__next__)
     harness.unresponsive.add(LIAR)
     harness.peers = {LIAR: lambda _: None, **harness.peers}
     wanted = harness.source.chain.require_executed(1).block_hash
@@ -334,8 +335,7 @@ async def test_a_silent_peer_does_not_hold_up_the_next_one(
     assert harness.heights() == [1]
 
 
-async def test_transactions_of_a_proposal_are_taken_by_hash(harness: Harness) -> None:
-    """Answers with other transactions than those asked for are refused."""
+async def test_fetched_transactions_must_match_the_requested_hashes(harness: Harness) -> None:
     digest, block, _, _ = harness.source.steps[1]
     missing = dict(enumerate(map(wire_hash, block.transactions)))
     swapped = Transactions(0, tuple(block.transactions[::-1]))
@@ -346,47 +346,49 @@ async def test_transactions_of_a_proposal_are_taken_by_hash(harness: Harness) ->
     assert harness.penalties == [(LIAR, "bad_response")]
 
 
-# --- The side that answers ------------------------------------------------------------------------
+# --- Serving requests -----------------------------------------------------------------------------
 
 
-def test_one_small_question_never_makes_a_large_or_wrong_answer(harness: Harness) -> None:
-    """Transactions are sent by position; repeated, unordered or absent ones get nothing."""
-    answer, (digest, block, _, _) = harness.honest, harness.source.steps[2]
-    assert answer(GetTransactions(7, digest, (1,))) == Transactions(7, (block.transactions[1],))
+def test_requests_for_invalid_indexes_or_unknown_blocks_get_empty_responses(
+    harness: Harness,
+) -> None:
+    """Indexes must ascend, so a small request cannot produce a huge response."""
+    respond, (digest, block, _, _) = harness.honest, harness.source.steps[2]
+    assert respond(GetTransactions(7, digest, (1,))) == Transactions(7, (block.transactions[1],))
     for indexes in ((0, 0), (0,) * 4096, (1, 0), (2,), (0, 4095)):
-        assert answer(GetTransactions(1, digest, indexes)) == Transactions(1, ())
-    assert answer(GetTransactions(1, ZERO_DIGEST, (0,))) == Transactions(1, ())
-    assert answer(GetBlock(1, ZERO_DIGEST)) == BlockResponse(1, None)
-    assert answer(GetChain(1, 10**9, 64)) == ChainResponse(1, (), None, 6)
+        assert respond(GetTransactions(1, digest, indexes)) == Transactions(1, ())
+    assert respond(GetTransactions(1, ZERO_DIGEST, (0,))) == Transactions(1, ())
+    assert respond(GetBlock(1, ZERO_DIGEST)) == BlockResponse(1, None)
+    assert respond(GetChain(1, 10**9, 64)) == ChainResponse(1, (), None, 6)
 
 
-def test_what_does_not_fit_a_frame_is_not_sent(
+def test_responses_never_exceed_the_size_of_a_frame(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A stretch ends earlier, with its proof; an oversized block must not end the process."""
-    answer, steps = harness.honest, harness.source.steps[2:5]
+    """A segment is cut at an earlier certificate, and an oversized block is not sent."""
+    respond, steps = harness.honest, harness.source.steps[2:5]
     blocks = tuple(encode(step.block) for step in steps)
-    assert answer(GetChain(1, 2, 64)) == ChainResponse(1, blocks, steps[-1].certificate, 6)
+    assert respond(GetChain(1, 2, 64)) == ChainResponse(1, blocks, steps[-1].certificate, 6)
     monkeypatch.setattr(server, "RESPONSE_BYTES_MAX", len(blocks[0]) + 10)
-    assert answer(GetChain(1, 2, 64)) == ChainResponse(1, blocks[:1], steps[0].certificate, 6)
+    assert respond(GetChain(1, 2, 64)) == ChainResponse(1, blocks[:1], steps[0].certificate, 6)
     monkeypatch.setattr(server, "RESPONSE_BYTES_MAX", 100)
     monkeypatch.setattr(server, "BLOCK_BYTES_MAX", 100)
-    assert answer(GetBlock(1, steps[0].digest)) == BlockResponse(1, None)
-    assert answer(GetTransactions(1, steps[0].digest, (0, 1))) == Transactions(1, ())
+    assert respond(GetBlock(1, steps[0].digest)) == BlockResponse(1, None)
+    assert respond(GetTransactions(1, steps[0].digest, (0, 1))) == Transactions(1, ())
 
 
-async def test_a_peer_that_asks_much_waits_and_nobody_else_does(
+async def test_a_busy_peer_is_rate_limited_without_delaying_other_peers(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """An answer is followed by nine times its time without one, over all connections."""
+    """The cooldown is nine times the duration of a response, and survives a reconnection."""
     now_s, served = 0.0, []
 
-    def send(peer: PeerId, answer: Response) -> None:
+    def send(peer: PeerId, response: Response) -> None:
         nonlocal now_s
-        served.append((peer, answer.request_id))
+        served.append((peer, response.request_id))
         now_s += 1.0
 
-    async def turns() -> None:
+    async def yield_to_server() -> None:
         for _ in range(20):
             await asyncio.sleep(0)
 
@@ -396,15 +398,15 @@ async def test_a_peer_that_asks_much_waits_and_nobody_else_does(
     serving = asyncio.create_task(sync_server.run())
     for number in range(server.QUEUED_REQUESTS_MAX + 2):
         sync_server.on_request(busy_peer, GetBlock(number, ZERO_DIGEST))
-    await turns()
-    assert served == [(busy_peer, 2)], "the oldest were forgotten"
+    await yield_to_server()
+    assert served == [(busy_peer, 2)], "the oldest requests were dropped"
     sync_server.on_disconnected(busy_peer)
     sync_server.on_request(busy_peer, GetBlock(50, ZERO_DIGEST))
     sync_server.on_request(quiet_peer, GetBlock(1, ZERO_DIGEST))
-    await turns()
+    await yield_to_server()
     assert served[1:] == [(quiet_peer, 1)]
     now_s = 10.0
     sync_server.on_request(quiet_peer, GetBlock(2, ZERO_DIGEST))
-    await turns()
+    await yield_to_server()
     assert served[2:] == [(busy_peer, 50), (quiet_peer, 2)]
     serving.cancel()
