@@ -1,0 +1,104 @@
+"""Edge cases of the holds that agencies order: duration, repetition and confirmation."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from ledger.errors import InvalidText
+from ledger.instruments.governance import SetOrganisation
+from ledger.instruments.orders import HoldOrdered, OrderHold
+from ledger.instruments.settlements import Locked, settlement_id
+from ledger.records import AssetClass
+from ledger.values import DAY_MS, Amount, TimeMs
+from tests.world.chain import Chain
+from tests.world.genesis import MYR, THB, address, country
+from tests.world.operations import DOCUMENT, LOT, affirm, charge, register, title
+
+
+@pytest.fixture
+def chain() -> Chain:
+    return Chain(country())
+
+
+def order(until_ms: int, **changes: Any) -> OrderHold:
+    """Return an order over 10 of alice's ringgit, payable to bob once the court confirms it."""
+    hold = OrderHold(
+        source=None,
+        owner=address("alice"),
+        asset=MYR,
+        amount=Amount(10),
+        beneficiary=address("bob"),
+        second=address("court"),
+        document=DOCUMENT,
+        basis="Act 613, file 7",
+        until_ms=TimeMs(until_ms),
+    )
+    return replace(hold, **changes)
+
+
+def place(chain: Chain, hold: OrderHold) -> Any:
+    """Let the police alone place a hold; return the operation that confirms it."""
+    chain.ok("police", hold)
+    return affirm(settlement_id(address("police"), hold))
+
+
+def test_the_legal_basis_must_be_printable(chain: Chain) -> None:
+    with pytest.raises(InvalidText):
+        chain.wire("police", order(chain.until(), basis="Act\n613"))
+
+
+def test_the_beneficiary_must_be_registered(chain: Chain) -> None:
+    chain.no("account_unknown", "police", order(chain.until(), beneficiary=address("mallory")))
+
+
+def test_an_empty_holding_cannot_be_held(chain: Chain) -> None:
+    chain.no("insufficient_balance", "police", order(chain.until(), asset=THB))
+
+
+@pytest.mark.parametrize(("signers", "days"), [("police", 3), ("police+court", 366)])
+def test_the_longest_hold_depends_on_the_number_of_agencies(
+    chain: Chain, signers: str, days: int
+) -> None:
+    chain.no("until_out_of_range", signers, order(chain.until(days) + 1))
+    chain.ok(signers, order(chain.until(days)))
+
+
+def test_a_single_agency_may_repeat_a_hold_after_exactly_30_days(chain: Chain) -> None:
+    repeat_ms = chain.until(30)
+    chain.ok("police", order(chain.until()))
+    again = order(repeat_ms + DAY_MS)
+    chain.no("second_agency_missing", "police", again, time_ms=repeat_ms - 1)
+    chain.ok("police", again, time_ms=repeat_ms)
+
+
+def test_the_events_of_a_hold_name_the_amount_that_was_available(chain: Chain) -> None:
+    hold = order(chain.until(), amount=Amount(5_000))
+    settlement = settlement_id(address("police"), hold)
+    assert chain.send("police", hold).events == (
+        HoldOrdered(settlement, address("alice"), address("police"), address("court"), DOCUMENT),
+        Locked(settlement, address("alice"), MYR, Amount(1_000)),
+    )
+
+
+def test_an_account_without_the_enforcement_power_cannot_confirm_a_hold(chain: Chain) -> None:
+    confirmation = place(chain, order(chain.until(), second=address("bank")))
+    chain.no("power_missing", "bank", confirmation)
+
+
+def test_a_second_admin_of_the_same_organisation_cannot_confirm_a_hold(chain: Chain) -> None:
+    """Otherwise one agency could seize property by replacing its admin account."""
+    chain.ok("police", register("successor", "police"))
+    confirmation = place(chain, order(chain.until(), second=address("successor")))
+    change = SetOrganisation("police", 1, (AssetClass.ENFORCEMENT,), address("successor"))
+    chain.ok("alice", chain.signed(change))
+    chain.no("not_party", "successor", confirmation)
+
+
+def test_a_confirmed_hold_delivers_a_title_without_the_consent_of_its_chargee(chain: Chain) -> None:
+    chain.ok("land", title(alice=1))
+    chain.ok("alice", charge("bank", "alice"))
+    chain.ok("court", place(chain, order(chain.until(), asset=LOT)))
+    assert chain.balance("bob", LOT) == 1

@@ -1,0 +1,154 @@
+"""Edge cases of settlements: valid terms, the rights of each party, deadlines and events."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from ledger.crypto import sha256
+from ledger.errors import InvalidOperation
+from ledger.instruments.settlements import (
+    Delivered,
+    LegProposed,
+    Locked,
+    ProposeSettlement,
+    Settlement,
+    SettlementEnded,
+    SettlementOutcome,
+    Witnessed,
+    settlement_id,
+)
+from ledger.values import Amount, Digest, encode
+from tests.world.chain import Chain
+from tests.world.genesis import MYR, THB, address, country
+from tests.world.operations import LOT, affirm, cancel, charge, leg, terms, title
+
+ALICE = address("alice")
+BOB = address("bob")
+CAROL = address("carol")
+SECRET = b"s" * 32
+HASH_LOCK = Digest(sha256(SECRET))
+PAYMENT = leg("alice", "bob", MYR, 10)
+COUNTER_PAYMENT = leg("bob", "alice", THB, 70)
+
+
+@pytest.fixture
+def chain() -> Chain:
+    return Chain(country())
+
+
+@pytest.mark.parametrize(
+    "proposal",
+    [
+        pytest.param(terms(1, PAYMENT, leg("bob", "bob", MYR, 1)), id="giver is receiver"),
+        pytest.param(terms(1, PAYMENT, witnesses=("alice",)), id="witness is giver"),
+        pytest.param(terms(1, PAYMENT, witnesses=("bob",)), id="witness is receiver"),
+        pytest.param(terms(1, PAYMENT, witnesses=("carol", "carol")), id="repeated witness"),
+        pytest.param(
+            terms(1, PAYMENT, leg("bob", "alice", LOT, 1), lock=HASH_LOCK),
+            id="title under a hash lock",
+        ),
+    ],
+)
+def test_malformed_terms_are_rejected(chain: Chain, proposal: ProposeSettlement) -> None:
+    with pytest.raises(InvalidOperation):
+        chain.wire("alice", proposal)
+
+
+def test_the_deadline_lies_between_now_and_366_days_ahead(chain: Chain) -> None:
+    chain.no("until_out_of_range", "alice", terms(chain.next_time_ms - 1, PAYMENT))
+    chain.no("until_out_of_range", "alice", terms(chain.until(366) + 1, PAYMENT))
+    chain.ok("alice", terms(chain.until(366), PAYMENT))
+
+
+def test_an_outsider_cannot_propose_a_settlement(chain: Chain) -> None:
+    chain.no("not_party", "carol", terms(chain.until(), PAYMENT))
+
+
+def test_a_payment_request_moves_nothing_until_the_giver_affirms(chain: Chain) -> None:
+    settlement = chain.proposed("bob", terms(chain.until(), PAYMENT))
+    assert chain.balances(MYR, "alice", "bob") == (1_000, 1_000)
+    chain.ok("alice", affirm(settlement))
+    assert chain.balances(MYR, "alice", "bob") == (990, 1_010)
+
+
+def test_a_witness_does_not_agree_by_proposing(chain: Chain) -> None:
+    settlement = chain.proposed("carol", terms(chain.until(), PAYMENT, witnesses=("carol",)))
+    chain.ok("alice", affirm(settlement))
+    assert chain.balance("bob") == 1_000
+
+
+def test_the_id_is_the_tagged_hash_of_the_terms_with_the_proposer_as_source() -> None:
+    proposal = terms(1, PAYMENT)
+    preimage = b"MBI-SETTLE-v1".ljust(16, b"\0") + encode(replace(proposal, source=ALICE))
+    assert settlement_id(ALICE, proposal) == sha256(preimage)
+    assert settlement_id(BOB, proposal) != settlement_id(ALICE, proposal)
+
+
+def test_an_unknown_settlement_is_reported_as_closed(chain: Chain) -> None:
+    chain.no("settlement_closed", "alice", affirm(HASH_LOCK))
+    chain.no("settlement_closed", "alice", cancel(HASH_LOCK))
+
+
+def test_at_its_deadline_a_settlement_is_still_binding_and_can_be_delivered(chain: Chain) -> None:
+    until_ms = chain.until()
+    settlement = chain.proposed("alice", terms(until_ms, PAYMENT, witnesses=("carol",)))
+    chain.no("not_party", "alice", cancel(settlement), time_ms=until_ms)
+    chain.no("settlement_closed", "carol", affirm(settlement), time_ms=until_ms + 1)
+    chain.ok("carol", affirm(settlement), time_ms=until_ms)
+
+
+@pytest.mark.parametrize("party", ["alice", "bob", "carol", "dave"])
+def test_every_party_may_cancel_until_the_last_giver_has_affirmed(chain: Chain, party: str) -> None:
+    legs = [PAYMENT, leg("dave", "bob", THB, 1)]
+    settlement = chain.proposed("alice", terms(chain.until(), *legs, witnesses=("carol",)))
+    chain.ok(party, cancel(settlement))
+    assert chain.balance("alice") == 1_000
+
+
+def test_a_giver_that_reveals_the_secret_does_not_pay_twice(chain: Chain) -> None:
+    settlement = chain.proposed("alice", terms(chain.until(), PAYMENT, lock=HASH_LOCK))
+    chain.ok("alice", affirm(settlement, SECRET))
+    assert chain.balances(MYR, "alice", "bob") == (990, 1_010)
+
+
+def test_a_charged_title_is_delivered_only_with_the_chargee_as_witness(chain: Chain) -> None:
+    chain.ok("land", title(alice=1))
+    chain.ok("alice", charge("bank", "alice"))
+    sale = leg("alice", "bob", LOT, 1)
+    chain.no("consent_missing", "alice", terms(chain.until(), sale))
+    settlement = chain.proposed("alice", terms(chain.until(), sale, witnesses=("bank",)))
+    chain.ok("bank", affirm(settlement))
+    assert chain.balance("bob", LOT) == 1
+
+
+def test_each_step_of_a_delivery_is_reported_by_events(chain: Chain) -> None:
+    proposal = terms(chain.until(), PAYMENT, COUNTER_PAYMENT, witnesses=("carol",))
+    settlement = settlement_id(ALICE, proposal)
+    assert chain.send("alice", proposal).events == (
+        LegProposed(settlement, ALICE, BOB, MYR, Amount(10)),
+        LegProposed(settlement, BOB, ALICE, THB, Amount(70)),
+        Witnessed(settlement, CAROL, has_agreed=False),
+        Locked(settlement, ALICE, MYR, Amount(10)),
+    )
+    assert chain.send("carol", affirm(settlement)).events == (
+        Witnessed(settlement, CAROL, has_agreed=True),
+    )
+    assert chain.send("bob", affirm(settlement)).events == (
+        Locked(settlement, BOB, THB, Amount(70)),
+        SettlementEnded(settlement, SettlementOutcome.DELIVERED),
+        Delivered(settlement, ALICE, BOB, MYR, Amount(10)),
+        Delivered(settlement, BOB, ALICE, THB, Amount(70)),
+    )
+
+
+def test_a_cancellation_refunds_only_locked_legs_and_clears_the_terms(chain: Chain) -> None:
+    proposal = terms(chain.until(), PAYMENT, COUNTER_PAYMENT, witnesses=("carol",))
+    settlement = chain.proposed("alice", proposal)
+    assert chain.send("bob", cancel(settlement)).events == (
+        SettlementEnded(settlement, SettlementOutcome.CANCELLED),
+        Delivered(settlement, ALICE, ALICE, MYR, Amount(10)),
+    )
+    record = chain.state.record(Settlement.key(settlement))
+    assert record.outcome is SettlementOutcome.CANCELLED
+    assert (record.legs, record.waiting, record.witnesses) == ((), (), ())

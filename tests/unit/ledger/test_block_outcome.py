@@ -1,0 +1,28 @@
+"""What execution reports besides receipts: new state keys and defects."""
+
+from __future__ import annotations
+
+from ledger.execution import BlockExecution, execute_genesis
+from ledger.records import Account
+from tests.world.chain import Chain
+from tests.world.genesis import address, make_genesis
+from tests.world.operations import pay, register
+
+
+def test_all_keys_of_the_genesis_state_are_new() -> None:
+    outcome = execute_genesis(make_genesis())
+    assert sorted(outcome.new_keys) == sorted(key for key, _ in outcome.state_writes)
+
+
+def test_a_block_reports_only_the_keys_that_it_created_as_new() -> None:
+    chain = Chain()
+    payment = chain.transaction("alice", pay("bob", 1))
+    outcome = chain.execute(payment, chain.transaction("bank", register("erin")))
+    assert list(outcome.new_keys) == [Account.key(address("erin"))]
+
+
+def test_a_transaction_that_breaks_a_rule_is_not_reported_as_a_defect() -> None:
+    chain = Chain()
+    execution = BlockExecution(chain.state, chain.next_block().header)
+    assert execution.apply(chain.transaction("alice", pay("bob", 5_000))).code != "ok"
+    assert execution.defects == []

@@ -1,0 +1,160 @@
+"""The state that the driver persists with a vote, restores at a start, and updates per block."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest.mock import Mock, call, patch
+
+from msgspec.structs import replace
+
+from consensus import ports
+from ledger.block import Block, block_hash
+from ledger.instruments.governance import SetValidators
+from ledger.state import State
+from ledger.validators import VoteKind
+from ledger.values import Height
+from node.blocks.driver import Driver
+from node.blocks.pool import BlockPool, PoolBlock
+from tests.world.chain import Chain
+from tests.world.genesis import make_network
+from tests.world.node import DEADLINE_S, make_core, until
+from tests.world.operations import pay
+
+NONCE = bytes(range(16))
+
+
+class Host:
+    """A driver that starts on a test chain. Its signer, builder and executor are mocks."""
+
+    def __init__(self, chain: Chain | None = None) -> None:
+        self.chain = chain or Chain(make_network(), lag=0)
+        self.inputs: list[ports.Input] = []
+        self.core = make_core(self.chain, self.inputs.append)
+        self.pool = BlockPool(must_retain=lambda *_: True)
+        self.signer = Mock(seat_in=lambda _: None)
+        self.execute = Mock()
+        self.driver = Driver(
+            self.core,
+            self.pool,
+            Mock(has_work=lambda *_: True),
+            signer=self.signer,
+            timing=ports.Timing(),
+            execute=self.execute,
+            new_nonce=lambda: NONCE,
+        )
+
+    def add_to_pool(self, block: Block) -> PoolBlock:
+        digest = block_hash(self.chain.chain_id, block.header)
+        pooled = PoolBlock(digest, block, self.chain.decoded(block.transactions))
+        self.pool.add(pooled)
+        return pooled
+
+    def write(self, *effects: ports.Effect) -> None:
+        write = self.driver.prepare_write(effects, flush=True)
+        assert write is not None
+        self.chain.store.write(write.batch)
+
+    def execute_block(self, *wires: bytes) -> list[float]:
+        """Execute and store the next block, and report it to the driver."""
+        block = self.add_to_pool(self.chain.next_block(wires, self.chain.due()))
+        step = self.chain.add(block.wire_block)
+        return self.driver.on_executed(block, step.outcome, step.certificate)
+
+    def schedule_set_change(self) -> None:
+        change = SetValidators(self.chain.members_with(without=["com-3"]))
+        self.execute_block(self.chain.wire("gov-1", self.chain.signed(change)))
+
+
+def test_a_block_that_was_voted_for_is_in_the_pool_after_a_restart() -> None:
+    host = Host()
+    block = host.add_to_pool(host.chain.next_block([host.chain.anchor()]))
+    host.write(ports.Persist(blocks=(block.block_hash,)))
+    restarted = Host(host.chain)
+    restored_block = restarted.pool.require(block.block_hash)
+    assert restored_block.wire_block == block.wire_block
+    assert restored_block.transactions == block.transactions
+    assert restarted.driver.restored.blocks == (block.header,)
+    assert restarted.driver.restored.nonce == NONCE
+
+
+def test_a_restart_in_a_new_epoch_restores_the_closing_certificate_but_no_old_blocks() -> None:
+    host = Host()
+    host.schedule_set_change()
+    host.execute_block()
+    closing = host.chain.steps[-1]
+    abandoned = replace(closing.block.header, height=Height(9))
+    block = host.add_to_pool(replace(closing.block, header=abandoned))
+    host.write(ports.Persist(blocks=(block.block_hash,)))
+    restored = Host(host.chain).driver.restored
+    assert restored.closing_certificates == (closing.certificate,)
+    assert restored.blocks == ()
+
+
+def test_writing_certificates_alone_is_not_a_signing_write() -> None:
+    host = Host()
+    certificate = host.chain.certify(host.chain.next_block().header, VoteKind.NOTARIZE)
+    host.write(ports.Store((certificate,)))
+    assert host.core.database.votes.restore(nonce=NONCE).certificates == (certificate,)
+    host.signer.count_signing_write.assert_not_called()
+
+
+def test_final_blocks_are_executed_in_order_and_only_the_certified_one_has_a_certificate() -> None:
+    host = Host()
+    source = Chain(make_network())
+    source.blocks(2)
+    parent, child = (host.add_to_pool(step.block) for step in source.steps[1:])
+    certificate = source.certify(child.header)
+    host.driver.finalize(
+        ports.Finalize(blocks=(parent.block_hash, child.block_hash), certificate=certificate)
+    )
+    assert host.execute.call_args_list == [call(parent, None), call(child, certificate)]
+    times = host.core.progress.times_of(Height(2))
+    assert times is not None
+    assert times.finalized_ms == host.core.now_ms()
+
+
+def test_an_executed_block_moves_its_nonces_from_the_pools_to_the_used_nonces() -> None:
+    """Without this step, a transaction could be replayed as soon as its block left the pool."""
+    host = Host()
+    (transaction,) = host.chain.decoded([host.chain.anchor()])
+    host.core.mempool.add(transaction, "gov-1", host.core.now_ms())
+    latencies_s = host.execute_block(transaction.wire)
+    assert transaction.nonce_key in host.core.used_nonces
+    assert len(host.core.mempool) == 0
+    assert list(host.pool) == []
+    assert len(latencies_s) == 1
+
+
+def test_an_executed_block_is_reported_to_the_state_and_the_engine() -> None:
+    host = Host()
+    block = host.add_to_pool(host.chain.next_block())
+    step = host.chain.add(block.wire_block)
+    with patch.object(State, "mark_stored") as mark_stored:
+        host.driver.on_executed(block, step.outcome, step.certificate)
+    mark_stored.assert_called_once_with(1)
+    assert host.core.progress.height == 1
+    assert host.inputs == [ports.Executed(Height(1)), ports.WorkChanged(True)]
+
+
+async def test_an_executed_block_expires_older_transactions_and_wakes_their_clients() -> None:
+    host = Host()
+    wire = host.chain.wire("gov-1", pay("gov-2", 1), until_ms=host.chain.next_time_ms - 1)
+    (transaction,) = host.chain.decoded([wire])
+    host.core.mempool.add(transaction, "gov-1", host.core.now_ms())
+    progress = host.core.progress
+    waiting = asyncio.create_task(progress.wait_transaction(transaction.id, 2 * DEADLINE_S))
+    await until(lambda: progress.awaited_transactions == 1)
+    host.execute_block()
+    await until(waiting.done)
+    assert len(host.core.mempool) == 0
+
+
+def test_a_scheduled_set_becomes_due_and_its_boundary_block_opens_the_next_epoch() -> None:
+    host = Host()
+    host.schedule_set_change()
+    assert host.core.epochs.next_set(Height(1)) is not None
+    host.execute_block()
+    (opened,) = [event for event in host.inputs if isinstance(event, ports.EpochOpened)]
+    assert opened.config.epoch == 1
+    assert opened.config.validators.members == host.chain.members.members
+    assert opened.closing_certificate == host.chain.steps[-1].certificate

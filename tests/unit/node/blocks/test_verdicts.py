@@ -1,0 +1,129 @@
+"""Edge cases of block validation, and the exact limits that the block builder applies."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest.mock import AsyncMock
+
+from msgspec.structs import replace
+
+from consensus.ports import RequestProposal, RequestVerification, Verdict
+from ledger.block import block_hash
+from ledger.genesis import DEFAULT_PARAMETERS
+from ledger.transaction import DecodedTransaction
+from ledger.values import ZERO_DIGEST, Height, View
+from node.blocks.builder import BlockBuilder
+from node.blocks.pacing import Pacing
+from node.blocks.pool import BlockPool, assemble
+from node.blocks.validation import BlockValidator
+from tests.world.chain import Chain
+from tests.world.genesis import make_genesis
+from tests.world.node import make_core
+from tests.world.operations import pay
+
+
+class Voter:
+    """A node at the genesis block, whose peers deliver no transactions unless a test says so."""
+
+    def __init__(self, **parameters: int) -> None:
+        self.chain = Chain(make_genesis(parameters=replace(DEFAULT_PARAMETERS, **parameters)))
+        self.core = make_core(self.chain)
+        self.now_ms = self.chain.next_time_ms
+        self.pool = BlockPool(must_retain=lambda *_: True)
+        self.fetch = AsyncMock(return_value={})
+        self.validate = BlockValidator(self.core, self.pool, self.fetch).validate
+
+    def payment(self, **options: Any) -> DecodedTransaction:
+        return self.chain.transaction("alice", pay("bob", 1), **options)
+
+    def request(self, *body: DecodedTransaction, **changes: Any) -> RequestVerification:
+        """Return a request to validate the next block, with some header fields changed."""
+        block = self.chain.next_block([transaction.wire for transaction in body])
+        header = replace(block.header, **changes)
+        payload = b"".join(transaction.wire_hash for transaction in body)
+        return RequestVerification(block_hash(self.chain.chain_id, header), header, payload, None)
+
+    def build(self, *pending: DecodedTransaction) -> bytes:
+        """Add transactions to the mempool, build a block, and return its payload."""
+        for transaction in pending:
+            self.core.mempool.add(transaction, "bank", self.now_ms)
+        builder = BlockBuilder(self.core, self.pool, Pacing(self.core, 0))
+        return builder.build(RequestProposal(View(1), self.chain.base, None, 0, True)).payload
+
+
+async def test_a_block_more_than_500_ms_ahead_of_the_clock_gets_no_vote_yet() -> None:
+    voter = Voter()
+    assert await voter.validate(voter.request(time_ms=voter.now_ms + 500)) is Verdict.VALID
+    assert await voter.validate(voter.request(time_ms=voter.now_ms + 501)) is Verdict.NOT_YET
+
+
+async def test_a_block_with_wrong_roots_is_invalid_without_fetching_its_transactions() -> None:
+    voter = Voter()
+    request = voter.request(voter.payment(), state_root=ZERO_DIGEST)
+    assert await voter.validate(request) is Verdict.INVALID
+    voter.fetch.assert_not_called()
+
+
+async def test_missing_transactions_are_fetched_for_the_proposal_that_lists_them() -> None:
+    voter = Voter()
+    payment = voter.payment()
+    request = voter.request(payment)
+    assert await voter.validate(request) is Verdict.NOT_YET
+    voter.fetch.assert_awaited_once_with(request, {0: payment.wire_hash})
+
+
+async def test_without_a_payload_a_block_is_validated_once_it_is_in_the_pool() -> None:
+    voter = Voter()
+    payment = voter.payment()
+    proposed = voter.request(payment)
+    request = RequestVerification(proposed.block_hash, proposed.header, None, None)
+    assert await voter.validate(request) is Verdict.NOT_YET
+    block = assemble(request.block_hash, request.header, None, [payment])
+    voter.pool.add(block)
+    assert await voter.validate(request) is Verdict.VALID
+    assert block.is_validated
+
+
+async def test_a_fetched_block_with_an_invalid_body_is_removed_from_the_pool() -> None:
+    voter = Voter()
+    expired = voter.payment(until_ms=voter.now_ms - 1)
+    request = voter.request(expired)
+    voter.pool.add(assemble(request.block_hash, request.header, None, [expired]))
+    assert await voter.validate(request) is Verdict.INVALID
+    assert voter.pool.get(request.block_hash) is None
+
+
+async def test_a_valid_block_does_not_become_invalid_through_its_own_nonces() -> None:
+    voter = Voter()
+    payment = voter.payment()
+    voter.fetch.return_value = {payment.wire_hash: payment}
+    request = voter.request(payment)
+    assert await voter.validate(request) is Verdict.VALID
+    voter.core.used_nonces.add_block(voter.now_ms, [payment])
+    assert await voter.validate(request) is Verdict.VALID
+
+
+def test_pruning_keeps_the_blocks_above_the_executed_height() -> None:
+    voter = Voter()
+    for height in (1, 2, 3):
+        request = voter.request(height=height)
+        voter.pool.add(assemble(request.block_hash, request.header, None, []))
+    voter.pool.prune(Height(2))
+    assert [block.header.height for block in voter.pool] == [3]
+
+
+def test_a_leader_includes_at_most_the_permitted_number_of_transactions() -> None:
+    voter = Voter(block_transactions_max=1)
+    first = voter.payment()
+    assert voter.build(first, voter.payment()) == first.wire_hash
+
+
+def test_a_leader_includes_a_transaction_that_expires_at_the_end_of_the_window() -> None:
+    voter = Voter()
+    payment = voter.payment(until_ms=voter.now_ms + DEFAULT_PARAMETERS.validity_window_ms)
+    assert voter.build(payment) == payment.wire_hash
+
+
+def test_a_leader_includes_a_transaction_of_exactly_the_largest_size() -> None:
+    large = Chain().transaction("alice", *[pay("bob", 1, "€" * 110)] * 50)
+    assert Voter(transaction_bytes_max=len(large.wire)).build(large) == large.wire_hash

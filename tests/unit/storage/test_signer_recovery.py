@@ -1,0 +1,123 @@
+"""The signer marker and the vote store after crashes and damage, and the syncs that they need."""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import closing
+from pathlib import Path
+from unittest.mock import patch
+
+import psutil
+import pytest
+
+from consensus.ports import Persist
+from ledger.validators import VoteKind
+from storage.errors import WriteError
+from storage.kv import MemoryStore
+from storage.leveldb import LevelDBStore
+from storage.schema import HEAD_KEY, IDENTITY_KEY
+from storage.signer import (
+    MARKER_BYTES,
+    begin_session,
+    create_database,
+    read_identity,
+    read_marker,
+    write_marker,
+)
+from tests.unit.storage.builders import BusyChain, make_certificate, raises_storage_error
+from tests.world.chain import Chain, written
+
+
+@pytest.fixture
+def chain() -> Chain:
+    return Chain()
+
+
+@pytest.fixture
+def marker(tmp_path: Path) -> Path:
+    return tmp_path / "signer.json"
+
+
+@pytest.fixture
+def syncs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Return a list that records whether each call of ``os.fsync`` is for a file or a directory."""
+    recorded: list[str] = []
+
+    def fsync(descriptor: int) -> None:
+        recorded.append("directory" if stat.S_ISDIR(os.fstat(descriptor).st_mode) else "file")
+
+    monkeypatch.setattr(os, "fsync", fsync)
+    return recorded
+
+
+def create(chain: Chain, marker: Path, *, rejoin: bool = False) -> None:
+    data = marker.parent / "data"
+    create_database(data, marker, chain.chain_id, chain.base, chain.steps[0].outcome, rejoin=rejoin)
+
+
+def test_a_crash_during_a_start_does_not_hide_a_lost_marker(chain: Chain, marker: Path) -> None:
+    """The marker must not be rewritten before the quarantine is in the database."""
+    begin_session(chain.store, marker, chain.chain_id)
+    marker.unlink()
+    failure = WriteError(marker, "power failure")
+    with patch.object(MemoryStore, "write", side_effect=failure), pytest.raises(WriteError):
+        begin_session(chain.store, marker, chain.chain_id)
+    assert begin_session(chain.store, marker, chain.chain_id).quarantine is not None
+
+
+def test_an_empty_marker_counts_as_missing(marker: Path) -> None:
+    marker.touch()
+    assert read_marker(marker) is None
+
+
+def test_rejoining_replaces_a_damaged_marker_of_any_length(chain: Chain, marker: Path) -> None:
+    marker.write_bytes(b"x" * 2 * MARKER_BYTES)
+    create(chain, marker, rejoin=True)
+    assert read_marker(marker) is not None
+
+
+@pytest.mark.parametrize("key", [IDENTITY_KEY, HEAD_KEY], ids=["identity", "head"])
+def test_a_database_without_its_identity_or_its_head_is_rejected(chain: Chain, key: bytes) -> None:
+    with written(chain.store) as batch:
+        batch.delete(key)
+    with raises_storage_error("store_missing"):
+        read_identity(chain.store, chain.chain_id)
+
+
+def test_creating_a_database_closes_it_and_syncs_its_directory(
+    chain: Chain, marker: Path, syncs: list[str]
+) -> None:
+    with closing(LevelDBStore.create(marker.parent / "data")) as store:
+        with patch.object(LevelDBStore, "create", return_value=store):
+            create(chain, marker)
+        LevelDBStore.open(marker.parent / "data").close()
+    assert syncs[-2:] == ["file", "directory"]
+
+
+def test_a_vote_syncs_only_the_marker_file(chain: Chain, marker: Path, syncs: list[str]) -> None:
+    session = begin_session(chain.store, marker, chain.chain_id)
+    syncs.clear()
+    session.count_signing_write(chain.store.batch())()
+    assert syncs == ["file"]
+
+
+def test_the_marker_has_a_fixed_size_and_is_not_executable(chain: Chain, marker: Path) -> None:
+    write_marker(marker, read_identity(chain.store, chain.chain_id))
+    assert marker.stat().st_size == MARKER_BYTES
+    assert stat.S_IMODE(marker.stat().st_mode) & ~0o644 == 0
+
+
+def test_writing_the_marker_leaves_no_file_open(chain: Chain, marker: Path) -> None:
+    identity = read_identity(chain.store, chain.chain_id)
+    open_before = psutil.Process().num_fds()
+    write_marker(marker, identity, sync_directory=True)
+    assert psutil.Process().num_fds() <= open_before
+
+
+def test_certificates_of_different_kinds_in_one_view_are_all_restored() -> None:
+    chain = BusyChain()
+    certificates = tuple(make_certificate(3, kind=kind) for kind in VoteKind)
+    chain.persist(Persist(certificates=certificates))
+    chain.restart()
+    assert set(chain.records.votes.restore(nonce=bytes(16)).certificates) == set(certificates)
