@@ -208,7 +208,7 @@ class Client:
         opened = http.client.HTTPSConnection if is_tls else http.client.HTTPConnection
         connection = opened(place.hostname or "", place.port, timeout=patience)
         headers = {"Accept": accept} | ({"Content-Type": kind} if body else {})
-        what = f"{method} {target.partition('?')[0]}"
+        request = f"{method} {target.partition('?')[0]}"
         try:
             try:
                 connection.connect()
@@ -222,13 +222,13 @@ class Client:
             content = answer.read(ANSWER_BYTES_MAX)
         except TimeoutError as error:
             raise Unreachable(
-                f"node {self.url} did not respond to {what} within {patience:g} s; "
+                f"node {self.url} did not respond to {request} within {patience:g} s; "
                 "try again or increase --timeout",
                 may_have_arrived=True,
             ) from error
         except (http.client.HTTPException, OSError) as error:
             raise Unreachable(
-                f"node {self.url} closed the connection before responding to {what} ({error}); "
+                f"node {self.url} closed the connection before responding to {request} ({error}); "
                 "check that it is running and try again",
                 may_have_arrived=True,
             ) from error
@@ -236,9 +236,9 @@ class Client:
             connection.close()
         if accept == MSGPACK and answer.status < HTTPStatus.BAD_REQUEST:
             return content
-        return self._interpret(what, answer.status, answer.headers.get_content_type(), content)
+        return self._interpret(request, answer.status, answer.headers.get_content_type(), content)
 
-    def _interpret(self, what: str, status: int, kind: str, body: bytes) -> Any:
+    def _interpret(self, request: str, status: int, kind: str, body: bytes) -> Any:
         """Return the decoded answer, or raise the error for its HTTP status.
 
         Raises:
@@ -263,7 +263,7 @@ class Client:
                     raise NotReady(f"node {self.url} is not ready: {detail}")
                 raise ApiProblem(status, code, detail, str(document.get("request_id", "")))
         raise Unreachable(
-            f"{self.url} responded to {what} with HTTP {status} and {kind}, "
+            f"{self.url} responded to {request} with HTTP {status} and {kind}, "
             "which is not a node's response; check the URL and any proxy",
             # A proxy answers so (502, 504) when it lost the node, perhaps after passing bytes on.
             may_have_arrived=status >= HTTPStatus.INTERNAL_SERVER_ERROR,

@@ -17,7 +17,7 @@ def installed_version(name: str) -> str | None:
 def dependency_versions() -> dict[str, str | None]:
     """Return the version of each runtime dependency, with None for one that is missing."""
     requirements = importlib.metadata.requires("mbi-node") or []
-    names = [re.split(r"[^\w-]", line)[0] for line in requirements if "extra ==" not in line]
+    names = [re.split(r"[^\w-]", item)[0] for item in requirements if "extra ==" not in item]
     versions = {name: installed_version(name) for name in names}
     # A platform needs only one of the two LevelDB bindings (ADR 0033).
     unused_binding = "plyvel" if versions.get("plyvel-next") else "plyvel-next"
