@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from storage.errors import StorageError
 from storage.kv import KeyValueStore, MemoryStore, prefix_end
 from storage.leveldb import LevelDBStore
-from tests.world.chain import written
+from tests.world.chain import write_batch
 
 
 @pytest.fixture(params=["memory", "leveldb"])
@@ -28,7 +28,7 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[KeyValueSt
 
 def write(store: KeyValueStore, changes: list[tuple[bytes, bytes | None]]) -> None:
     """Write a batch of changes. A value of None deletes its key."""
-    with written(store) as batch:
+    with write_batch(store) as batch:
         for key, value in changes:
             if value is None:
                 batch.delete(key)
@@ -37,7 +37,7 @@ def write(store: KeyValueStore, changes: list[tuple[bytes, bytes | None]]) -> No
 
 
 def test_a_batch_has_no_effect_before_it_is_written(store: KeyValueStore) -> None:
-    with written(store) as batch:
+    with write_batch(store) as batch:
         batch.put(b"a", b"1")
         assert store.get(b"a") is None
         assert list(store.iterate(b"\x01", b"\xfe")) == []

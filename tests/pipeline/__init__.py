@@ -1,1 +1,1 @@
-"""What a transfer costs a node beside its signature, in one process and without a network."""
+"""A micro-benchmark of the CPU time per transfer, in one process and without a network."""

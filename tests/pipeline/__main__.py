@@ -1,12 +1,12 @@
-"""Measure the ledger without a network: `python -m tests.pipeline --transactions 700 --blocks 30`.
+"""Measure the CPU time that each stage of the ledger spends on a transfer.
 
-Prints what decoding, executing, hashing, storing and forgetting a transfer takes, in signature
-checks and, at the price of a check in this run, in microseconds of processor time.
+Run ``python -m tests.pipeline --transactions 700 --blocks 30``. The stages are decoding, execution,
+updating the state tree, writing to LevelDB and freeing memory. Admission, gossip and consensus are
+not included.
 
-It is the work of a validator without admission, gossip, consensus and other processes around it:
-what a transaction costs a loaded node beyond this is theirs. Every block is measured against the
-check of a signature made just before it, because a shared host that is twice as slow at one moment
-is so for both: the quotient repeats to a few per cent where microseconds do not.
+Each cost is printed in microseconds and as a multiple of one signature verification, timed just
+before the block. A busy host slows both down equally, so the ratio is reproducible to a few percent
+even when the absolute time is not.
 """
 
 from __future__ import annotations
@@ -31,65 +31,65 @@ from tests.world.genesis import make_genesis, make_key
 from tests.world.operations import pay
 
 PARTIES: Final = 1_000
-"""Senders, and as many receivers."""
+"""The number of senders, and also the number of receivers."""
 SIGNATURES: Final = 100
-"""Checked before each block: ten milliseconds that say how fast the host is."""
+"""The number of signatures verified before each block to measure the host's speed (10 ms)."""
 
 
 class Pipeline:
-    """A chain of one node that grows by blocks of transfers."""
+    """A single node's chain that grows by blocks of transfers and times each stage."""
 
     def __init__(self, directory: Path, parties: int = PARTIES) -> None:
-        """Make its database in a new directory."""
+        """Create the database in a new directory."""
         self._senders = [f"sender {number}" for number in range(parties)]
         self._receivers = [f"receiver {number}" for number in range(parties)]
         genesis = make_genesis(holders=(*self._senders, *self._receivers))
         self.chain = Chain(genesis, LevelDBStore.create(directory))
         self._random = Random(1)
-        self._since_s = 0.0
+        self._stage_start_s = 0.0
         self.signature_s: list[float] = []
-        """What a check cost before each block."""
+        """The CPU time of one signature verification, measured before each block."""
         self.stages: dict[str, list[float]] = defaultdict(list)
-        """Of each block: cost per transaction, in signatures."""
+        """Each stage's cost per transaction in each block, in signature verifications."""
 
     def grow(self, transactions: int) -> None:
-        """Add a block of so many transfers, and note what each stage took."""
+        """Add a block with this number of transfers, and record the cost of each stage."""
         chain, choice = self.chain, self._random.choice
         wires = [
             chain.wire(choice(self._senders), pay(choice(self._receivers), 1))
             for _ in range(transactions)
         ]
         self.signature_s.append(_time_signature())
-        self._since_s = time.process_time()
+        self._stage_start_s = time.process_time()
         decoded = chain.decoded(wires)
-        self._note("decode", transactions)
+        self._end_stage("decode", transactions)
         header = make_header(chain.state.height + 1, decoded)
-        self._since_s = time.process_time()
+        self._stage_start_s = time.process_time()
         execution = BlockExecution(chain.state, header)
         for transaction in decoded:
             execution.apply(transaction)
-        self._note("execute", transactions)
+        self._end_stage("execute", transactions)
         outcome = execution.finish()
-        self._note("tree", transactions)
+        self._end_stage("tree", transactions)
         block = Block(header, b"", wires, ())
         chain.save(Step(block_hash(chain.chain_id, header), block, outcome, None))
-        self._note("write", transactions)
+        self._end_stage("write", transactions)
         del decoded, execution, outcome, block
-        self._note("free", transactions)
+        self._end_stage("free", transactions)
 
-    def _note(self, stage: str, transactions: int) -> None:
-        """Charge a stage with what was done since the one before."""
-        seconds = time.process_time() - self._since_s
+    def _end_stage(self, stage: str, transactions: int) -> None:
+        """Attribute the CPU time since the previous stage to this stage."""
+        seconds = time.process_time() - self._stage_start_s
         self.stages[stage].append(seconds / transactions / self.signature_s[-1])
-        self._since_s = time.process_time()
+        self._stage_start_s = time.process_time()
 
     def medians(self) -> dict[str, float]:
-        """Return the cost of each stage per transaction, in signatures."""
+        """Return each stage's median cost per transaction, in signature verifications."""
         return {stage: median(costs) for stage, costs in self.stages.items()}
 
 
 def _time_signature() -> float:
-    """Return the processor time of one check, in seconds."""
+    """Return the CPU time of one signature verification, in seconds."""
     key, message = make_key("signer"), bytes(160)
     signature, public_key = key.sign(message), key.public_key
     started_s = time.process_time()
@@ -101,7 +101,7 @@ def _time_signature() -> float:
 def main() -> int:
     """Run the command; return its exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.pipeline", description=__doc__)
-    parser.add_argument("--transactions", type=int, default=700, help="in each block")
+    parser.add_argument("--transactions", type=int, default=700, help="transfers per block")
     parser.add_argument("--blocks", type=int, default=30)
     arguments = parser.parse_args()
     with TemporaryDirectory() as directory:

@@ -1,4 +1,4 @@
-"""The measured blocks are real ones."""
+"""The benchmark's blocks are really executed and stored."""
 
 from __future__ import annotations
 

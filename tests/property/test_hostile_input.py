@@ -1,4 +1,4 @@
-"""Whatever a stranger sends is refused with a typed error, or is read and written alike."""
+"""Decoders either reject hostile input with their own error type or round-trip it exactly."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.world.chain import Chain
 CHAIN = Chain()
 MESSAGES = [encode(message) for message in (*EXAMPLES, PROPOSAL)]
 WIRES = [CHAIN.wire("alice", operation) for operation in OPERATIONS]
-FORMS = [json.dumps(operation_to_json(operation)).encode() for operation in OPERATIONS]
+JSON_DOCUMENTS = [json.dumps(operation_to_json(operation)).encode() for operation in OPERATIONS]
 
 values = st.recursive(
     st.none() | st.booleans() | st.integers(-(2**63), UINT64_MAX) | st.floats() | st.text(),
@@ -32,40 +32,49 @@ values = st.recursive(
 )
 
 
-def with_another_part(draw: st.DrawFn, whole: Any) -> Any:
-    """Put any value in the place of one part, at any depth."""
-    place = draw(st.sampled_from(list(whole) if type(whole) is dict else range(len(whole))))
-    goes_deeper = type(whole[place]) in (list, dict) and whole[place] and draw(st.integers(0, 3))
-    whole[place] = with_another_part(draw, whole[place]) if goes_deeper else draw(values)
-    return whole
+def replace_random_element(draw: st.DrawFn, container: Any) -> Any:
+    """Replace one element of a list or dict, offset any depth, with an arbitrary value."""
+    key = draw(
+        st.sampled_from(list(container) if type(container) is dict else range(len(container)))
+    )
+    goes_deeper = (
+        type(container[key]) in (list, dict) and container[key] and draw(st.integers(0, 3))
+    )
+    container[key] = replace_random_element(draw, container[key]) if goes_deeper else draw(values)
+    return container
 
 
 @st.composite
 def hostile(draw: st.DrawFn, examples: list[bytes], codec: Any) -> list[bytes]:
-    """Return noise, and an example that is cut, has noise within, or has another part."""
+    """Return random bytes, and an example truncated, overwritten or changed in one field."""
     data, noise = draw(st.sampled_from(examples)), draw(st.binary())
-    at = draw(st.integers(0, len(data)))
-    changed = codec.dumps(with_another_part(draw, codec.loads(data)))
-    overwritten = data[:at] + noise + data[at + len(noise) :]
-    return [noise, data[:at] + noise, overwritten, changed.encode() if codec is json else changed]
+    offset = draw(st.integers(0, len(data)))
+    changed = codec.dumps(replace_random_element(draw, codec.loads(data)))
+    overwritten = data[:offset] + noise + data[offset + len(noise) :]
+    return [
+        noise,
+        data[:offset] + noise,
+        overwritten,
+        changed.encode() if codec is json else changed,
+    ]
 
 
 @given(hostile(MESSAGES, msgpack))
-def test_nothing_breaks_the_decoder_of_messages(payloads: list[bytes]) -> None:
+def test_the_message_decoder_rejects_or_round_trips_any_input(payloads: list[bytes]) -> None:
     for payload in payloads:
         with suppress(MessageError):
             assert encode(decode_message(payload)) == payload
 
 
 @given(hostile(WIRES, msgpack))
-def test_nothing_breaks_the_decoder_of_transactions(wires: list[bytes]) -> None:
+def test_the_transaction_decoder_rejects_or_round_trips_any_input(wires: list[bytes]) -> None:
     for wire in wires:
         with suppress(LedgerError):
             assert encode(decode_transaction(CHAIN.chain_id, wire).transaction) == wire
 
 
-@given(hostile(FORMS, json))
-def test_nothing_breaks_the_reader_of_json(documents: list[bytes]) -> None:
+@given(hostile(JSON_DOCUMENTS, json))
+def test_the_json_reader_rejects_or_round_trips_any_input(documents: list[bytes]) -> None:
     for data in documents:
         try:
             operation = operation_from_json(load_json(data, len(data)))

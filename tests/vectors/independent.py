@@ -1,8 +1,8 @@
-"""A second, small implementation of the wire format, written from ``docs/protocol.md`` alone.
+"""A second, minimal implementation of the wire format, written from ``docs/protocol.md`` alone.
 
-It imports nothing of the project: msgpack bytes are put together by hand, hashes come from
-hashlib and signatures from the cryptography package. Where it agrees with the node byte for byte,
-the document is complete enough to write a client from.
+It imports nothing from the project. It assembles msgpack by hand and uses hashlib and the
+cryptography package. Agreement with the node shows that the document is sufficient to write a
+client.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ TRANSFER_TAG = 7
 
 
 def tag(name: str) -> bytes:
-    """Section 1: ASCII, padded with zero bytes to 16."""
+    """Return a domain tag: ASCII, padded to 16 bytes with zeros (section 1.2)."""
     return name.encode() + b"\x00" * (16 - len(name))
 
 
 def sha256(data: bytes) -> bytes:
-    """Section 1."""
+    """Return the SHA-256 hash."""
     return hashlib.sha256(data).digest()
 
 
@@ -87,7 +87,7 @@ def account_address(
 
 
 def address_of(public_key: bytes) -> bytes:
-    """Return the address of the first account that a key controls alone."""
+    """Return the address of a single key's default account."""
     return account_address([(public_key, 1)], 1, 1, 0)
 
 
@@ -114,27 +114,27 @@ def bech32m(address: bytes) -> str:
 
 
 def transfer(to: bytes, asset: str, amount: int) -> bytes:
-    """Section 4: encode a transfer that acts for the sender."""
+    """Encode a transfer from the sender (section 4)."""
     return array([integer(TRANSFER_TAG), NIL, binary(to), text(asset), integer(amount)])
 
 
 def validator(name: str, organisation: str, chamber: int, keys: Sequence[bytes]) -> bytes:
-    """Section 7: encode a validator; ``keys`` are those for consensus and for the node."""
+    """Encode a validator with its consensus key and node key (section 7)."""
     return array([text(name), text(organisation), integer(chamber), *map(binary, keys)])
 
 
 def set_validators(members: dict[bytes, bytes]) -> bytes:
-    """Section 4.9: encode the change of the set; encoded members by their consensus keys."""
+    """Encode a set change from encoded validators by consensus key (section 4.9)."""
     return array([integer(1), array([members[key] for key in sorted(members)])])
 
 
 def set_parameters(parameters: Sequence[int]) -> bytes:
-    """Section 4.9: encode the change of the parameters."""
+    """Encode a parameter change (section 4.9)."""
     return array([integer(2), array([integer(x) for x in parameters])])
 
 
 def set_organisation(organisation: str, weight: int, powers: Sequence[int], admin: bytes) -> bytes:
-    """Section 4.9: encode the change of what an organisation may do."""
+    """Encode an organisation change (section 4.9)."""
     rights = array([integer(x) for x in powers])
     return array([integer(3), text(organisation), integer(weight), rights, binary(admin)])
 
@@ -142,7 +142,7 @@ def set_organisation(organisation: str, weight: int, powers: Sequence[int], admi
 def change_network(
     chain_id: bytes, number: int, until_ms: int, change: bytes, seeds: Sequence[bytes]
 ) -> bytes:
-    """Section 4.9: encode an encoded change, signed by the consensus keys of all seeds."""
+    """Encode the operation for an encoded change, signed with each seed (section 4.9)."""
     message = tag("MBI-CHANGE-v1") + chain_id
     message += array([integer(number), integer(until_ms), change])
     signatures = []
@@ -153,14 +153,14 @@ def change_network(
 
 
 def validator_set_hash(members: dict[bytes, bytes]) -> bytes:
-    """Consensus, 1: hash a set; encoded members by their consensus keys."""
+    """Hash a set, given its encoded validators by consensus key (section 8.1)."""
     return sha256(tag("MBI-VSET-v1") + array([members[key] for key in sorted(members)]))
 
 
 def block(
     header: bytes, certificate: bytes, wires: Sequence[bytes], members: Sequence[bytes]
 ) -> bytes:
-    """Section 5.1: encode a block from its encoded header, wires and next validators."""
+    """Encode a block from its encoded parts (section 5.1)."""
     return array(
         [header, binary(certificate), array([binary(wire) for wire in wires]), array(members)]
     )
@@ -174,7 +174,7 @@ def body_fields(
     memo: str,
     seeds: Sequence[bytes],
 ) -> list[bytes]:
-    """Encode the seven fields that are signed; the keys of all seeds sign."""
+    """Encode the seven signed fields. The signers are the keys of the seeds."""
     return [
         integer(1),
         binary(sender),
@@ -187,7 +187,7 @@ def body_fields(
 
 
 def preimage(chain_id: bytes, fields: Sequence[bytes]) -> bytes:
-    """Return what is hashed to the id and what is signed."""
+    """Return the bytes that are signed, and hashed to give the id."""
     return tag("MBI-TX-v1") + chain_id + array(fields)
 
 
@@ -200,7 +200,7 @@ def sign(chain_id: bytes, fields: Sequence[bytes], seeds: Sequence[bytes]) -> by
 
 
 def wire_hash(wire: bytes) -> bytes:
-    """Return what a block commits to."""
+    """Return the transaction hash that blocks commit to."""
     return sha256(tag("MBI-WIRE-v1") + wire)
 
 
@@ -220,7 +220,7 @@ def dense_root(leaves: Sequence[bytes]) -> bytes:
 
 
 def state_root(values: dict[bytes, bytes]) -> bytes:
-    """Return the root of a first state: leaf 0 is the sentinel, then the keys in order."""
+    """Return the root of an initial state: the sentinel leaf, then the keys in order."""
     keys = [b"", *sorted(values), b""]
     leaves = []
     for key, following in itertools.pairwise(keys):

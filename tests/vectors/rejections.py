@@ -1,7 +1,7 @@
-"""What no node may accept: encodings, numbers, names and texts, each with the code that refuses it.
+"""Malformed transactions that every node must reject, each with its error code.
 
-Their signatures are not over these bytes: a transaction is refused for its form before anybody
-looks at them. What signatures themselves must not be is in ``tests.vectors.zip215``.
+Their signatures do not match their bytes. That does not matter, because a malformed transaction is
+rejected before its signatures are verified. ``signatures.json`` covers invalid signatures.
 """
 
 from __future__ import annotations
@@ -25,30 +25,31 @@ BASE = CHAIN.wire(
     until_ms=GENESIS_TIME_MS + 60_000,
 )
 FIELDS = Transaction.__struct_fields__
-BOB, KEY = address("bob"), key_weight("bob").public_key
+BOB = address("bob")
+KEY = key_weight("bob").public_key
 DOCUMENT = sha256(b"a document")
 
 
-def changed(**fields: Any) -> bytes:
-    """Return the transaction above with other fields, whatever they are."""
+def with_fields(**fields: Any) -> bytes:
+    """Return ``BASE`` with some fields replaced by arbitrary values."""
     transaction = decode_transaction(CHAIN.chain_id, BASE).transaction
     return encode([fields.get(name, getattr(transaction, name)) for name in FIELDS])
 
 
-def operation(*values: Any) -> bytes:
-    """Return the transaction above with this operation: its tag, then its fields."""
-    return changed(operations=[values])
+def with_operation(*values: Any) -> bytes:
+    """Return ``BASE`` with one operation, given as its tag followed by its fields."""
+    return with_fields(operations=[values])
 
 
 def with_keys(keys: list[Any], transfer: int = 1, admin: int = 1) -> bytes:
     """Return a transaction that sets these keys and thresholds."""
-    return operation(2, None, keys, transfer, admin)
+    return with_operation(2, None, keys, transfer, admin)
 
 
 REJECTED: list[tuple[str, bytes, str]] = [
-    ("one byte more", BASE + b"\x00", "malformed_encoding"),
-    ("one byte less", BASE[:-1], "malformed_encoding"),
-    ("nothing", b"", "malformed_encoding"),
+    ("a trailing byte", BASE + b"\x00", "malformed_encoding"),
+    ("a missing last byte", BASE[:-1], "malformed_encoding"),
+    ("empty input", b"", "malformed_encoding"),
     ("a map", b"\x80", "malformed_encoding"),
     ("a long header of a short array", b"\xdc\x00\x08" + BASE[1:], "non_canonical_encoding"),
     (
@@ -56,52 +57,64 @@ REJECTED: list[tuple[str, bytes, str]] = [
         BASE.replace(b"\x07\xcf", b"\xcc\x07\xcf", 1),
         "non_canonical_encoding",
     ),
-    ("more than 64 KiB", changed(memo="x" * 65_536), "too_large"),
-    ("version 2", changed(version=2), "unsupported_version"),
-    ("a negative nonce", changed(nonce=-1), "malformed_encoding"),
-    ("an end after 2^53-1", changed(until_ms=2**53), "malformed_encoding"),
-    ("a sender of 19 bytes", changed(sender=BOB[:19]), "malformed_encoding"),
-    ("no operation", changed(operations=[]), "malformed_encoding"),
-    ("101 operations", changed(operations=[(12, None, DOCUMENT)] * 101), "malformed_encoding"),
-    ("an unknown tag", operation(255, None), "malformed_encoding"),
-    ("one field more", operation(7, None, BOB, MYR, 5, 0), "malformed_encoding"),
-    ("an amount of 0", operation(7, None, BOB, MYR, 0), "malformed_encoding"),
-    ("an amount of 2^63", operation(7, None, BOB, MYR, 2**63), "malformed_encoding"),
-    ("an amount of 1.0", operation(7, None, BOB, MYR, 1.0), "malformed_encoding"),
-    ("an amount that is true", operation(7, None, BOB, MYR, True), "malformed_encoding"),
-    ("no signer", changed(signers=[], signatures=[]), "malformed_encoding"),
-    ("a signer twice", changed(signers=[KEY] * 2, signatures=[bytes(64)] * 2), "invalid_signers"),
-    ("a signer without signature", changed(signers=[bytes(32), KEY]), "invalid_signers"),
+    ("more than 64 KiB", with_fields(memo="x" * 65_536), "too_large"),
+    ("version 2", with_fields(version=2), "unsupported_version"),
+    ("a negative nonce", with_fields(nonce=-1), "malformed_encoding"),
+    ("an expiry after 2^53-1", with_fields(until_ms=2**53), "malformed_encoding"),
+    ("a sender of 19 bytes", with_fields(sender=BOB[:19]), "malformed_encoding"),
+    ("no operation", with_fields(operations=[]), "malformed_encoding"),
+    ("101 operations", with_fields(operations=[(12, None, DOCUMENT)] * 101), "malformed_encoding"),
+    ("an unknown tag", with_operation(255, None), "malformed_encoding"),
+    ("an extra field", with_operation(7, None, BOB, MYR, 5, 0), "malformed_encoding"),
+    ("an amount of 0", with_operation(7, None, BOB, MYR, 0), "malformed_encoding"),
+    ("an amount of 2^63", with_operation(7, None, BOB, MYR, 2**63), "malformed_encoding"),
+    ("an amount of 1.0", with_operation(7, None, BOB, MYR, 1.0), "malformed_encoding"),
+    ("an amount that is true", with_operation(7, None, BOB, MYR, True), "malformed_encoding"),
+    ("no signer", with_fields(signers=[], signatures=[]), "malformed_encoding"),
+    (
+        "a signer twice",
+        with_fields(signers=[KEY] * 2, signatures=[bytes(64)] * 2),
+        "invalid_signers",
+    ),
+    ("a signer without signature", with_fields(signers=[bytes(32), KEY]), "invalid_signers"),
     ("a key twice", with_keys([(KEY, 1), (KEY, 1)]), "invalid_operation"),
-    ("a threshold that no keys reach", with_keys([(KEY, 1)], admin=2), "invalid_operation"),
+    ("a threshold above the total weight", with_keys([(KEY, 1)], admin=2), "invalid_operation"),
     ("a threshold of 0", with_keys([(KEY, 1)], transfer=0), "malformed_encoding"),
     ("a weight of 1001", with_keys([(KEY, 1001)]), "malformed_encoding"),
     ("a key of low order", with_keys([(b"\x01" + bytes(31), 1)]), "weak_public_key"),
     (
         "an account without number",
-        operation(1, None, "bank", [(KEY, 1)], 1, 1),
+        with_operation(1, None, "bank", [(KEY, 1)], 1, 1),
         "non_canonical_encoding",
     ),
     (
         "an account with number 2^32",
-        operation(1, None, "bank", [(KEY, 1)], 1, 1, 2**32),
+        with_operation(1, None, "bank", [(KEY, 1)], 1, 1, 2**32),
         "malformed_encoding",
     ),
-    ("a reference with a space", operation(21, None, "INV 1", DOCUMENT), "invalid_name"),
-    ("a reference with an umlaut", operation(21, None, "INVÄ", DOCUMENT), "invalid_name"),
-    ("the licence to enforce", operation(14, None, "bank", 11, "", 9, None), "invalid_operation"),
-    ("a memo of 257 bytes", changed(memo="x" * 255 + "é"), "invalid_text"),
-    ("a memo with a line feed", changed(memo="a\nb"), "invalid_text"),
-    ("a memo that turns its direction", changed(memo="a\u202eb"), "invalid_text"),
-    ("a memo with a no-break space", changed(memo="a\u00a0b"), "invalid_text"),
-    ("a memo that is not composed", changed(memo="e\u0301"), "invalid_text"),
-    ("a memo younger than Unicode 3.2", changed(memo="\U0001f600"), "invalid_text"),
+    ("a reference with a space", with_operation(21, None, "INV 1", DOCUMENT), "invalid_name"),
+    ("a reference with an umlaut", with_operation(21, None, "INVÄ", DOCUMENT), "invalid_name"),
+    (
+        "a licence for enforcement",
+        with_operation(14, None, "bank", 11, "", 9, None),
+        "invalid_operation",
+    ),
+    ("a memo of 257 bytes", with_fields(memo="x" * 255 + "é"), "invalid_text"),
+    ("a memo with a line feed", with_fields(memo="a\nb"), "invalid_text"),
+    ("a memo with a right-to-left override", with_fields(memo="a\u202eb"), "invalid_text"),
+    ("a memo with a no-break space", with_fields(memo="a\u00a0b"), "invalid_text"),
+    ("a memo that is not in NFC", with_fields(memo="e\u0301"), "invalid_text"),
+    (
+        "a memo with a character added after Unicode 3.2",
+        with_fields(memo="\U0001f600"),
+        "invalid_text",
+    ),
 ]
-"""What it is, wire bytes, and the code."""
+"""The cases as (description, wire bytes, error code)."""
 
 
 def excluded_characters() -> list[str]:
-    """Return the ranges of characters that no free text may hold, as ``first-last`` in hex."""
+    """Return the ranges of characters that free text must not contain, as hex ``first-last``."""
     hidden = {"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp", "Zs"}
     ranges: list[tuple[int, int]] = []
     for code in range(sys.maxunicode + 1):
@@ -115,7 +128,7 @@ def excluded_characters() -> list[str]:
 
 
 def rejections() -> dict[str, Any]:
-    """Return the document."""
+    """Return the content of ``rejections.json``."""
     return {
         "chain_id": CHAIN.chain_id.hex(),
         "transactions": [

@@ -1,7 +1,7 @@
-"""The rule of signatures written out in integers, from section 1.3 of ``docs/protocol.md`` alone.
+"""A reference implementation of Ed25519 in plain integers, written from protocol section 1.3.
 
-A thousand times slower than a library, and the judge of one: tests compare verdicts with it, and
-make with it the signatures that no honest signer would.
+It is far too slow for production. Tests compare the libraries' results with it, and use it to build
+signatures that no correct signer would produce.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def add(a: Point, b: Point) -> Point:
 
 
 def is_same(a: Point, b: Point) -> bool:
-    """Tell whether two points are one."""
+    """Return whether two points are equal."""
     return (a[0] * b[2] - b[0] * a[2]) % P == 0 == (a[1] * b[2] - b[1] * a[2]) % P
 
 
@@ -43,7 +43,7 @@ def multiply(factor: int, point: Point) -> Point:
 
 
 def read_point(encoded: bytes) -> Point | None:
-    """Return the point of 32 bytes, in whatever encoding; None if there is none."""
+    """Decode a point from any 32-byte encoding, or return None if it is not on the curve."""
     number = int.from_bytes(encoded, "little")
     sign, y = number >> 255, number % 2**255 % P
     square = (y * y - 1) * pow(D * y * y + 1, -1, P) % P
@@ -64,12 +64,12 @@ def write_point(point: Point) -> bytes:
 
 
 def challenge(r: bytes, key: bytes, message: bytes) -> int:
-    """Return k."""
+    """Return the scalar k of RFC 8032: the hash of R, the key and the message."""
     return int.from_bytes(sha512(r + key + message).digest(), "little") % L
 
 
 def verify(key: bytes, message: bytes, signature: bytes) -> bool:
-    """Tell whether a signature holds."""
+    """Return whether a signature is valid according to ZIP 215."""
     if len(key) != 32 or len(signature) != 64:
         return False
     r, s = signature[:32], int.from_bytes(signature[32:], "little")

@@ -1,8 +1,8 @@
-"""The world of the tests: one chain, and what stands on it.
+"""Fixtures and builders that the test suites share.
 
-``genesis``     who is there at first: keys by name, a bank, a country, many validators
-``operations``  what people sign, in few words
-``chain``       ``Chain``: blocks that are executed, certified and stored as a node does it
-``node``        the parts of a node over such a chain, or a whole node
-``engine``      consensus alone, which knows no ledger: headers and votes, true or forged
+``genesis``     keys derived from names, and the genesis of several test networks
+``operations``  short constructors for operations
+``chain``       ``Chain``, which executes, certifies and stores blocks as a node does
+``node``        node components, or a whole node, on top of a ``Chain``
+``engine``      valid and forged headers and votes for testing consensus without a ledger
 """

@@ -1,1 +1,1 @@
-"""Unit tests of `ledger`."""
+"""Unit tests of the ``ledger`` package."""

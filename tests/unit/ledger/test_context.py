@@ -1,4 +1,4 @@
-"""The working copy of one block's records: undone exactly, and aware of what it replaced."""
+"""Commit, rollback and the journal of an execution context."""
 
 from __future__ import annotations
 
@@ -25,28 +25,28 @@ def holding(amount: int) -> Holding:
     return Holding(Amount(amount), is_authorised=False, day=0, day_sent=Amount(0))
 
 
-def view_over(stored: Mapping[bytes, Record]) -> ExecutionContext:
+def context_over(stored: Mapping[bytes, Record]) -> ExecutionContext:
     return ExecutionContext(stored.get, ZERO_DIGEST, Height(1), TimeMs(1))
 
 
 @given(TRANSACTIONS)
-def test_only_what_was_committed_stays_and_is_known_with_what_it_replaced(
+def test_only_committed_writes_remain_and_the_journal_lists_the_replaced_records(
     transactions: list[tuple[list[Write], bool]],
 ) -> None:
     stored: dict[bytes, Record] = {KEYS[0]: holding(10), KEYS[1]: holding(11)}
-    view, expected = view_over(stored), dict[bytes, Record](stored)
+    context, expected = context_over(stored), dict[bytes, Record](stored)
     written: set[bytes] = set()
-    for writes, is_kept in transactions:
+    for writes, is_committed in transactions:
         changes = []
         for key, amount in writes:
-            changes.append((key, view.record(key), holding(amount)))
-            view.put(key, holding(amount))
-        assert view.journal == changes
-        if is_kept:
-            view.commit()
+            changes.append((key, context.record(key), holding(amount)))
+            context.put(key, holding(amount))
+        assert context.journal == changes
+        if is_committed:
+            context.commit()
             expected.update({key: holding(amount) for key, amount in writes})
             written.update(key for key, _ in writes)
         else:
-            view.roll_back()
-        assert [view.record(key) for key in KEYS] == [expected.get(key) for key in KEYS]
-    assert view.changed == {key: expected[key] for key in written}
+            context.roll_back()
+        assert [context.record(key) for key in KEYS] == [expected.get(key) for key in KEYS]
+    assert context.changed == {key: expected[key] for key in written}

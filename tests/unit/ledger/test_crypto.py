@@ -1,4 +1,4 @@
-"""Ed25519 under the rule of ZIP 215, and keys that do not show their secrets."""
+"""Ed25519 verification according to ZIP 215, key validation, and protection of secrets."""
 
 from __future__ import annotations
 
@@ -44,10 +44,10 @@ def cofactorless_verify(public_key: bytes, message: bytes, signature: bytes) -> 
 
 
 @given(secret=secrets, message=st.binary(max_size=99), in_r=torsion, in_key=torsion)
-def test_a_low_order_component_changes_no_verdict(
+def test_a_signature_with_a_low_order_component_is_valid(
     secret: int, message: bytes, in_r: zip215.Point, in_key: zip215.Point
 ) -> None:
-    """A group could not tell such signatures from others: the cofactor makes them all hold."""
+    """Batch verification cannot reliably detect such components, so the rule accepts them."""
     public_key, signature = zip215.sign(secret, message, in_r, in_key)
     assert verify(public_key, message, signature)
     assert not verify(public_key, message + b"x", signature)
@@ -57,8 +57,8 @@ def test_a_low_order_component_changes_no_verdict(
 
 
 @given(data=st.data())
-def test_verdicts_are_those_of_the_written_rule(data: st.DataObject) -> None:
-    """Odd encodings and random bytes in every place, judged by the equation in integers."""
+def test_verification_agrees_with_the_reference_implementation(data: st.DataObject) -> None:
+    """The key and R are non-canonical encodings or random bytes, and S is near its limits."""
     point = st.sampled_from(zip215.LOW_ORDER_ENCODINGS) | st.binary(min_size=32, max_size=32)
     number = st.sampled_from([0, 1, zip215.L - 1, zip215.L, zip215.L + 1, 2**256 - 1])
     public_key, r = data.draw(point), data.draw(point)
@@ -67,16 +67,18 @@ def test_verdicts_are_those_of_the_written_rule(data: st.DataObject) -> None:
 
 
 @pytest.mark.parametrize("encoding", zip215.LOW_ORDER_ENCODINGS, ids=bytes.hex)
-def test_keys_that_anybody_can_sign_for_never_enter_the_ledger(encoding: bytes) -> None:
-    """Such a key verifies every message with S = 0."""
+def test_low_order_keys_are_rejected(encoding: bytes) -> None:
+    """With such a key, a signature with S = 0 is valid for every message."""
     assert verify(encoding, b"any message", encoding + bytes(32))
     with pytest.raises(WeakPublicKey):
         validate_public_key(encoding)
 
 
 @given(public_key=st.binary(max_size=99), signature=st.binary(max_size=99))
-def test_bytes_of_any_length_are_refused_quietly(public_key: bytes, signature: bytes) -> None:
-    """No exception of a library escapes, and nothing moves between signature and message."""
+def test_inputs_of_the_wrong_length_fail_verification_without_raising(
+    public_key: bytes, signature: bytes
+) -> None:
+    """Bytes also cannot be moved between the signature and the message."""
     key = make_key("alice")
     assert not verify(key.public_key, b"", signature)
     assert not verify(public_key, b"", key.sign(b""))
@@ -98,39 +100,43 @@ def test_two_libraries_agree_on_honest_signatures(seed: bytes, message: bytes) -
 
 
 sign = cache(zip215.sign)
-"""Signing in plain integers takes milliseconds."""
+"""The reference implementation takes milliseconds per signature, so its results are cached."""
 
 
 @st.composite
 def items(draw: st.DrawFn) -> SignatureItem:
-    """Honest, torsioned and spoilt signatures, and bytes that are none."""
+    """Generate valid signatures with and without torsion, corrupted ones and random bytes."""
     message = draw(st.sampled_from([b"", b"message"]))
     in_r, in_key = draw(torsion), draw(torsion)
     public_key, signature = sign(draw(st.integers(1, 2)), message, in_r, in_key)
-    spoilt = st.binary(max_size=70) | st.just(signature[:32] + b"\xff" * 32)
+    corrupted = st.binary(max_size=70) | st.just(signature[:32] + b"\xff" * 32)
     return (
         draw(st.just(public_key) | st.sampled_from(zip215.LOW_ORDER_ENCODINGS)),
         draw(st.just(message) | st.binary(max_size=2)),
-        draw(st.just(signature) | spoilt),
+        draw(st.just(signature) | corrupted),
     )
 
 
-@given(group=st.lists(items(), max_size=12))
-def test_a_group_gets_the_verdicts_of_its_members(group: list[SignatureItem]) -> None:
-    """Nodes group differently: if this failed once, they would fork."""
-    alone = [verify(*item) for item in group]
-    assert verify_each(group) == alone
-    assert verify_many(group) == alone
-    assert all(verify_many([item for item, holds in zip(group, alone, strict=True) if holds]))
+@given(batch=st.lists(items(), max_size=12))
+def test_batch_verification_agrees_with_single_verification(batch: list[SignatureItem]) -> None:
+    """Nodes form different batches, so a single disagreement would fork the network."""
+    single_results = [verify(*item) for item in batch]
+    assert verify_each(batch) == single_results
+    assert verify_many(batch) == single_results
+    assert all(
+        verify_many(
+            [item for item, is_valid in zip(batch, single_results, strict=True) if is_valid]
+        )
+    )
 
 
 @pytest.mark.skipif(not IS_NATIVE, reason="native/ was not built: needs Rust")
-def test_other_threads_run_while_a_group_is_checked() -> None:
+def test_batch_verification_releases_the_gil() -> None:
     key = make_key("alice")
-    group = [(key.public_key, b"", key.sign(b""))] * 20_000
-    checking = threading.Thread(target=verify_many, args=[group])
+    batch = [(key.public_key, b"", key.sign(b""))] * 20_000
+    checking = threading.Thread(target=verify_many, args=[batch])
     interval = sys.getswitchinterval()
-    sys.setswitchinterval(DEADLINE_S)  # nobody takes the interpreter from a thread that keeps it
+    sys.setswitchinterval(DEADLINE_S)  # Disables forced switches between threads.
     try:
         checking.start()
         assert checking.is_alive()
@@ -139,7 +145,7 @@ def test_other_threads_run_while_a_group_is_checked() -> None:
         checking.join()
 
 
-def test_without_the_native_part_the_rule_is_the_same() -> None:
+def test_the_self_test_passes_without_the_native_extension() -> None:
     program = (
         "import sys; sys.modules['mbi_signatures'] = None\n"
         "from ledger import crypto\n"
@@ -152,16 +158,17 @@ def test_without_the_native_part_the_rule_is_the_same() -> None:
     assert run.stdout == "False\n"
 
 
-def test_the_self_test_stops_a_node_with_another_rule(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node that refuses what others accept would fork the network, so it must not start."""
+def test_the_self_test_detects_a_library_with_a_different_rule(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A node that rejects signatures that others accept would fork, so it must not start."""
     crypto.self_test()
     monkeypatch.setattr(crypto, "verify", cofactorless_verify)
     with pytest.raises(InvariantViolation, match="ed25519_rule"):
         crypto.self_test()
 
 
-def test_a_signing_key_never_shows_its_secret() -> None:
-    """Not in its representation, and it cannot be pickled."""
+def test_a_signing_key_does_not_reveal_its_secret_in_repr_or_pickle() -> None:
     seed = b"canary-canary-canary-canary-0123"
     key = SigningKey(seed)
     shown = repr(key) + str(key) + f"{key}"

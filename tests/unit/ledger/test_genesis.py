@@ -1,4 +1,4 @@
-"""Genesis files: read strictly, refused with what is wrong and where."""
+"""Parsing and validation of genesis files, and the chain id."""
 
 from __future__ import annotations
 
@@ -15,23 +15,26 @@ from tests.world.genesis import GENESIS_TIME_MS, address, make_genesis, make_key
 
 GENESIS = make_genesis()
 DOCUMENT = json.loads(genesis_json(GENESIS))
-ALICE, NOBODY, REGULATOR = (format_address(address(x)) for x in ("alice", "nobody", "regulator"))
-SET, FIRST = DOCUMENT["validators"], DOCUMENT["records"]["accounts"][0]
+ALICE, UNREGISTERED, REGULATOR = (
+    format_address(address(x)) for x in ("alice", "nobody", "regulator")
+)
+VALIDATORS = DOCUMENT["validators"]
+FIRST_ACCOUNT = DOCUMENT["records"]["accounts"][0]
 IDENTITY_KEY = "01" + "00" * 31
 
 
-def changed(path: str, value: object) -> bytes:
-    """Return the genesis file with one value replaced; a path is like ``records.accounts.0``."""
+def genesis_with(path: str, value: object) -> bytes:
+    """Return the genesis file with the value at a path such as ``records.accounts.0`` replaced."""
     document = copy.deepcopy(DOCUMENT)
     *parents, last = [int(part) if part.isdigit() else part for part in path.split(".")]
-    target: Any = document  # JSON
+    target: Any = document
     for part in parents:
         target = target[part]
     target[last] = value
     return json.dumps(document).encode()
 
 
-def test_the_chain_id_does_not_depend_on_how_the_file_is_laid_out() -> None:
+def test_the_chain_id_does_not_depend_on_the_files_formatting_or_order() -> None:
     document = copy.deepcopy(DOCUMENT)
     document["records"]["accounts"].reverse()
     compact = json.dumps(document, sort_keys=True, separators=(",", ":")).encode()
@@ -52,9 +55,8 @@ def test_the_chain_id_does_not_depend_on_how_the_file_is_laid_out() -> None:
         ("records.accounts.0.status", "suspended"),
     ],
 )
-def test_every_part_of_a_genesis_is_in_its_chain_id(path: str, value: object) -> None:
-    """Networks that differ anywhere share no signed bytes."""
-    assert chain_id(parse_genesis(changed(path, value))) != chain_id(GENESIS)
+def test_changing_any_field_changes_the_chain_id(path: str, value: object) -> None:
+    assert chain_id(parse_genesis(genesis_with(path, value))) != chain_id(GENESIS)
 
 
 @pytest.mark.parametrize(
@@ -65,7 +67,7 @@ def test_every_part_of_a_genesis_is_in_its_chain_id(path: str, value: object) ->
         ("time_ms", 0, "$.time_ms: expected an integer from 1"),
         ("time_ms", 1.5, "$: expected integers only"),
         ("dev", 1, "$.dev: expected true or false"),
-        ("faucet", NOBODY, f"account {NOBODY} is not registered"),
+        ("faucet", UNREGISTERED, f"account {UNREGISTERED} is not registered"),
         ("parameters", None, "$.parameters: expected an object with block_transactions_max"),
         ("parameters.block_bytes_max", 2**40, "$.parameters.block_bytes_max: expected an integer"),
         ("hello", 1, "$.hello: unknown field"),
@@ -103,17 +105,18 @@ def test_every_part_of_a_genesis_is_in_its_chain_id(path: str, value: object) ->
         ("records.epochs", [{}], "$.records.epochs[0].epoch: expected an integer"),
         (
             "records.epochs",
-            [{"epoch": 3, "members": SET, "opened_height": 0, "closed_height": 0}],
+            [{"epoch": 3, "members": VALIDATORS, "opened_height": 0, "closed_height": 0}],
             "epoch_record 3: this record is derived from the validators",
         ),
         (
             "records.accounts.0.keys",
             [{"public_key": IDENTITY_KEY, "weight": 1}],
-            f"account {FIRST['address']}: public key {IDENTITY_KEY} is not a canonically encoded",
+            f"account {FIRST_ACCOUNT['address']}: public key {IDENTITY_KEY} is not a "
+            "canonically encoded Ed25519",
         ),
         ("records.accounts.0.transfer_threshold", 2, "account mbi1"),
         ("records.accounts.1.organisation", "none", "account mbi1"),
-        ("records.accounts.1", FIRST, "$.records.accounts[1]: duplicate"),
+        ("records.accounts.1", FIRST_ACCOUNT, "$.records.accounts[1]: duplicate"),
         ("records.organisations.0.name", "a\u202eb", "organisation bank: character U+202E"),
         ("records.organisations.0.kind", "royal", "$.records.organisations[0].kind: expected one"),
         ("records.organisations.0.admin", REGULATOR, "organisation bank: the admin account"),
@@ -123,7 +126,7 @@ def test_every_part_of_a_genesis_is_in_its_chain_id(path: str, value: object) ->
         ("records.assets.0.id", "bank/myr", "asset bank/myr: expected an asset id"),
         ("records.assets.0.id", "bank/MYR:1", "asset bank/MYR:1: a title must have a document"),
         ("records.assets.0.document", "ab" * 32, "asset bank/MYR: a title must have a document"),
-        ("records.assets.0.issuer", NOBODY, "asset bank/MYR: account"),
+        ("records.assets.0.issuer", UNREGISTERED, "asset bank/MYR: account"),
         ("records.assets.0.policy.day_max", "-1", "$.records.assets[0].policy.day_max: expected a"),
         ("records.assets.0.color", "red", "$.records.assets[0].color: unknown field; allowed: id"),
         (
@@ -138,7 +141,7 @@ def test_every_part_of_a_genesis_is_in_its_chain_id(path: str, value: object) ->
             "bank/MYR: the amounts held differ from the supply by 1",
         ),
         ("records.holdings.0.account", ALICE.upper(), "$.records.holdings[0].account: "),
-        ("records.holdings.0.account", NOBODY, f"holding {NOBODY}: account"),
+        ("records.holdings.0.account", UNREGISTERED, f"holding {UNREGISTERED}: account"),
         ("records.holdings.0.asset", "bank/NONE", "holding mbi1"),
         (
             "records.anchors",
@@ -148,23 +151,23 @@ def test_every_part_of_a_genesis_is_in_its_chain_id(path: str, value: object) ->
         ("parameters.transaction_bytes_max", 128 * 101, "$.parameters.transaction_bytes_max: "),
     ],
 )
-def test_a_wrong_genesis_names_the_place_and_what_is_allowed(
+def test_an_invalid_genesis_is_rejected_with_the_location_and_reason(
     path: str, value: object, expected: str
 ) -> None:
-    """The message names the first problem, by its path or by whose record it is."""
-    with pytest.raises(GenesisError) as refusal:
-        parse_genesis(changed(path, value))
-    assert str(refusal.value).startswith(expected), str(refusal.value)
-    assert refusal.value.code == "invalid_genesis"
+    """The message identifies the first problem by its JSON path or by its record."""
+    with pytest.raises(GenesisError) as rejection:
+        parse_genesis(genesis_with(path, value))
+    assert str(rejection.value).startswith(expected), str(rejection.value)
+    assert rejection.value.code == "invalid_genesis"
 
 
 @pytest.mark.parametrize("count", [0, 129])
-def test_no_genesis_is_made_with_a_number_of_validators_that_no_node_reads(count: int) -> None:
+def test_a_genesis_with_no_validators_or_too_many_is_rejected(count: int) -> None:
     with pytest.raises(GenesisError, match=f"1 to 128 validators, got {count}"):
         validate_genesis(make_network(count, 0))
 
 
-def test_a_faucet_belongs_to_development_networks() -> None:
+def test_a_faucet_requires_a_development_network() -> None:
     document = DOCUMENT | {"dev": False, "faucet": ALICE}
     with pytest.raises(GenesisError, match=r"\$\.faucet: expected null"):
         parse_genesis(json.dumps(document).encode())
@@ -174,6 +177,6 @@ def test_a_faucet_belongs_to_development_networks() -> None:
     "data",
     [b"", b"[]", b"null", b"{", b"\xff\xfe", b"\xef\xbb\xbf{}", b'{"a":1,"a":2}', b"[" * 10**5],
 )
-def test_what_is_no_json_object_is_refused(data: bytes) -> None:
+def test_input_that_is_not_a_json_object_is_rejected(data: bytes) -> None:
     with pytest.raises(GenesisError):
         parse_genesis(data)

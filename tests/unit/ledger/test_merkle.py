@@ -1,4 +1,4 @@
-"""The dense tree and the history: one shape, one root, paths that fit one place only."""
+"""Roots, paths and updates of the dense Merkle tree and the history tree."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SIZES = [1, 2, 15, 16, 17, 31, 32, 33, 255, 256, 257, 272, 4096, 4097]
 
 
 def root_from_path(leaf: bytes, index: int, count: int, path: Sequence[bytes]) -> bytes:
-    """Return the root to which the checker of proofs is led."""
+    """Compute the root from a path with the standalone proof checker."""
     return merkle_root_from_path(leaf, index, count, list(path), "path")
 
 
@@ -37,7 +37,7 @@ def leaves_of(count: int) -> list[Digest]:
 
 
 def plain_root(leaves: list[Digest]) -> bytes:
-    """Return the root by the definition, without any cleverness."""
+    """Compute the root directly from the definition in protocol section 6.1."""
     level: list[bytes] = list(leaves)
     while len(level) > 1:
         level = [
@@ -49,8 +49,9 @@ def plain_root(leaves: list[Digest]) -> bytes:
 
 
 def run_update(tree: DenseTree, changes: dict[int, Digest], count: int) -> Digest:
-    # New leaves ascend; the others come in whatever order they were changed in.
-    ordered, before = sorted(changes.items(), key=lambda pair: max(pair[0], tree.count)), tree.root
+    # New leaves must be in ascending order. Changed leaves may be in any order.
+    ordered = sorted(changes.items(), key=lambda change: max(change[0], tree.count))
+    before = tree.root
     list(tree.update_steps(ordered, count))
     assert tree.root == before
     tree.apply_update()
@@ -58,8 +59,7 @@ def run_update(tree: DenseTree, changes: dict[int, Digest], count: int) -> Diges
 
 
 @pytest.mark.parametrize("count", SIZES)
-def test_a_path_leads_to_the_root_from_its_own_place_only(count: int) -> None:
-    """A right digest with a wrong index must not pass."""
+def test_a_path_is_valid_only_for_its_own_index_and_leaf_count(count: int) -> None:
     leaves = leaves_of(count)
     root = dense_root(leaves)
     assert root == plain_root(leaves)
@@ -71,7 +71,7 @@ def test_a_path_leads_to_the_root_from_its_own_place_only(count: int) -> None:
                 assert root_from_path(leaves[index], *wrong, path) != root
 
 
-def test_misshapen_paths_are_refused() -> None:
+def test_malformed_paths_are_rejected() -> None:
     leaves = leaves_of(20)
     path = dense_path(leaves, 3)
     longer = path[0] + bytes(32), path[1]
@@ -83,7 +83,7 @@ def test_misshapen_paths_are_refused() -> None:
             root_from_path(leaves[3], index, count, path)
 
 
-def test_a_node_cannot_pass_as_a_leaf() -> None:
+def test_an_inner_node_cannot_be_proven_as_a_leaf() -> None:
     leaves = leaves_of(17)
     shorter = dense_path(leaves, 16)[1:]
     with pytest.raises(ProofRejected):
@@ -92,7 +92,7 @@ def test_a_node_cannot_pass_as_a_leaf() -> None:
 
 
 @given(data=st.data())
-def test_batched_updates_equal_a_tree_built_anew(data: st.DataObject) -> None:
+def test_incremental_updates_give_the_same_tree_as_a_rebuild(data: st.DataObject) -> None:
     tree = DenseTree()
     leaves: list[Digest] = []
     for _ in range(data.draw(st.integers(1, 5))):
@@ -111,7 +111,7 @@ def test_batched_updates_equal_a_tree_built_anew(data: st.DataObject) -> None:
         assert tree.path(index) == dense_path(leaves, index)
 
 
-def grow(count: int) -> tuple[History, dict[bytes, bytes], list[Digest]]:
+def build_history(count: int) -> tuple[History, dict[bytes, bytes], list[Digest]]:
     history = History()
     pages: dict[bytes, bytes] = {}
     roots = []
@@ -123,28 +123,28 @@ def grow(count: int) -> tuple[History, dict[bytes, bytes], list[Digest]]:
 
 
 @pytest.mark.parametrize("count", [1, 2, 15, 16, 17, 255, 256, 257, 300])
-def test_the_edge_is_found_again_in_stored_pages(count: int) -> None:
-    history, pages, _ = grow(count)
+def test_the_history_is_restored_from_its_stored_pages(count: int) -> None:
+    history, pages, _ = build_history(count)
     loaded = History.load(count, pages.get)
     assert loaded.root == history.root
     leaf = sha256(b"next")
     assert loaded.append(leaf)[0].root == history.append(leaf)[0].root
 
 
-def test_missing_or_shortened_pages_stop_the_start() -> None:
-    _, pages, _ = grow(40)
+def test_a_missing_or_truncated_page_fails_on_load() -> None:
+    _, pages, _ = build_history(40)
     for key in sorted(pages):
         if key[-1] in (0, 1) and key[0] == 0:
-            continue  # full pages left of the edge are read only for proofs
+            continue  # Full pages left of the edge are read only for proofs.
         for damaged in (None, pages[key][:-32]):
             broken = {**pages, key: damaged}
             with pytest.raises(InvariantViolation, match="history_pages"):
                 History.load(40, broken.get)
 
 
-def test_old_blocks_are_proved_under_any_later_root() -> None:
-    """Also under roots older than the stored pages: the right edge is computed again."""
-    _, pages, roots = grow(600)
+def test_an_old_block_can_be_proven_against_any_later_root() -> None:
+    """This includes roots older than the stored pages, whose right edge must be recomputed."""
+    _, pages, roots = build_history(600)
     leaves = leaves_of(600)
     choice = random.Random(1)
     counts = [1, 2, 16, 17, 256, 257, 272, 273, 599, 600]

@@ -16,7 +16,7 @@ from storage.schema import (
     CERTIFICATES,
     encode_height,
 )
-from tests.world.chain import Chain, written
+from tests.world.chain import Chain, write_batch
 from tests.world.genesis import address, make_network
 
 
@@ -36,7 +36,7 @@ def check(
 
 
 def test_every_transaction_of_every_epoch_can_be_proved(chain: Chain) -> None:
-    chain.run()
+    chain.run_set_changes()
     prover = Prover(chain.chain, chain.state)
     epochs = set()
     for identifier in chain.ids:
@@ -54,7 +54,7 @@ def test_a_proof_up_to_the_newest_header_includes_every_checkpoint(chain: Chain)
     chain.blocks(6)
     prover = Prover(chain.chain, chain.state)
     assert check(chain, prover.key_proof(prover.snapshot_key(KEYS[0])))["set_changes"] == 0
-    chain.run()
+    chain.run_set_changes()
     proof = prover.transaction_proof(chain.ids[0], newest=True)
     passed = [text.split(":") for text in check(chain, proof)["checkpoints"]]
     assert [epoch for epoch, _ in passed] == ["0", "1", "2", "3"]
@@ -75,8 +75,8 @@ KEYS = [
 def test_a_key_can_be_proved_once_a_later_header_covers_its_snapshot(
     chain: Chain, key: bytes
 ) -> None:
-    chain.run()
-    chain.record()
+    chain.run_set_changes()
+    chain.add_anchor_block()
     prover = Prover(chain.chain, chain.state)
     record, height = chain.state.record(key), chain.state.height
     found = prover.snapshot_key(key)
@@ -90,14 +90,14 @@ def test_a_key_can_be_proved_once_a_later_header_covers_its_snapshot(
 def test_a_key_snapshot_can_be_proved_after_a_set_change(chain: Chain) -> None:
     chain.blocks(3)
     found = Prover(chain.chain, chain.state).snapshot_key(ValidatorsRecord.key())
-    chain.run()
+    chain.run_set_changes()
     proven = check(chain, Prover(chain.chain, chain.state).key_proof(found))
     assert (proven["height"], proven["set_changes"]) == (0, 3)
 
 
 def test_the_newest_transaction_is_not_provable_yet(chain: Chain) -> None:
     chain.blocks(3)
-    chain.record()
+    chain.add_anchor_block()
     prover = Prover(chain.chain, chain.state)
     assert prover.transaction_proof(chain.ids[0]) is None
     chain.blocks(1)
@@ -108,9 +108,9 @@ def test_the_newest_transaction_is_not_provable_yet(chain: Chain) -> None:
 
 
 def test_a_missing_closing_certificate_is_an_invariant_violation(chain: Chain) -> None:
-    chain.run()
+    chain.run_set_changes()
     prover = Prover(chain.chain, chain.state)
-    with written(chain.store) as batch:
+    with write_batch(chain.store) as batch:
         batch.delete(CERTIFICATES.prefix + encode_height(chain.base.height))
     with pytest.raises(InvariantViolation, match="closing_certificates"):
         prover.transaction_proof(chain.ids[0], newest=True)
@@ -121,7 +121,7 @@ def test_an_unchanged_state_can_be_proved_at_once() -> None:
     chain = Chain(make_network(), lag=0)
     prover = Prover(chain.chain, chain.state)
     assert prover.snapshot_key(KEYS[0]).height == 0
-    for _, block, outcome, _ in Chain(make_network(), lag=0).run().steps[1:]:
+    for _, block, outcome, _ in Chain(make_network(), lag=0).run_set_changes().steps[1:]:
         chain.add(block)
         for key in KEYS:
             found = prover.snapshot_key(key)

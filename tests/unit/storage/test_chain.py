@@ -36,7 +36,7 @@ from tests.unit.storage.builders import (
     make_vote,
     raises_storage_error,
 )
-from tests.world.chain import Chain, written
+from tests.world.chain import Chain, write_batch
 from tests.world.genesis import MYR, THB, address, make_network
 
 
@@ -107,7 +107,7 @@ def test_a_block_stored_with_a_vote_is_kept_only_if_it_is_finalized(*, is_restar
     fork = BusyChain(1, seed=9)
     step = world.extend()
     other = fork.extend(1)
-    with written(world.store) as batch:
+    with write_batch(world.store) as batch:
         world.chain.add_block(batch, step.digest, step.block)
         world.chain.add_block(batch, other.digest, other.block)
     assert len(world.chain.unexecuted_blocks()) == 2
@@ -132,7 +132,7 @@ def test_a_block_deleted_during_a_read_is_not_reported_as_corruption(
 
     def get_and_delete(key: bytes) -> bytes | None:
         data = get(key)
-        with written(world.store) as batch:
+        with write_batch(world.store) as batch:
             batch.delete(BLOCKS.prefix + encode_height(1) + digest)
             batch.delete(BLOCK_HEIGHT_PREFIX + digest)
         return data
@@ -147,11 +147,11 @@ def test_a_stored_block_that_does_not_match_its_hash_is_rejected() -> None:
     one, two = (BLOCKS.prefix + encode_height(at) + world.steps[at].digest for at in (1, 2))
     data = world.store.get(two) or b""
     for value, reason in ((data, "different hash"), (data[:-1], "block 0000000000000001")):
-        with written(world.store) as batch:
+        with write_batch(world.store) as batch:
             batch.put(one, value)
         with raises_storage_error("store_corrupt", reason):
             world.chain.block(Height(1))
-    with written(world.store) as batch:
+    with write_batch(world.store) as batch:
         batch.delete(one)
     with raises_storage_error("store_corrupt", "missing"):
         list(world.chain.blocks(1, 2))
@@ -180,7 +180,7 @@ def test_one_piece_of_evidence_is_kept_per_voter_and_epoch() -> None:
     world = Chain(make_network())
     variations = [{"voter": 7}, {"epoch": 2}, {"view": 10}, {"view": 11}]
     proofs = [Evidence(*(replace(vote, **at) for vote in world.double_vote())) for at in variations]
-    with written(world.store) as batch:
+    with write_batch(world.store) as batch:
         for proof in proofs:
             world.chain.add_evidence(batch, proof)
     assert list(world.chain.evidence()) == [proofs[3], proofs[0], proofs[1]]
@@ -236,7 +236,7 @@ def test_history_excludes_a_block_until_its_batch_is_written() -> None:
     world = BusyChain(3)
     before = world.locations(TOPICS[1])
     step = world.extend(4)
-    with written(world.store) as batch:
+    with write_batch(world.store) as batch:
         world.chain.add_finalized(batch, *step)
         assert world.chain.head().height == 3
         assert all_pages(world.chain, TOPICS[1], 10) == before
@@ -276,11 +276,11 @@ class Validator(BusyChain):
             digest = step.digest
             self.vote(view - 1, VoteKind.NULLIFY)
             self.vote(view, VoteKind.NOTARIZE, digest)
-            with written(self.store) as batch:
+            with write_batch(self.store) as batch:
                 notarization = make_certificate(view, digest, VoteKind.NOTARIZE)
                 self.records.votes.add_certificates(batch, Store((notarization,)))
             self.vote(view, VoteKind.FINALIZE, digest)
-            with written(self.store) as batch:
+            with write_batch(self.store) as batch:
                 self.chain.add_finalized(batch, *step)
                 self.records.votes.prune(batch, RoundNumber(Epoch(0), view))
             self.state.mark_stored(step.outcome.height)
@@ -354,7 +354,7 @@ def test_a_log_truncated_at_any_byte_leaves_a_consistent_head(tmp_path: Path) ->
         except StoreCorrupt:
             assert length < last_block / HEIGHTS, "only the creation itself may be missing"
             continue
-        with closing(copy), written(copy) as batch:
+        with closing(copy), write_batch(copy) as batch:
             if copy.get(IDENTITY_KEY) is not None:
                 heads.add(assert_consistent(copy, validator))
             batch.put(b"new", b"1")

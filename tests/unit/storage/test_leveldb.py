@@ -17,7 +17,7 @@ from storage.errors import StoreCorrupt
 from storage.leveldb import LevelDBStore, plyvel
 from storage.schema import STATE
 from tests.unit.storage.builders import raises_storage_error
-from tests.world.chain import written
+from tests.world.chain import write_batch
 
 BATCHES = 12
 
@@ -28,7 +28,7 @@ def fill(path: Path) -> list[dict[bytes, bytes]]:
     with closing(LevelDBStore.create(path)) as store:
         for number in range(BATCHES):
             changes = {b"k%04d" % number: bytes([number]) * 300, b"last": b"%d" % number}
-            with written(store) as batch:
+            with write_batch(store) as batch:
                 for key, value in changes.items():
                     batch.put(key, value)
             snapshots.append(snapshots[-1] | changes)
@@ -206,7 +206,7 @@ def test_a_corrupt_state_record_is_reported_instead_of_its_older_value(tmp_path:
     LevelDBStore.create(path).close()
     for value in (b"before", b"latest"):
         with closing(LevelDBStore.open(path)) as store:
-            with written(store) as batch:
+            with write_batch(store) as batch:
                 batch.put(key, value)
             assert (store.get(key), store.get(key[:-1])) == (value, None)
     LevelDBStore.open(path).close()  # Opening converts the log into a table file.
@@ -244,11 +244,11 @@ def test_a_full_disk_fails_the_write_and_every_later_one(tmp_path: Path, room_by
         ):
             for number in range(1000):
                 keys.append(b"k%04d" % number)
-                with written(store) as batch:
+                with write_batch(store) as batch:
                     batch.put(keys[-1], bytes(1000))
         with (
             raises_storage_error("write_failed", match="earlier write failed"),
-            written(store) as batch,
+            write_batch(store) as batch,
         ):
             batch.put(b"later", b"1")
     assert list(read_all(path)) in (keys[:-1], keys), "only the failed batch itself may be missing"

@@ -36,7 +36,7 @@ from tests.unit.storage.builders import (
     no_block,
     raises_storage_error,
 )
-from tests.world.chain import Chain, written
+from tests.world.chain import Chain, write_batch
 
 WORLD = Chain()
 CHAIN = WORLD.chain_id
@@ -73,13 +73,13 @@ class Home:
         return marker.signing_writes
 
     def end_quarantine(self) -> None:
-        with closing(LevelDBStore.open(self.data)) as store, written(store) as batch:
+        with closing(LevelDBStore.open(self.data)) as store, write_batch(store) as batch:
             Database(store, CHAIN).votes.persist(batch, Persist(sign_floor=make_round(5)), no_block)
 
 
 def vote(store: KeyValueStore, session: SignerSession) -> None:
     """Perform the writes that precede sending a vote."""
-    with written(store) as batch:
+    with write_batch(store) as batch:
         write_marker = session.count_signing_write(batch)
     write_marker()
 
@@ -129,7 +129,7 @@ def test_a_database_with_a_wrong_identity_is_rejected_and_closed(
     home: Home, identity: list[object], code: str, match: str
 ) -> None:
     """The attempt does not count as a start."""
-    with closing(LevelDBStore.open(home.data)) as store, written(store) as batch:
+    with closing(LevelDBStore.open(home.data)) as store, write_batch(store) as batch:
         batch.put(IDENTITY_KEY, msgspec.msgpack.encode(identity))
     for _ in range(2):
         with raises_storage_error(code, match):

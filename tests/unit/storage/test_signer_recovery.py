@@ -26,7 +26,7 @@ from storage.signer import (
     write_marker,
 )
 from tests.unit.storage.builders import BusyChain, make_certificate, raises_storage_error
-from tests.world.chain import Chain, written
+from tests.world.chain import Chain, write_batch
 
 
 @pytest.fixture
@@ -79,7 +79,7 @@ def test_rejoining_replaces_a_damaged_marker_of_any_length(chain: Chain, marker:
 
 @pytest.mark.parametrize("key", [IDENTITY_KEY, HEAD_KEY], ids=["identity", "head"])
 def test_a_database_without_its_identity_or_its_head_is_rejected(chain: Chain, key: bytes) -> None:
-    with written(chain.store) as batch:
+    with write_batch(chain.store) as batch:
         batch.delete(key)
     with raises_storage_error("store_missing"):
         read_identity(chain.store, chain.chain_id)

@@ -21,7 +21,7 @@ from tests.unit.storage.builders import (
     no_block,
     raises_storage_error,
 )
-from tests.world.chain import written
+from tests.world.chain import write_batch
 from tests.world.engine import Net
 
 NONCE = bytes(range(16))
@@ -31,7 +31,7 @@ class Node(BusyChain):
     """A chain with shortcuts for the operations of its vote store."""
 
     def prune(self, head: RoundNumber) -> None:
-        with written(self.store) as batch:
+        with write_batch(self.store) as batch:
             self.records.votes.prune(batch, head)
 
     def restored(self) -> Restored:
@@ -68,7 +68,7 @@ def test_everything_persisted_is_restored_after_a_restart(node: Node) -> None:
 def test_the_finalization_of_the_head_or_of_a_later_block_is_restored(node: Node) -> None:
     step = node.extend(1)
     certificate = make_certificate(2, step.digest)
-    with written(node.store) as batch:
+    with write_batch(node.store) as batch:
         node.chain.add_finalized(batch, step.digest, step.block, step.outcome, certificate)
         node.records.votes.add_certificates(batch, Store((certificate,)))
     restored = node.restored()
@@ -131,7 +131,7 @@ def test_pruning_is_limited_per_call_and_continues_in_the_next_call(node: Node) 
 
 def test_a_corrupt_vote_prevents_startup(node: Node) -> None:
     node.persist(Persist(votes=(make_vote(1, VoteKind.NULLIFY),)))
-    with written(node.store) as batch:
+    with write_batch(node.store) as batch:
         batch.put(VOTES.prefix + encode_round(make_round(1), VoteKind.NULLIFY), b"\x93")
     with raises_storage_error("store_corrupt", "vote"):
         node.restart()

@@ -10,8 +10,8 @@ from ledger.instruments.organisations import Sandbox
 from ledger.records import AssetClass, AssetPolicy
 from ledger.values import Amount
 from tests.world.chain import Chain
-from tests.world.genesis import MYR, address, country, make_genesis
-from tests.world.operations import create, grant, leg, mint, pay, terms
+from tests.world.genesis import MYR, address, make_economy, make_genesis
+from tests.world.operations import create, grant, leg, mint, pay, propose_settlement
 
 TRIAL = "bank/TRIAL"
 SANDBOX = Sandbox(asset=TRIAL, supply_max=Amount(100), holders_max=2)
@@ -24,56 +24,62 @@ def authorise(name: str, asset: str = TRIAL, *, allowed: bool = True) -> Authori
 
 @pytest.fixture
 def chain() -> Chain:
-    return Chain(country())
+    return Chain(make_economy())
 
 
 def start_sandbox(chain: Chain) -> int:
     """Replace the bank's e-money licence with a sandbox, create its asset, and return its end."""
     until_ms = chain.until()
-    chain.ok("central", grant("bank", AssetClass.E_MONEY, until_ms, SANDBOX))
-    chain.ok("bank", create(TRIAL, policy=RESTRICTED))
+    chain.expect_ok("central", grant("bank", AssetClass.E_MONEY, until_ms, SANDBOX))
+    chain.expect_ok("bank", create(TRIAL, policy=RESTRICTED))
     return until_ms
 
 
 def test_a_settlement_of_an_asset_that_requires_a_memo_needs_one() -> None:
     chain = Chain(make_genesis(policy=AssetPolicy(memo_required=True)))
-    proposal = terms(chain.until(), leg("alice", "bob", MYR, 1))
-    chain.no("memo_required", "alice", proposal)
-    chain.ok("alice", proposal, memo="invoice 7")
+    proposal = propose_settlement(chain.until(), leg("alice", "bob", MYR, 1))
+    chain.expect_failure("memo_required", "alice", proposal)
+    chain.expect_ok("alice", proposal, memo="invoice 7")
 
 
 def test_the_issuer_is_exempt_from_transfer_limits_in_a_settlement() -> None:
     chain = Chain(make_genesis(policy=AssetPolicy(transfer_max=Amount(5), day_max=Amount(5))))
-    chain.ok("issuer", mint("issuer", 6))
-    chain.ok("issuer", terms(chain.until(), leg("issuer", "bob", MYR, 6)))
-    chain.no("transfer_limit_exceeded", "bob", terms(chain.until(), leg("bob", "alice", MYR, 6)))
+    chain.expect_ok("issuer", mint("issuer", 6))
+    chain.expect_ok("issuer", propose_settlement(chain.until(), leg("issuer", "bob", MYR, 6)))
+    chain.expect_failure(
+        "transfer_limit_exceeded",
+        "bob",
+        propose_settlement(chain.until(), leg("bob", "alice", MYR, 6)),
+    )
 
 
 def test_a_register_can_be_created_but_cannot_restrict_its_holders(chain: Chain) -> None:
-    chain.ok("land", create("land/PERAK", AssetClass.LAND, issuer="land"))
+    chain.expect_ok("land", create("land/PERAK", AssetClass.LAND, issuer="land"))
     with pytest.raises(InvalidOperation):
         chain.wire("land", create("land/KEDAH", AssetClass.LAND, RESTRICTED, issuer="land"))
 
 
 def test_a_missing_licence_is_reported_before_any_other_reason_not_to_mint(chain: Chain) -> None:
     until_ms = chain.until()
-    chain.ok("central", grant("bank", AssetClass.E_MONEY, until_ms))
-    chain.no("licence_missing", "issuer", mint("alice", 2**63 - 1), time_ms=until_ms + 1)
+    chain.expect_ok("central", grant("bank", AssetClass.E_MONEY, until_ms))
+    chain.expect_failure(
+        "licence_missing", "issuer", mint("alice", 2**63 - 1), time_ms=until_ms + 1
+    )
 
 
 def test_a_sandbox_licence_does_not_allow_minting_another_asset(chain: Chain) -> None:
-    chain.ok("bank", create("bank/OTHER"))
+    chain.expect_ok("bank", create("bank/OTHER"))
     start_sandbox(chain)
-    chain.no("sandbox_exceeded", "issuer", mint("alice", 1, "bank/OTHER"))
+    chain.expect_failure("sandbox_exceeded", "issuer", mint("alice", 1, "bank/OTHER"))
 
 
 def test_a_sandboxed_asset_circulates_until_the_last_millisecond_of_its_licence(
     chain: Chain,
 ) -> None:
     until_ms = start_sandbox(chain)
-    chain.ok("issuer", authorise("alice"), authorise("bob"), mint("alice", 5, TRIAL))
-    chain.ok("alice", pay("bob", 1, TRIAL), time_ms=until_ms)
-    chain.no("licence_missing", "alice", pay("bob", 1, TRIAL), time_ms=until_ms + 1)
+    chain.expect_ok("issuer", authorise("alice"), authorise("bob"), mint("alice", 5, TRIAL))
+    chain.expect_ok("alice", pay("bob", 1, TRIAL), time_ms=until_ms)
+    chain.expect_failure("licence_missing", "alice", pay("bob", 1, TRIAL), time_ms=until_ms + 1)
 
 
 @pytest.mark.parametrize("sandbox", [None, SANDBOX], ids=["full licence", "sandbox"])
@@ -81,15 +87,19 @@ def test_an_asset_outside_a_sandbox_circulates_after_the_licence_has_ended(
     chain: Chain, sandbox: Sandbox | None
 ) -> None:
     asset = "bank/CLUB"
-    chain.ok("bank", create(asset, policy=RESTRICTED))
-    chain.ok("issuer", authorise("alice", asset), authorise("bob", asset), mint("alice", 5, asset))
+    chain.expect_ok("bank", create(asset, policy=RESTRICTED))
+    chain.expect_ok(
+        "issuer", authorise("alice", asset), authorise("bob", asset), mint("alice", 5, asset)
+    )
     until_ms = chain.until()
-    chain.ok("central", grant("bank", AssetClass.E_MONEY, until_ms, sandbox))
-    chain.ok("alice", pay("bob", 1, asset), time_ms=until_ms + 1)
+    chain.expect_ok("central", grant("bank", AssetClass.E_MONEY, until_ms, sandbox))
+    chain.expect_ok("alice", pay("bob", 1, asset), time_ms=until_ms + 1)
 
 
 def test_only_new_authorisations_count_towards_the_holder_limit_of_a_sandbox(chain: Chain) -> None:
     start_sandbox(chain)
-    chain.ok("issuer", authorise("alice"), authorise("alice"), authorise("carol", allowed=False))
-    chain.ok("issuer", authorise("alice", allowed=False), authorise("bob"))
-    chain.no("sandbox_exceeded", "issuer", authorise("carol"))
+    chain.expect_ok(
+        "issuer", authorise("alice"), authorise("alice"), authorise("carol", allowed=False)
+    )
+    chain.expect_ok("issuer", authorise("alice", allowed=False), authorise("bob"))
+    chain.expect_failure("sandbox_exceeded", "issuer", authorise("carol"))

@@ -27,21 +27,21 @@ def chain() -> Chain:
 def test_the_name_of_a_validator_must_be_printable(chain: Chain) -> None:
     joining = replace(validator("gov-9"), name="gov\n9")
     with pytest.raises(InvalidText):
-        chain.enact(SetValidators(chain.members_with(joining)))
+        chain.submit_change(SetValidators(chain.members_with(joining)))
 
 
 def test_a_joining_validator_needs_a_valid_node_key(chain: Chain) -> None:
     joining = replace(validator("gov-9"), node_key=SMALL_ORDER_KEY)
-    assert chain.enact(SetValidators(chain.members_with(joining))).code == "weak_public_key"
+    assert chain.submit_change(SetValidators(chain.members_with(joining))).code == "weak_public_key"
 
 
 def test_signatures_after_a_validator_that_did_not_sign_are_still_verified(chain: Chain) -> None:
     _silent, *signers = chain.state.validators.members
-    change = chain.signed(SetParameters(DEFAULT_PARAMETERS), map(key_of, signers))
+    change = chain.sign_change(SetParameters(DEFAULT_PARAMETERS), map(key_of, signers))
     *valid, last = change.signatures
     forged = replace(last, signature=Signature(bytes(64)))
-    chain.no("quorum_missing", "gov-1", replace(change, signatures=(*valid, forged)))
-    chain.ok("gov-1", change)
+    chain.expect_failure("quorum_missing", "gov-1", replace(change, signatures=(*valid, forged)))
+    chain.expect_ok("gov-1", change)
 
 
 def test_a_block_of_another_epoch_is_not_executed(chain: Chain) -> None:
@@ -71,7 +71,7 @@ def test_a_boundary_applies_only_parameters_scheduled_at_or_below_its_executed_h
     chain: Chain,
 ) -> None:
     parameters = replace(DEFAULT_PARAMETERS, block_transactions_max=7)
-    assert chain.enact(SetParameters(parameters)).code == "ok"
+    assert chain.submit_change(SetParameters(parameters)).code == "ok"
     boundary = chain.add_boundary(chain.state.validators.members)
     assert boundary.executed_height < chain.state.validators.scheduled_height
     assert chain.state.parameters == DEFAULT_PARAMETERS

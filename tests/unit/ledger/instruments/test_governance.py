@@ -1,14 +1,13 @@
-"""Validator sets and changes of the network: who must sign, what follows, what is refused."""
+"""Network changes: their effects, the signatures that they need, and invalid changes."""
 
 from __future__ import annotations
 
-from itertools import combinations
 from typing import Any
 
 import pytest
 from msgspec.structs import astuple, replace
 
-from ledger.errors import InvalidOperation, InvalidValidatorSet, InvariantViolation
+from ledger.errors import InvalidOperation, InvariantViolation
 from ledger.execution import simulate
 from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.instruments.accounts import SetStatus
@@ -23,13 +22,11 @@ from ledger.instruments.governance import (
 )
 from ledger.operation import Operation
 from ledger.records import AccountStatus, AssetClass
-from ledger.validators import VALIDATORS_MAX, Chamber, ValidatorSet, mask_of, members_of
 from ledger.values import PublicKey, TimeMs
 from tests.world.chain import Chain
-from tests.world.engine import validators
 from tests.world.genesis import address, consensus_key, key_of, make_key, make_network, validator
 
-FEWER = replace(DEFAULT_PARAMETERS, block_transactions_max=9)
+SMALLER_BLOCKS = replace(DEFAULT_PARAMETERS, block_transactions_max=9)
 
 
 @pytest.fixture
@@ -37,70 +34,70 @@ def chain() -> Chain:
     return Chain(make_network())
 
 
-def refusal(chain: Chain, operation: Operation) -> tuple[str, str]:
-    """Return code and reason of what an ordinary account sends."""
+def simulate_change(chain: Chain, operation: Operation) -> tuple[str, str]:
+    """Simulate an operation from an ordinary account, and return its code and error message."""
     transaction = chain.transaction("gov-9 clerk", operation)
     receipt, reason = simulate(chain.state, transaction, TimeMs(chain.next_time_ms))
     return receipt.code, reason
 
 
-# --- What takes effect ----------------------------------------------------------------------------
+# --- Effects --------------------------------------------------------------------------------------
 
 
-def test_a_set_votes_from_the_next_boundary_block_on(chain: Chain) -> None:
+def test_a_new_set_takes_effect_at_the_next_boundary_block(chain: Chain) -> None:
     after = chain.members_with(validator("gov-9"), without=["com-3"])
-    receipt = chain.enact(SetValidators(after))
+    receipt = chain.submit_change(SetValidators(after))
     assert receipt.events == (NetworkChanged(1, address("gov-9 clerk")),)
     assert validator("gov-9") not in chain.members.members
-    chain.settle()
+    chain.advance_to_next_epoch()
     assert (chain.members.members, chain.epoch) == (after, 1)
 
 
-def test_parameters_hold_from_the_next_boundary_block_on(chain: Chain) -> None:
-    chain.enact(SetParameters(FEWER))
+def test_new_parameters_take_effect_at_the_next_boundary_block(chain: Chain) -> None:
+    chain.submit_change(SetParameters(SMALLER_BLOCKS))
     assert chain.state.parameters == DEFAULT_PARAMETERS
     members = chain.members.hash
-    chain.settle()
-    assert chain.state.parameters == FEWER
+    chain.advance_to_next_epoch()
+    assert chain.state.parameters == SMALLER_BLOCKS
     assert (chain.members.hash, chain.state.validators.epoch) == (members, 1)
 
 
-def test_rights_of_an_organisation_hold_from_the_next_transaction_on(chain: Chain) -> None:
-    """A withdrawn power must not wait for a boundary; and offices get successors."""
+def test_an_organisation_change_takes_effect_immediately(chain: Chain) -> None:
+    """Withdrawing a power is urgent, so it does not wait for a new epoch."""
     change = SetOrganisation("com-2", 7, (AssetClass.DEPOSIT,), address("com-2 clerk"))
-    [event] = chain.enact(change).events
+    [event] = chain.submit_change(change).events
     assert event == OrganisationChanged(1, *astuple(change))
     organisation = chain.state.organisation("com-2")
     assert organisation is not None
     assert (organisation.weight, organisation.powers) == (7, (AssetClass.DEPOSIT,))
     assert organisation.admin == address("com-2 clerk")
-    chain.settle()
+    chain.advance_to_next_epoch()
     assert chain.state.validators.epoch == 0
 
 
-def test_a_validator_gets_new_keys_by_the_word_of_the_new_ones(chain: Chain) -> None:
+def test_rotating_a_validators_keys_needs_a_signature_by_the_new_key(chain: Chain) -> None:
     after = chain.members_with(validator("com-1", 1), without=["com-1"])
-    present = [key_of(member) for member in chain.state.validators.members]
-    code, reason = refusal(chain, chain.signed(SetValidators(after), present))
+    current_keys = [key_of(member) for member in chain.state.validators.members]
+    code, reason = simulate_change(chain, chain.sign_change(SetValidators(after), current_keys))
     assert (code, reason) == (
         "quorum_missing",
         "every joining validator must sign; not signed by com-1",
     )
-    assert chain.enact(SetValidators(after)).code == "ok"
-    chain.settle()
+    assert chain.submit_change(SetValidators(after)).code == "ok"
+    chain.advance_to_next_epoch()
     assert validator("com-1", 1) in chain.state.validators.members
 
 
-def test_a_set_that_is_scheduled_is_replaced_by_a_later_one(chain: Chain) -> None:
+def test_a_later_change_replaces_a_scheduled_set(chain: Chain) -> None:
     for name in ("gov-8", "gov-9"):
-        assert chain.enact(SetValidators(chain.members_with(validator(name)))).code == "ok"
-    chain.settle()
-    chain.settle()
+        assert chain.submit_change(SetValidators(chain.members_with(validator(name)))).code == "ok"
+    chain.advance_to_next_epoch()
+    chain.advance_to_next_epoch()
     assert validator("gov-9") in chain.members.members
     assert validator("gov-8") not in chain.members.members
 
 
-# --- Who must sign --------------------------------------------------------------------------------
+# --- Required signatures --------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -113,12 +110,14 @@ def test_a_set_that_is_scheduled_is_replaced_by_a_later_one(chain: Chain) -> Non
         (["com-1", "com-2", "com-3"], "needs 1 more signatures (1 government, 0 commercial)"),
     ],
 )
-def test_a_quorum_of_the_present_set_must_sign(
+def test_a_quorum_of_the_current_set_must_sign(
     chain: Chain, signers: list[str], expected: str
 ) -> None:
-    """Of two government and three commercial validators: four, half of each chamber among them."""
-    operation = chain.signed(SetParameters(FEWER), [consensus_key(name) for name in signers])
-    code, reason = refusal(chain, operation)
+    """A quorum of two government and three commercial validators is four, with half of each."""
+    operation = chain.sign_change(
+        SetParameters(SMALLER_BLOCKS), [consensus_key(name) for name in signers]
+    )
+    code, reason = simulate_change(chain, operation)
     if expected == "ok":
         assert code == "ok"
         return
@@ -129,38 +128,38 @@ def test_a_quorum_of_the_present_set_must_sign(
 
 
 def test_a_quorum_of_the_next_set_must_sign_too() -> None:
-    """Two are down: they may leave, but nobody who is needed then may leave before them."""
+    """Two validators are offline. They can be removed, but an online one cannot go first."""
     chain = Chain(make_network(3, 4))
-    awake = [consensus_key(name) for name in ("gov-1", "gov-2", "com-1", "com-2", "com-3")]
+    online_keys = [consensus_key(name) for name in ("gov-1", "gov-2", "com-1", "com-2", "com-3")]
     without = chain.members_with(without=["gov-1"])
-    code, reason = refusal(chain, chain.signed(SetValidators(without), awake))
+    code, reason = simulate_change(chain, chain.sign_change(SetValidators(without), online_keys))
     assert code == "quorum_missing"
     assert "a quorum of the next set needs 1 more" in reason
     assert set(reason.rpartition("not signed by ")[2].split(", ")) == {"gov-3", "com-4"}
     without = chain.members_with(without=["gov-3", "com-4"])
-    assert refusal(chain, chain.signed(SetValidators(without), awake))[0] == "ok"
+    assert simulate_change(chain, chain.sign_change(SetValidators(without), online_keys))[0] == "ok"
 
 
-def test_signatures_of_strangers_and_over_something_else_count_for_nothing(
+def test_signatures_of_non_members_or_for_another_change_do_not_count(
     chain: Chain,
 ) -> None:
-    change = SetParameters(FEWER)
-    strangers = [make_key(f"stranger {number}") for number in range(9)]
-    assert refusal(chain, chain.signed(change, strangers))[0] == "quorum_missing"
-    right = chain.signed(change)
-    other = chain.signed(SetParameters(DEFAULT_PARAMETERS))
+    change = SetParameters(SMALLER_BLOCKS)
+    outsiders = [make_key(f"outsider {number}") for number in range(9)]
+    assert simulate_change(chain, chain.sign_change(change, outsiders))[0] == "quorum_missing"
+    right = chain.sign_change(change)
+    other = chain.sign_change(SetParameters(DEFAULT_PARAMETERS))
     moved = replace(right, signatures=other.signatures)
-    code, reason = refusal(chain, moved)
+    code, reason = simulate_change(chain, moved)
     assert code == "quorum_missing"
     assert "is not valid for this change" in reason
 
 
-def test_a_key_that_anybody_could_sign_for_cannot_join(chain: Chain) -> None:
-    """A point of small order verifies signatures that nobody made."""
+def test_a_validator_with_a_low_order_key_cannot_join(chain: Chain) -> None:
+    """Signatures for a low-order point can be forged without a private key."""
     identity = PublicKey(b"\x01" + bytes(31))
     weak = replace(validator("gov-9"), consensus_key=identity)
-    present = [key_of(member) for member in chain.state.validators.members]
-    operation = chain.signed(SetValidators(chain.members_with(weak)), present)
+    current_keys = [key_of(member) for member in chain.state.validators.members]
+    operation = chain.sign_change(SetValidators(chain.members_with(weak)), current_keys)
     forged = replace(
         operation.signatures[0],
         consensus_key=weak.consensus_key,
@@ -168,23 +167,23 @@ def test_a_key_that_anybody_could_sign_for_cannot_join(chain: Chain) -> None:
     )
     signatures = sorted((*operation.signatures, forged), key=lambda each: each.consensus_key)
     operation = replace(operation, signatures=tuple(signatures))
-    assert refusal(chain, operation)[0] == "weak_public_key"
+    assert simulate_change(chain, operation)[0] == "weak_public_key"
 
 
-# --- Each once, and not for ever ------------------------------------------------------------------
+# --- Numbering and expiry -------------------------------------------------------------------------
 
 
-def test_of_two_changes_that_compete_one_takes_effect(chain: Chain) -> None:
-    """Nobody's signature supports a set that he has not seen."""
-    first = chain.signed(SetValidators(chain.members_with(validator("gov-8"))))
-    second = chain.signed(SetValidators(chain.members_with(validator("gov-9"))))
+def test_only_one_of_two_competing_changes_takes_effect(chain: Chain) -> None:
+    """A signature must not apply on top of a change that the signer has not seen."""
+    first = chain.sign_change(SetValidators(chain.members_with(validator("gov-8"))))
+    second = chain.sign_change(SetValidators(chain.members_with(validator("gov-9"))))
     assert chain.send("gov-9 clerk", first).code == "ok"
     for late in (second, first):
-        code, reason = refusal(chain, late)
+        code, reason = simulate_change(chain, late)
         assert code == "change_number"
         assert "this is change 1, but the next change must be 2" in reason
-    early = chain.signed(SetParameters(FEWER), number=3)
-    assert refusal(chain, early)[0] == "change_number"
+    early = chain.sign_change(SetParameters(SMALLER_BLOCKS), number=3)
+    assert simulate_change(chain, early)[0] == "change_number"
 
 
 @pytest.mark.parametrize(
@@ -196,17 +195,22 @@ def test_of_two_changes_that_compete_one_takes_effect(chain: Chain) -> None:
         (CHANGE_MS_MAX + 1, "until_out_of_range"),
     ],
 )
-def test_a_signature_is_a_sign_of_life_for_a_week(chain: Chain, ahead_ms: int, code: str) -> None:
+def test_a_change_must_expire_within_seven_days(chain: Chain, ahead_ms: int, code: str) -> None:
     until_ms = chain.next_time_ms + ahead_ms
-    assert refusal(chain, chain.signed(SetParameters(FEWER), until_ms=until_ms))[0] == code
+    assert (
+        simulate_change(chain, chain.sign_change(SetParameters(SMALLER_BLOCKS), until_ms=until_ms))[
+            0
+        ]
+        == code
+    )
 
 
-def test_a_change_stands_alone_in_its_transaction(chain: Chain) -> None:
-    operation = chain.signed(SetParameters(FEWER))
-    chain.no("not_alone", "gov-9 clerk", operation, operation)
+def test_a_change_must_be_the_only_operation_in_its_transaction(chain: Chain) -> None:
+    operation = chain.sign_change(SetParameters(SMALLER_BLOCKS))
+    chain.expect_failure("not_alone", "gov-9 clerk", operation, operation)
 
 
-# --- Which sets are possible ----------------------------------------------------------------------
+# --- Validation of changes ------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -221,13 +225,13 @@ def test_a_change_stands_alone_in_its_transaction(chain: Chain) -> None:
         ((1, 1), ["com-1"], "the set would have 1 validators, but needs at least 2"),
     ],
 )
-def test_a_set_stays_large_enough(
+def test_a_set_cannot_shrink_below_its_minimum_size(
     sizes: tuple[int, int], leaving: list[str], expected: str
 ) -> None:
-    """What is below its minimum already may stay there, but not shrink."""
+    """A set or chamber that is already below its minimum may keep its size, but not shrink."""
     chain = Chain(make_network(*sizes))
     after = SetValidators(chain.members_with(without=leaving))
-    code, reason = refusal(chain, chain.signed(after))
+    code, reason = simulate_change(chain, chain.sign_change(after))
     assert (code, reason) in (("ok", ""), ("set_too_small", expected))
     assert (code == "ok") == (expected == "ok")
 
@@ -242,17 +246,17 @@ def test_a_set_stays_large_enough(
         ({"organisation": "com-1"}, "organisation_unknown"),
     ],
 )
-def test_who_joins_is_new_and_of_a_known_organisation(
+def test_a_joining_validator_needs_a_unique_identity_and_a_known_organisation(
     chain: Chain, fields: dict[str, Any], code: str
 ) -> None:
     joining = replace(validator("gov-9"), **fields)
     members = (*chain.state.validators.members, joining)
     ordered = sorted(members, key=lambda member: member.consensus_key)
-    assert refusal(chain, chain.signed(SetValidators(tuple(ordered))))[0] == code
+    assert simulate_change(chain, chain.sign_change(SetValidators(tuple(ordered))))[0] == code
 
 
-def test_an_organisation_is_given_an_account_of_its_own(chain: Chain) -> None:
-    """An active one: only its admin could lift a suspension, and so nobody."""
+def test_a_new_admin_must_be_active_and_not_the_admin_of_another_organisation(chain: Chain) -> None:
+    """A suspended admin could never be reactivated, because only the admin can do that."""
     chain.send("com-2", SetStatus(None, address("com-2 clerk"), AccountStatus.SUSPENDED))
     for organisation, admin, code in (
         ("com-2", "com-2 clerk", "admin_lockout"),
@@ -262,15 +266,15 @@ def test_an_organisation_is_given_an_account_of_its_own(chain: Chain) -> None:
         ("com-1", "com-1 clerk", "ok"),
     ):
         change = SetOrganisation(organisation, 1, (), address(admin))
-        assert refusal(chain, chain.signed(change))[0] == code
+        assert simulate_change(chain, chain.sign_change(change))[0] == code
 
 
-def test_an_organisation_that_lost_all_its_keys_gets_an_account_of_another_sponsor(
+def test_a_new_admin_from_another_sponsor_moves_to_the_organisation(
     chain: Chain,
 ) -> None:
-    """It changes to the organisation, which nobody could ask to register one."""
+    """An organisation that has lost all its keys cannot register a new admin account itself."""
     successor = address("com-1 clerk")
-    chain.send("com-1", chain.signed(SetOrganisation("com-2", 1, (), successor)))
+    chain.send("com-1", chain.sign_change(SetOrganisation("com-2", 1, (), successor)))
     organisation, account = chain.state.organisation("com-2"), chain.state.account(successor)
     assert organisation is not None
     assert organisation.admin == successor
@@ -278,15 +282,15 @@ def test_an_organisation_that_lost_all_its_keys_gets_an_account_of_another_spons
     assert account.organisation == "com-2"
 
 
-def test_one_change_has_one_encoding(chain: Chain) -> None:
-    """Sets, powers and signatures in another order are refused where they are decoded."""
+def test_unsorted_lists_in_a_change_are_rejected(chain: Chain) -> None:
+    """Requiring sorted lists gives each change exactly one encoding."""
     members = chain.state.validators.members
-    signed = chain.signed(SetParameters(FEWER))
+    signed = chain.sign_change(SetParameters(SMALLER_BLOCKS))
     powers = (AssetClass.VOUCHER, AssetClass.DEPOSIT)
     for disordered in (
-        chain.signed(SetValidators(members[::-1])),
-        chain.signed(SetValidators((members[0], members[0]))),
-        chain.signed(SetOrganisation("com-1", 1, powers, address("com-1"))),
+        chain.sign_change(SetValidators(members[::-1])),
+        chain.sign_change(SetValidators((members[0], members[0]))),
+        chain.sign_change(SetOrganisation("com-1", 1, powers, address("com-1"))),
         replace(signed, signatures=signed.signatures[::-1]),
     ):
         with pytest.raises(InvalidOperation, match="in ascending order without duplicates"):
@@ -296,69 +300,8 @@ def test_one_change_has_one_encoding(chain: Chain) -> None:
 # --- Versions -------------------------------------------------------------------------------------
 
 
-def test_a_program_stops_where_rules_begin_that_it_does_not_know(chain: Chain) -> None:
+def test_execution_stops_at_an_unsupported_protocol_version(chain: Chain) -> None:
     newer = replace(DEFAULT_PARAMETERS, protocol_version=PROTOCOL_VERSION + 1)
-    assert chain.enact(SetParameters(newer)).code == "ok"
+    assert chain.submit_change(SetParameters(newer)).code == "ok"
     with pytest.raises(InvariantViolation, match="uses protocol version 2"):
-        chain.settle()
-
-
-# --- Quorums (docs/protocol.md, Validators and quorum) --------------------------------------------
-
-
-def plain_quorum(members: ValidatorSet, chosen: tuple[int, ...]) -> bool:
-    """The rule of the specification, word by word, in exact integers."""
-    if not 3 * len(chosen) > 2 * len(members):
-        return False
-    for chamber in Chamber:
-        inside = [i for i, member in enumerate(members) if member.chamber is chamber]
-        if inside and not 2 * len(set(inside) & set(chosen)) >= len(inside):
-            return False
-    return True
-
-
-@pytest.mark.parametrize("government", range(11))
-def test_quorum_is_the_rule_for_every_subset_of_every_set_up_to_ten(government: int) -> None:
-    """N = 1 to 10, every split into chambers, every subset."""
-    for commercial in range(11 - government):
-        if government + commercial == 0:
-            continue
-        members = validators(government, commercial)
-        for size in range(len(members) + 1):
-            for chosen in combinations(range(len(members)), size):
-                is_quorum = plain_quorum(members, chosen)
-                assert members.has_quorum(mask_of((*chosen, *chosen))) == is_quorum
-                assert (members.missing_for_quorum(mask_of(chosen)).members == 0) == is_quorum
-                assert tuple(members_of(mask_of(chosen))) == chosen
-
-
-@pytest.mark.parametrize(("size", "blocking"), [(1, 1), (3, 1), (4, 2), (5, 2), (6, 2), (7, 3)])
-def test_blocking_is_a_third(size: int, blocking: int) -> None:
-    members = validators(size, 0)
-    assert members.is_blocking(mask_of(range(blocking)))
-    assert not members.is_blocking(mask_of(range(blocking - 1)))
-
-
-def test_members_are_sorted_and_found_by_their_keys() -> None:
-    members = validators(2, 3)
-    keys = [member.consensus_key for member in members]
-    assert keys == sorted(keys)
-    for index, member in enumerate(members):
-        assert members.index_of_key(member.consensus_key) == index
-        assert members.index_of_node(member.node_key) == index
-    assert members.index_of_node(bytes(32)) is None
-
-
-@pytest.mark.parametrize("field", ["consensus_key", "node_key"])
-def test_keys_are_unique(field: str) -> None:
-    """A duplicate key cannot make one validator count twice."""
-    first, second = validators(1, 1)
-    twin = replace(second, **{field: getattr(first, field)})
-    with pytest.raises(InvalidValidatorSet, match="expected 2 different"):
-        ValidatorSet([first, twin])
-
-
-@pytest.mark.parametrize("size", [0, VALIDATORS_MAX + 1])
-def test_size_is_bounded(size: int) -> None:
-    with pytest.raises(InvalidValidatorSet, match=f"got {size}"):
-        validators(size, 0)
+        chain.advance_to_next_epoch()

@@ -14,13 +14,13 @@ from ledger.instruments.settlements import Locked, settlement_id
 from ledger.records import AssetClass
 from ledger.values import DAY_MS, Amount, TimeMs
 from tests.world.chain import Chain
-from tests.world.genesis import MYR, THB, address, country
+from tests.world.genesis import MYR, THB, address, make_economy
 from tests.world.operations import DOCUMENT, LOT, affirm, charge, register, title
 
 
 @pytest.fixture
 def chain() -> Chain:
-    return Chain(country())
+    return Chain(make_economy())
 
 
 def order(until_ms: int, **changes: Any) -> OrderHold:
@@ -41,7 +41,7 @@ def order(until_ms: int, **changes: Any) -> OrderHold:
 
 def place(chain: Chain, hold: OrderHold) -> Any:
     """Let the police alone place a hold; return the operation that confirms it."""
-    chain.ok("police", hold)
+    chain.expect_ok("police", hold)
     return affirm(settlement_id(address("police"), hold))
 
 
@@ -51,27 +51,29 @@ def test_the_legal_basis_must_be_printable(chain: Chain) -> None:
 
 
 def test_the_beneficiary_must_be_registered(chain: Chain) -> None:
-    chain.no("account_unknown", "police", order(chain.until(), beneficiary=address("mallory")))
+    chain.expect_failure(
+        "account_unknown", "police", order(chain.until(), beneficiary=address("mallory"))
+    )
 
 
 def test_an_empty_holding_cannot_be_held(chain: Chain) -> None:
-    chain.no("insufficient_balance", "police", order(chain.until(), asset=THB))
+    chain.expect_failure("insufficient_balance", "police", order(chain.until(), asset=THB))
 
 
 @pytest.mark.parametrize(("signers", "days"), [("police", 3), ("police+court", 366)])
 def test_the_longest_hold_depends_on_the_number_of_agencies(
     chain: Chain, signers: str, days: int
 ) -> None:
-    chain.no("until_out_of_range", signers, order(chain.until(days) + 1))
-    chain.ok(signers, order(chain.until(days)))
+    chain.expect_failure("until_out_of_range", signers, order(chain.until(days) + 1))
+    chain.expect_ok(signers, order(chain.until(days)))
 
 
 def test_a_single_agency_may_repeat_a_hold_after_exactly_30_days(chain: Chain) -> None:
     repeat_ms = chain.until(30)
-    chain.ok("police", order(chain.until()))
+    chain.expect_ok("police", order(chain.until()))
     again = order(repeat_ms + DAY_MS)
-    chain.no("second_agency_missing", "police", again, time_ms=repeat_ms - 1)
-    chain.ok("police", again, time_ms=repeat_ms)
+    chain.expect_failure("second_agency_missing", "police", again, time_ms=repeat_ms - 1)
+    chain.expect_ok("police", again, time_ms=repeat_ms)
 
 
 def test_the_events_of_a_hold_name_the_amount_that_was_available(chain: Chain) -> None:
@@ -85,20 +87,20 @@ def test_the_events_of_a_hold_name_the_amount_that_was_available(chain: Chain) -
 
 def test_an_account_without_the_enforcement_power_cannot_confirm_a_hold(chain: Chain) -> None:
     confirmation = place(chain, order(chain.until(), second=address("bank")))
-    chain.no("power_missing", "bank", confirmation)
+    chain.expect_failure("power_missing", "bank", confirmation)
 
 
 def test_a_second_admin_of_the_same_organisation_cannot_confirm_a_hold(chain: Chain) -> None:
     """Otherwise one agency could seize property by replacing its admin account."""
-    chain.ok("police", register("successor", "police"))
+    chain.expect_ok("police", register("successor", "police"))
     confirmation = place(chain, order(chain.until(), second=address("successor")))
     change = SetOrganisation("police", 1, (AssetClass.ENFORCEMENT,), address("successor"))
-    chain.ok("alice", chain.signed(change))
-    chain.no("not_party", "successor", confirmation)
+    chain.expect_ok("alice", chain.sign_change(change))
+    chain.expect_failure("not_party", "successor", confirmation)
 
 
 def test_a_confirmed_hold_delivers_a_title_without_the_consent_of_its_chargee(chain: Chain) -> None:
-    chain.ok("land", title(alice=1))
-    chain.ok("alice", charge("bank", "alice"))
-    chain.ok("court", place(chain, order(chain.until(), asset=LOT)))
+    chain.expect_ok("land", title(alice=1))
+    chain.expect_ok("alice", charge("bank", "alice"))
+    chain.expect_ok("court", place(chain, order(chain.until(), asset=LOT)))
     assert chain.balance("bob", LOT) == 1

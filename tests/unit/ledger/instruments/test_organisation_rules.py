@@ -22,7 +22,7 @@ from ledger.records import AccountStatus, AssetClass, Organisation
 from ledger.validators import Chamber
 from ledger.values import TIME_MS_MAX, Amount, Height, TimeMs
 from tests.world.chain import Chain
-from tests.world.genesis import MYR, address, country, key_weight, make_account
+from tests.world.genesis import MYR, address, key_weight, make_account, make_economy
 from tests.world.operations import LOT, charge, create, grant, mint, pay, register, title
 
 NEW_BANK = RegisterOrganisation(
@@ -40,12 +40,12 @@ SECURITY_LICENCE = grant("bank", AssetClass.SECURITY, TIME_MS_MAX)
 
 @pytest.fixture
 def chain() -> Chain:
-    return Chain(country())
+    return Chain(make_economy())
 
 
 def add_admin_key(chain: Chain, name: str) -> None:
     """Make the account's admin threshold require the key "officer" in addition to its own."""
-    chain.ok(name, SetKeys(None, (key_weight(name), key_weight("officer")), 1, 2))
+    chain.expect_ok(name, SetKeys(None, (key_weight(name), key_weight("officer")), 1, 2))
 
 
 # --- Organisations ---
@@ -65,12 +65,14 @@ def test_a_new_organisation_has_an_admin_account_the_lowest_weight_and_no_powers
 
 
 def test_registering_an_organisation_needs_the_membership_power(chain: Chain) -> None:
-    chain.no("power_missing", "police", NEW_BANK)
+    chain.expect_failure("power_missing", "police", NEW_BANK)
 
 
 def test_a_new_organisation_cannot_replace_an_organisation_or_an_account(chain: Chain) -> None:
-    chain.no("organisation_exists", "central", replace(NEW_BANK, organisation="bank"))
-    chain.no("account_exists", "central", replace(NEW_BANK, keys=(key_weight("alice"),)))
+    chain.expect_failure("organisation_exists", "central", replace(NEW_BANK, organisation="bank"))
+    chain.expect_failure(
+        "account_exists", "central", replace(NEW_BANK, keys=(key_weight("alice"),))
+    )
 
 
 @pytest.mark.parametrize(
@@ -89,21 +91,21 @@ def test_a_malformed_organisation_is_rejected(
 
 
 def test_only_the_admin_account_exercises_the_powers_of_an_organisation(chain: Chain) -> None:
-    chain.ok("central", register("clerk", "central"))
-    chain.no("not_organisation_admin", "clerk", SECURITY_LICENCE)
+    chain.expect_ok("central", register("clerk", "central"))
+    chain.expect_failure("not_organisation_admin", "clerk", SECURITY_LICENCE)
 
 
 # --- Sponsoring accounts ---
 
 
 def test_sponsoring_an_account_needs_a_membership_licence(chain: Chain) -> None:
-    chain.ok("central", RevokeLicence(None, "thaibank", AssetClass.MEMBERSHIP))
-    chain.no("licence_missing", "thaibank", register("erin", "thaibank"))
-    chain.no("licence_missing", "thaibank+alice", ADOPT_ALICE)
+    chain.expect_ok("central", RevokeLicence(None, "thaibank", AssetClass.MEMBERSHIP))
+    chain.expect_failure("licence_missing", "thaibank", register("erin", "thaibank"))
+    chain.expect_failure("licence_missing", "thaibank+alice", ADOPT_ALICE)
 
 
 def test_only_the_admin_of_the_new_sponsor_can_adopt_an_account(chain: Chain) -> None:
-    chain.no("not_organisation_admin", "dave+alice", ADOPT_ALICE)
+    chain.expect_failure("not_organisation_admin", "dave+alice", ADOPT_ALICE)
     assert chain.send("thaibank+alice", ADOPT_ALICE).events == (
         AccountRegistered(address("alice"), "thaibank", address("thaibank")),
     )
@@ -115,7 +117,9 @@ def test_only_the_admin_of_the_new_sponsor_can_adopt_an_account(chain: Chain) ->
 def test_a_licence_needs_a_printable_scope_and_a_registered_holder(chain: Chain) -> None:
     with pytest.raises(InvalidText):
         chain.wire("central", replace(SECURITY_LICENCE, scope="a\nb"))
-    chain.no("organisation_unknown", "central", replace(SECURITY_LICENCE, holder="newbank"))
+    chain.expect_failure(
+        "organisation_unknown", "central", replace(SECURITY_LICENCE, holder="newbank")
+    )
 
 
 def test_a_grant_stores_and_reports_the_licence(chain: Chain) -> None:
@@ -140,9 +144,9 @@ def test_a_revoked_licence_ends_one_millisecond_before_the_block(chain: Chain) -
 
 def test_another_regulator_cannot_replace_a_licence_until_it_has_ended(chain: Chain) -> None:
     until_ms = chain.until()
-    chain.ok("central", replace(SECURITY_LICENCE, until_ms=until_ms))
-    chain.no("foreign_licence", "regulator", SECURITY_LICENCE, time_ms=until_ms)
-    chain.ok("regulator", SECURITY_LICENCE, time_ms=until_ms + 1)
+    chain.expect_ok("central", replace(SECURITY_LICENCE, until_ms=until_ms))
+    chain.expect_failure("foreign_licence", "regulator", SECURITY_LICENCE, time_ms=until_ms)
+    chain.expect_ok("regulator", SECURITY_LICENCE, time_ms=until_ms + 1)
 
 
 # --- Thresholds ---
@@ -165,26 +169,26 @@ def test_an_administrative_operation_needs_the_admin_threshold(
     chain: Chain, actor: str, operation: Operation
 ) -> None:
     add_admin_key(chain, actor)
-    chain.no("insufficient_signatures", actor, operation)
-    chain.ok(f"{actor}+officer", operation)
+    chain.expect_failure("insufficient_signatures", actor, operation)
+    chain.expect_ok(f"{actor}+officer", operation)
 
 
 @pytest.mark.parametrize("party", ["thaibank", "alice"])
 def test_an_adoption_needs_the_admin_threshold_of_both_parties(chain: Chain, party: str) -> None:
     add_admin_key(chain, party)
-    chain.no("insufficient_signatures", "thaibank+alice", ADOPT_ALICE)
-    chain.ok("thaibank+alice+officer", ADOPT_ALICE)
+    chain.expect_failure("insufficient_signatures", "thaibank+alice", ADOPT_ALICE)
+    chain.expect_ok("thaibank+alice+officer", ADOPT_ALICE)
 
 
 def test_an_issuer_needs_only_its_transfer_threshold(chain: Chain) -> None:
     add_admin_key(chain, "issuer")
     authorisation = AuthoriseHolder(None, MYR, address("alice"), True)
-    chain.ok("issuer", mint("issuer", 2), Burn(None, MYR, Amount(1)), authorisation)
+    chain.expect_ok("issuer", mint("issuer", 2), Burn(None, MYR, Amount(1)), authorisation)
 
 
 def test_a_cosigner_needs_only_its_transfer_threshold(chain: Chain) -> None:
     add_admin_key(chain, "bob")
-    chain.ok("alice+bob", pay("carol", 1, source="bob"))
-    chain.ok("land", title(alice=1))
-    chain.ok("alice", charge("bob", "alice"))
-    chain.ok("alice+bob", pay("carol", 1, LOT))
+    chain.expect_ok("alice+bob", pay("carol", 1, source="bob"))
+    chain.expect_ok("land", title(alice=1))
+    chain.expect_ok("alice", charge("bob", "alice"))
+    chain.expect_ok("alice+bob", pay("carol", 1, LOT))

@@ -20,8 +20,8 @@ from ledger.instruments.settlements import (
 )
 from ledger.values import Amount, Digest, encode
 from tests.world.chain import Chain
-from tests.world.genesis import MYR, THB, address, country
-from tests.world.operations import LOT, affirm, cancel, charge, leg, terms, title
+from tests.world.genesis import MYR, THB, address, make_economy
+from tests.world.operations import LOT, affirm, cancel, charge, leg, propose_settlement, title
 
 ALICE = address("alice")
 BOB = address("bob")
@@ -34,18 +34,22 @@ COUNTER_PAYMENT = leg("bob", "alice", THB, 70)
 
 @pytest.fixture
 def chain() -> Chain:
-    return Chain(country())
+    return Chain(make_economy())
 
 
 @pytest.mark.parametrize(
     "proposal",
     [
-        pytest.param(terms(1, PAYMENT, leg("bob", "bob", MYR, 1)), id="giver is receiver"),
-        pytest.param(terms(1, PAYMENT, witnesses=("alice",)), id="witness is giver"),
-        pytest.param(terms(1, PAYMENT, witnesses=("bob",)), id="witness is receiver"),
-        pytest.param(terms(1, PAYMENT, witnesses=("carol", "carol")), id="repeated witness"),
         pytest.param(
-            terms(1, PAYMENT, leg("bob", "alice", LOT, 1), lock=HASH_LOCK),
+            propose_settlement(1, PAYMENT, leg("bob", "bob", MYR, 1)), id="giver is receiver"
+        ),
+        pytest.param(propose_settlement(1, PAYMENT, witnesses=("alice",)), id="witness is giver"),
+        pytest.param(propose_settlement(1, PAYMENT, witnesses=("bob",)), id="witness is receiver"),
+        pytest.param(
+            propose_settlement(1, PAYMENT, witnesses=("carol", "carol")), id="repeated witness"
+        ),
+        pytest.param(
+            propose_settlement(1, PAYMENT, leg("bob", "alice", LOT, 1), lock=HASH_LOCK),
             id="title under a hash lock",
         ),
     ],
@@ -56,74 +60,84 @@ def test_malformed_terms_are_rejected(chain: Chain, proposal: ProposeSettlement)
 
 
 def test_the_deadline_lies_between_now_and_366_days_ahead(chain: Chain) -> None:
-    chain.no("until_out_of_range", "alice", terms(chain.next_time_ms - 1, PAYMENT))
-    chain.no("until_out_of_range", "alice", terms(chain.until(366) + 1, PAYMENT))
-    chain.ok("alice", terms(chain.until(366), PAYMENT))
+    chain.expect_failure(
+        "until_out_of_range", "alice", propose_settlement(chain.next_time_ms - 1, PAYMENT)
+    )
+    chain.expect_failure(
+        "until_out_of_range", "alice", propose_settlement(chain.until(366) + 1, PAYMENT)
+    )
+    chain.expect_ok("alice", propose_settlement(chain.until(366), PAYMENT))
 
 
 def test_an_outsider_cannot_propose_a_settlement(chain: Chain) -> None:
-    chain.no("not_party", "carol", terms(chain.until(), PAYMENT))
+    chain.expect_failure("not_party", "carol", propose_settlement(chain.until(), PAYMENT))
 
 
 def test_a_payment_request_moves_nothing_until_the_giver_affirms(chain: Chain) -> None:
-    settlement = chain.proposed("bob", terms(chain.until(), PAYMENT))
+    settlement = chain.propose("bob", propose_settlement(chain.until(), PAYMENT))
     assert chain.balances(MYR, "alice", "bob") == (1_000, 1_000)
-    chain.ok("alice", affirm(settlement))
+    chain.expect_ok("alice", affirm(settlement))
     assert chain.balances(MYR, "alice", "bob") == (990, 1_010)
 
 
 def test_a_witness_does_not_agree_by_proposing(chain: Chain) -> None:
-    settlement = chain.proposed("carol", terms(chain.until(), PAYMENT, witnesses=("carol",)))
-    chain.ok("alice", affirm(settlement))
+    settlement = chain.propose(
+        "carol", propose_settlement(chain.until(), PAYMENT, witnesses=("carol",))
+    )
+    chain.expect_ok("alice", affirm(settlement))
     assert chain.balance("bob") == 1_000
 
 
 def test_the_id_is_the_tagged_hash_of_the_terms_with_the_proposer_as_source() -> None:
-    proposal = terms(1, PAYMENT)
+    proposal = propose_settlement(1, PAYMENT)
     preimage = b"MBI-SETTLE-v1".ljust(16, b"\0") + encode(replace(proposal, source=ALICE))
     assert settlement_id(ALICE, proposal) == sha256(preimage)
     assert settlement_id(BOB, proposal) != settlement_id(ALICE, proposal)
 
 
 def test_an_unknown_settlement_is_reported_as_closed(chain: Chain) -> None:
-    chain.no("settlement_closed", "alice", affirm(HASH_LOCK))
-    chain.no("settlement_closed", "alice", cancel(HASH_LOCK))
+    chain.expect_failure("settlement_closed", "alice", affirm(HASH_LOCK))
+    chain.expect_failure("settlement_closed", "alice", cancel(HASH_LOCK))
 
 
 def test_at_its_deadline_a_settlement_is_still_binding_and_can_be_delivered(chain: Chain) -> None:
     until_ms = chain.until()
-    settlement = chain.proposed("alice", terms(until_ms, PAYMENT, witnesses=("carol",)))
-    chain.no("not_party", "alice", cancel(settlement), time_ms=until_ms)
-    chain.no("settlement_closed", "carol", affirm(settlement), time_ms=until_ms + 1)
-    chain.ok("carol", affirm(settlement), time_ms=until_ms)
+    settlement = chain.propose("alice", propose_settlement(until_ms, PAYMENT, witnesses=("carol",)))
+    chain.expect_failure("not_party", "alice", cancel(settlement), time_ms=until_ms)
+    chain.expect_failure("settlement_closed", "carol", affirm(settlement), time_ms=until_ms + 1)
+    chain.expect_ok("carol", affirm(settlement), time_ms=until_ms)
 
 
 @pytest.mark.parametrize("party", ["alice", "bob", "carol", "dave"])
 def test_every_party_may_cancel_until_the_last_giver_has_affirmed(chain: Chain, party: str) -> None:
     legs = [PAYMENT, leg("dave", "bob", THB, 1)]
-    settlement = chain.proposed("alice", terms(chain.until(), *legs, witnesses=("carol",)))
-    chain.ok(party, cancel(settlement))
+    settlement = chain.propose(
+        "alice", propose_settlement(chain.until(), *legs, witnesses=("carol",))
+    )
+    chain.expect_ok(party, cancel(settlement))
     assert chain.balance("alice") == 1_000
 
 
 def test_a_giver_that_reveals_the_secret_does_not_pay_twice(chain: Chain) -> None:
-    settlement = chain.proposed("alice", terms(chain.until(), PAYMENT, lock=HASH_LOCK))
-    chain.ok("alice", affirm(settlement, SECRET))
+    settlement = chain.propose("alice", propose_settlement(chain.until(), PAYMENT, lock=HASH_LOCK))
+    chain.expect_ok("alice", affirm(settlement, SECRET))
     assert chain.balances(MYR, "alice", "bob") == (990, 1_010)
 
 
 def test_a_charged_title_is_delivered_only_with_the_chargee_as_witness(chain: Chain) -> None:
-    chain.ok("land", title(alice=1))
-    chain.ok("alice", charge("bank", "alice"))
+    chain.expect_ok("land", title(alice=1))
+    chain.expect_ok("alice", charge("bank", "alice"))
     sale = leg("alice", "bob", LOT, 1)
-    chain.no("consent_missing", "alice", terms(chain.until(), sale))
-    settlement = chain.proposed("alice", terms(chain.until(), sale, witnesses=("bank",)))
-    chain.ok("bank", affirm(settlement))
+    chain.expect_failure("consent_missing", "alice", propose_settlement(chain.until(), sale))
+    settlement = chain.propose(
+        "alice", propose_settlement(chain.until(), sale, witnesses=("bank",))
+    )
+    chain.expect_ok("bank", affirm(settlement))
     assert chain.balance("bob", LOT) == 1
 
 
 def test_each_step_of_a_delivery_is_reported_by_events(chain: Chain) -> None:
-    proposal = terms(chain.until(), PAYMENT, COUNTER_PAYMENT, witnesses=("carol",))
+    proposal = propose_settlement(chain.until(), PAYMENT, COUNTER_PAYMENT, witnesses=("carol",))
     settlement = settlement_id(ALICE, proposal)
     assert chain.send("alice", proposal).events == (
         LegProposed(settlement, ALICE, BOB, MYR, Amount(10)),
@@ -143,8 +157,8 @@ def test_each_step_of_a_delivery_is_reported_by_events(chain: Chain) -> None:
 
 
 def test_a_cancellation_refunds_only_locked_legs_and_clears_the_terms(chain: Chain) -> None:
-    proposal = terms(chain.until(), PAYMENT, COUNTER_PAYMENT, witnesses=("carol",))
-    settlement = chain.proposed("alice", proposal)
+    proposal = propose_settlement(chain.until(), PAYMENT, COUNTER_PAYMENT, witnesses=("carol",))
+    settlement = chain.propose("alice", proposal)
     assert chain.send("bob", cancel(settlement)).events == (
         SettlementEnded(settlement, SettlementOutcome.CANCELLED),
         Delivered(settlement, ALICE, ALICE, MYR, Amount(10)),

@@ -13,8 +13,17 @@ from ledger.instruments.titles import TitleDischarged, TitleEncumbered
 from ledger.records import AccountStatus, AssetClass
 from ledger.values import AMOUNT_MAX, Amount, Digest, TimeMs
 from tests.world.chain import Chain
-from tests.world.genesis import LAND, MYR, address, country
-from tests.world.operations import DOCUMENT, LOT, OTHER, caveat, charge, free, pay, title
+from tests.world.genesis import LAND, MYR, address, make_economy
+from tests.world.operations import (
+    DOCUMENT,
+    LOT,
+    OTHER_DOCUMENT,
+    caveat,
+    charge,
+    discharge,
+    pay,
+    title,
+)
 
 SIX_YEARS_DAYS = 6 * 366
 
@@ -22,8 +31,8 @@ SIX_YEARS_DAYS = 6 * 366
 @pytest.fixture
 def chain() -> Chain:
     """Return a chain with a title of which alice has two shares and bob has one."""
-    chain = Chain(country())
-    chain.ok("land", title(alice=2, bob=1))
+    chain = Chain(make_economy())
+    chain.expect_ok("land", title(alice=2, bob=1))
     return chain
 
 
@@ -36,7 +45,7 @@ def documents(chain: Chain) -> list[Digest]:
 
 def surrender(chain: Chain) -> None:
     """Transfer all shares of the title to the registrar."""
-    chain.ok("alice+bob", pay("land", 2, LOT), pay("land", 1, LOT, source="bob"))
+    chain.expect_ok("alice+bob", pay("land", 2, LOT), pay("land", 1, LOT, source="bob"))
 
 
 # --- Registration ---
@@ -48,26 +57,26 @@ def test_a_reference_must_be_well_formed(chain: Chain) -> None:
 
 
 def test_the_shares_of_a_title_add_up_to_at_most_the_largest_amount(chain: Chain) -> None:
-    chain.ok("land", title("A", alice=AMOUNT_MAX - 1, bob=1))
+    chain.expect_ok("land", title("A", alice=AMOUNT_MAX - 1, bob=1))
     with pytest.raises(InvalidOperation):
         chain.wire("land", title("B", alice=AMOUNT_MAX, bob=1))
 
 
 def test_a_title_cannot_be_registered_in_a_currency_or_in_another_title(chain: Chain) -> None:
-    chain.no("wrong_class", "issuer", title(register=MYR, alice=1))
-    chain.no("wrong_class", "land", title(register=LOT, alice=1))
+    chain.expect_failure("wrong_class", "issuer", title(register=MYR, alice=1))
+    chain.expect_failure("wrong_class", "land", title(register=LOT, alice=1))
 
 
 def test_the_first_owners_must_be_registered_and_active(chain: Chain) -> None:
-    chain.no("account_unknown", "land", title("A", alice=1, mallory=1))
-    chain.ok("bank", SetStatus(None, address("carol"), AccountStatus.SUSPENDED))
-    chain.no("account_suspended", "land", title("A", carol=1))
+    chain.expect_failure("account_unknown", "land", title("A", alice=1, mallory=1))
+    chain.expect_ok("bank", SetStatus(None, address("carol"), AccountStatus.SUSPENDED))
+    chain.expect_failure("account_suspended", "land", title("A", carol=1))
 
 
 def test_a_registrar_without_a_licence_cannot_register_titles_or_caveats(chain: Chain) -> None:
-    chain.ok("central", RevokeLicence(None, "land", AssetClass.LAND))
-    chain.no("licence_missing", "land", title("A", alice=1))
-    chain.no("licence_missing", "land", caveat("carol", chain.until()))
+    chain.expect_ok("central", RevokeLicence(None, "land", AssetClass.LAND))
+    chain.expect_failure("licence_missing", "land", title("A", alice=1))
+    chain.expect_failure("licence_missing", "land", caveat("carol", chain.until()))
 
 
 # --- Charges ---
@@ -75,64 +84,70 @@ def test_a_registrar_without_a_licence_cannot_register_titles_or_caveats(chain: 
 
 def test_a_currency_cannot_be_charged_even_by_all_of_its_holders(chain: Chain) -> None:
     everything = charge("bank", "alice", "bob", "carol", title=MYR)
-    chain.no("owner_missing", "alice+bob+carol", everything)
+    chain.expect_failure("owner_missing", "alice+bob+carol", everything)
 
 
 def test_a_retired_title_cannot_be_charged(chain: Chain) -> None:
     surrender(chain)
-    chain.ok("land", Burn(None, LOT, Amount(3)))
-    chain.no("owner_missing", "carol", charge("carol", "carol"))
+    chain.expect_ok("land", Burn(None, LOT, Amount(3)))
+    chain.expect_failure("owner_missing", "carol", charge("carol", "carol"))
 
 
 def test_the_holder_of_an_encumbrance_must_be_registered(chain: Chain) -> None:
-    chain.no("account_unknown", "alice+bob", charge("mallory", "alice", "bob"))
-    chain.no("account_unknown", "land", caveat("mallory", chain.until()))
+    chain.expect_failure("account_unknown", "alice+bob", charge("mallory", "alice", "bob"))
+    chain.expect_failure("account_unknown", "land", caveat("mallory", chain.until()))
 
 
 def test_two_encumbrances_cannot_have_the_same_document(chain: Chain) -> None:
-    chain.ok("alice+bob", charge("bank", "alice", "bob", document=OTHER))
-    chain.no("encumbrance_exists", "land", caveat("carol", chain.until()))
+    chain.expect_ok("alice+bob", charge("bank", "alice", "bob", document=OTHER_DOCUMENT))
+    chain.expect_failure("encumbrance_exists", "land", caveat("carol", chain.until()))
 
 
 # --- Caveats ---
 
 
 def test_a_caveat_needs_a_title_and_not_a_register(chain: Chain) -> None:
-    chain.no("wrong_class", "land", replace(caveat("carol", chain.until()), title=LAND))
+    chain.expect_failure("wrong_class", "land", replace(caveat("carol", chain.until()), title=LAND))
 
 
 @pytest.mark.parametrize("holder", ["carol", "land"])
 def test_a_caveat_ends_between_now_and_six_years_ahead(chain: Chain, holder: str) -> None:
-    chain.no("until_out_of_range", "land", caveat(holder, TimeMs(chain.next_time_ms - 1)))
-    chain.no("until_out_of_range", "land", caveat(holder, TimeMs(chain.until(SIX_YEARS_DAYS) + 1)))
-    chain.ok("land", caveat(holder, chain.until(SIX_YEARS_DAYS)))
+    chain.expect_failure(
+        "until_out_of_range", "land", caveat(holder, TimeMs(chain.next_time_ms - 1))
+    )
+    chain.expect_failure(
+        "until_out_of_range", "land", caveat(holder, TimeMs(chain.until(SIX_YEARS_DAYS) + 1))
+    )
+    chain.expect_ok("land", caveat(holder, chain.until(SIX_YEARS_DAYS)))
 
 
 def test_only_the_registrar_may_hold_a_caveat_without_an_end(chain: Chain) -> None:
-    chain.no("until_out_of_range", "land", caveat("carol", None))
-    chain.ok("land", caveat("land", None))
+    chain.expect_failure("until_out_of_range", "land", caveat("carol", None))
+    chain.expect_ok("land", caveat("land", None))
 
 
 def test_a_caveat_binds_until_its_last_millisecond(chain: Chain) -> None:
     until_ms = chain.until()
-    chain.ok("land", caveat("carol", until_ms))
-    chain.no("consent_missing", "alice", pay("dave", 1, LOT), time_ms=until_ms)
-    chain.ok("alice", pay("dave", 1, LOT), time_ms=until_ms + 1)
+    chain.expect_ok("land", caveat("carol", until_ms))
+    chain.expect_failure("consent_missing", "alice", pay("dave", 1, LOT), time_ms=until_ms)
+    chain.expect_ok("alice", pay("dave", 1, LOT), time_ms=until_ms + 1)
 
 
 def test_a_caveat_against_one_owner_binds_only_that_owner(chain: Chain) -> None:
-    chain.ok("land", caveat("carol", chain.until(), owner="alice"))
-    chain.no("consent_missing", "alice", pay("dave", 1, LOT))
-    chain.ok("bob", pay("dave", 1, LOT))
+    chain.expect_ok("land", caveat("carol", chain.until(), owner="alice"))
+    chain.expect_failure("consent_missing", "alice", pay("dave", 1, LOT))
+    chain.expect_ok("bob", pay("dave", 1, LOT))
 
 
-@pytest.mark.parametrize(("late_ms", "expected"), [(0, [OTHER, DOCUMENT]), (1, [DOCUMENT])])
+@pytest.mark.parametrize(
+    ("late_ms", "expected"), [(0, [OTHER_DOCUMENT, DOCUMENT]), (1, [DOCUMENT])]
+)
 def test_a_new_encumbrance_removes_only_the_caveats_that_have_lapsed(
     chain: Chain, late_ms: int, expected: list[Digest]
 ) -> None:
     until_ms = chain.until()
-    chain.ok("land", caveat("carol", until_ms))
-    chain.ok("alice+bob+carol", charge("bank", "alice", "bob"), time_ms=until_ms + late_ms)
+    chain.expect_ok("land", caveat("carol", until_ms))
+    chain.expect_ok("alice+bob+carol", charge("bank", "alice", "bob"), time_ms=until_ms + late_ms)
     assert documents(chain) == expected
 
 
@@ -145,27 +160,29 @@ def test_a_discharge_removes_only_the_encumbrance_that_it_names(chain: Chain) ->
     charged = chain.send("alice+bob", charge("bank", "alice", "bob"))
     assert charged.events == (TitleEncumbered(LOT, bank, DOCUMENT, is_charge=True),)
     entered = chain.send("land", caveat("carol", chain.until()))
-    assert entered.events == (TitleEncumbered(LOT, carol, OTHER, is_charge=False),)
-    assert chain.send("carol", free(OTHER)).events == (TitleDischarged(LOT, carol, OTHER),)
+    assert entered.events == (TitleEncumbered(LOT, carol, OTHER_DOCUMENT, is_charge=False),)
+    assert chain.send("carol", discharge(OTHER_DOCUMENT)).events == (
+        TitleDischarged(LOT, carol, OTHER_DOCUMENT),
+    )
     assert documents(chain) == [DOCUMENT]
-    chain.no("encumbrance_unknown", "bank", free(OTHER))
+    chain.expect_failure("encumbrance_unknown", "bank", discharge(OTHER_DOCUMENT))
 
 
 def test_an_owner_cannot_discharge_a_caveat_but_the_registrar_can(chain: Chain) -> None:
-    chain.ok("land", caveat("carol", chain.until()))
-    chain.no("not_issuer", "alice", free(OTHER))
-    chain.ok("land", free(OTHER))
+    chain.expect_ok("land", caveat("carol", chain.until()))
+    chain.expect_failure("not_issuer", "alice", discharge(OTHER_DOCUMENT))
+    chain.expect_ok("land", discharge(OTHER_DOCUMENT))
 
 
 def test_a_title_is_retired_only_as_a_whole(chain: Chain) -> None:
     surrender(chain)
-    chain.no("wrong_class", "land", Burn(None, LOT, Amount(2)))
-    chain.ok("land", Burn(None, LOT, Amount(3)))
+    chain.expect_failure("wrong_class", "land", Burn(None, LOT, Amount(2)))
+    chain.expect_ok("land", Burn(None, LOT, Amount(3)))
 
 
 @pytest.mark.parametrize("owner", [None, "land"])
 def test_retiring_an_encumbered_title_needs_consent(chain: Chain, owner: str | None) -> None:
     surrender(chain)
-    chain.ok("land", caveat("carol", chain.until(), owner))
-    chain.no("consent_missing", "land", Burn(None, LOT, Amount(3)))
-    chain.ok("land+carol", Burn(None, LOT, Amount(3)))
+    chain.expect_ok("land", caveat("carol", chain.until(), owner))
+    chain.expect_failure("consent_missing", "land", Burn(None, LOT, Amount(3)))
+    chain.expect_ok("land+carol", Burn(None, LOT, Amount(3)))

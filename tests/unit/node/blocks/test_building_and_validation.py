@@ -192,7 +192,7 @@ def test_no_block_is_built_on_a_parent_that_certifies_an_unexecuted_height(
 async def test_a_built_block_is_valid_on_another_node() -> None:
     """Across three set changes, both nodes get exactly the blocks of the reference chain."""
     chain = Chain(make_network(), lag=0)
-    for digest, block, _, _ in Chain(make_network(), lag=0).run().steps[1:]:
+    for digest, block, _, _ in Chain(make_network(), lag=0).run_set_changes().steps[1:]:
         header = block.header
         parent = chain.chain.head().header
         core = make_core(chain)

@@ -56,13 +56,13 @@ class Host:
 
     def execute_block(self, *wires: bytes) -> list[float]:
         """Execute and store the next block, and report it to the driver."""
-        block = self.add_to_pool(self.chain.next_block(wires, self.chain.due()))
+        block = self.add_to_pool(self.chain.next_block(wires, self.chain.due_validators()))
         step = self.chain.add(block.wire_block)
         return self.driver.on_executed(block, step.outcome, step.certificate)
 
     def schedule_set_change(self) -> None:
         change = SetValidators(self.chain.members_with(without=["com-3"]))
-        self.execute_block(self.chain.wire("gov-1", self.chain.signed(change)))
+        self.execute_block(self.chain.wire("gov-1", self.chain.sign_change(change)))
 
 
 def test_a_block_that_was_voted_for_is_in_the_pool_after_a_restart() -> None:

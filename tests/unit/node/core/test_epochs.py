@@ -34,9 +34,9 @@ def test_a_set_is_due_from_the_height_that_scheduled_it_until_its_boundary_block
         (),
         [0] * 5,
     )
-    chain.enact(SetParameters(chain.state.parameters))  # This also ends the epoch.
+    chain.submit_change(SetParameters(chain.state.parameters))  # This also ends the epoch.
     chain.block()
-    chain.request(joining)
+    chain.schedule_set_change(joining)
     assert next_set_sizes(epochs) == [0, 5, 5, 6, 6]
     assert epochs.current_and_scheduled_members() == {
         one.node_key: one.name for one in (*MEMBERS, joining)
@@ -47,7 +47,7 @@ def test_a_set_is_due_from_the_height_that_scheduled_it_until_its_boundary_block
 
 
 def test_a_closed_epoch_keeps_its_set_and_its_closing_certificate() -> None:
-    chain = Chain(make_network()).run()
+    chain = Chain(make_network()).run_set_changes()
     epochs, boundaries = (
         make_core(chain).epochs,
         [s for s in chain.steps if s.block.next_validators],
@@ -94,7 +94,7 @@ def test_participation_is_counted_by_name_across_set_changes() -> None:
         Counter[str](),
         Counter[str](),
     )
-    for _, block, _, certificate in Chain(make_network()).run().steps[1:]:
+    for _, block, _, certificate in Chain(make_network()).run_set_changes().steps[1:]:
         proposed[chain.members[block.header.proposer].name] += 1
         signed.update(member.name for member in chain.members)
         chain.add(block)

@@ -254,11 +254,11 @@ def test_listed_records_include_the_fields_from_their_keys(served: Served) -> No
 async def test_epoch_is_not_listed_until_its_opening_block_is_stored() -> None:
     """The state has the epoch slightly earlier. Reading its missing block would stop the node."""
     chain = Chain(make_network())
-    chain.request(without=["com-3"])
-    while not chain.due():
+    chain.schedule_set_change(without=["com-3"])
+    while not chain.due_validators():
         chain.blocks(1)
     node = make_observer(chain)
-    chain.apply(chain.next_block((), chain.due()))
+    chain.apply(chain.next_block((), chain.due_validators()))
     found = await epochs(node, PageRequest())
     assert [item.epoch for item in found.items] == [0]
 

@@ -1,0 +1,160 @@
+"""The authenticated state: key order, proofs, caches and blocks that are not stored yet."""
+
+from __future__ import annotations
+
+from itertools import permutations
+from typing import Any
+from unittest.mock import Mock
+
+import msgspec
+import pytest
+
+from ledger import state as state_module
+from ledger.errors import InvariantViolation
+from ledger.records import Account, Holding
+from ledger.state import State, StateProof
+from ledger.transaction import DecodedTransaction
+from ledger.values import Height, encode
+from mbi.cli.check_proof import ProofRejected
+from storage.chain import StateStore
+from tests.world.chain import Chain, proven_value
+from tests.world.genesis import MYR, address
+from tests.world.operations import pay, register
+
+
+@pytest.fixture
+def chain() -> Chain:
+    return Chain()
+
+
+def make_payment(chain: Chain) -> DecodedTransaction:
+    return chain.transaction("alice", pay("bob", 1))
+
+
+def make_registrations(chain: Chain, *names: str) -> list[DecodedTransaction]:
+    return [chain.transaction("bank", register(name)) for name in names]
+
+
+def test_keys_form_a_sorted_linked_list_from_the_sentinel(chain: Chain) -> None:
+    """New keys get their leaf indices in key order, not in the order of their creation."""
+    before = len(chain.steps[0].outcome.state_writes)
+    chain.execute(*make_registrations(chain, *(f"n{number}" for number in range(50))))
+    records, seen = dict(StateStore(chain.store).records()), [b""]
+    while following := records[seen[-1]].next_key:
+        seen.append(following)
+    assert seen == sorted(records)
+    created = [records[key].index for key in seen if records[key].index >= before]
+    assert created == list(range(before, before + 50))
+
+
+def test_the_proof_of_another_key_cannot_show_that_a_key_is_absent(chain: Chain) -> None:
+    for key, other in permutations(filter(None, chain.state.keys(b"")), 2):
+        with pytest.raises(ProofRejected):
+            proven_value(chain.state.root, key, chain.state.prove(other))
+
+
+def test_a_proof_with_a_flipped_bit_is_rejected(chain: Chain) -> None:
+    key = Holding.key(address("bob"), MYR)
+    honest = chain.state.prove(key)
+    data = encode(honest)
+    for position in range(len(data)):
+        flipped = bytearray(data)
+        flipped[position] ^= 1 << position % 8
+        try:
+            proof = msgspec.msgpack.decode(bytes(flipped), type=StateProof)
+            value = proven_value(chain.state.root, key, proof)
+        except (ProofRejected, msgspec.MsgspecError, ValueError, TypeError):
+            continue
+        pytest.fail(f"byte {position} changed and {value!r} was proved")
+
+
+def test_unstored_blocks_are_served_from_memory(chain: Chain) -> None:
+    """Several blocks are pending, and some new keys lie between other pending keys."""
+    twin = Chain()
+    for names in (("n1", "n2"), ("n3",), ("n4", "n5", "n6")):
+        transactions = [*make_registrations(chain, *names), make_payment(chain)]
+        chain.apply(chain.next_block([each.wire for each in transactions]))
+        twin.execute(*transactions)
+        assert chain.state.root == twin.state.root
+    assert chain.balance("bob") == 1_003
+    for name in ("n1", "n3", "n6", "nobody"):
+        key = Account.key(address(name))
+        value = proven_value(chain.state.root, key, chain.state.prove(key))
+        assert (value is None) == (name == "nobody")
+    assert chain.state.history_path(4, Height(1)) == twin.state.history_path(4, Height(1))
+    for step in chain.steps[1:]:
+        chain.save(step)
+        assert chain.balance("bob") == 1_003
+    chain.restart()
+
+
+def test_too_many_unstored_blocks_stop_the_node(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise a caller that never calls ``mark_stored`` would silently exhaust the memory."""
+    monkeypatch.setattr(state_module, "PENDING_BLOCKS_MAX", 2)
+    for execute in (*[chain.add] * 3, chain.apply, chain.apply):
+        execute(chain.next_block())
+    with pytest.raises(InvariantViolation, match="state_pending_blocks"):
+        chain.apply(chain.next_block())
+
+
+@pytest.mark.parametrize("size", [0, 256])
+def test_cache_eviction_does_not_change_the_state_root(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
+    """Records leave the caches because newer ones evict them or because they are too large."""
+    twin = Chain()
+    for height in range(10):
+        transactions = [
+            make_payment(chain),
+            *make_registrations(chain, *(f"n{height}-{n}" for n in range(10))),
+        ]
+        twin.execute(*transactions)
+        with monkeypatch.context() as patch:
+            patch.setattr(state_module, "DECODED_RECORDS_MAX", 5)
+            patch.setattr(state_module, "ENCODED_RECORDS_MAX", 20)
+            patch.setattr(state_module, "ENCODED_BYTES_MAX", size)
+            chain.execute(*transactions)
+    assert chain.state.root == twin.state.root
+    chain.restart()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("capacity", [10, 1_000])
+def test_the_database_is_read_only_on_cache_misses(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch, capacity: int, restarts: bool
+) -> None:
+    """The caches keep their capacity when blocks add new records and after a restart."""
+    monkeypatch.setattr(state_module, "DECODED_RECORDS_MAX", 10)
+    monkeypatch.setattr(state_module, "ENCODED_RECORDS_MAX", capacity)
+    names = [f"n{number}" for number in range(50)]
+    chain.execute(*make_registrations(chain, *names))
+    if restarts:
+        chain.restart()
+    monkeypatch.setattr(chain.store, "get", get := Mock(wraps=chain.store.get))
+    assert all(chain.state.account(address(name)) for name in names)
+    assert get.call_count >= 30 if capacity == 10 else not get.called
+
+
+def test_an_update_yields_after_each_database_read(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Reading all changed records in one step would block the event loop."""
+    monkeypatch.setattr(state_module, "ENCODED_BYTES_MAX", 0)
+    chain.restart()
+    changed: dict[bytes, Any] = {key: chain.state.record(key) for key in chain.state.keys(b"")}
+    monkeypatch.setattr(chain.store, "get", get := Mock(wraps=chain.store.get))
+    next(chain.state.update_steps(changed))
+    assert get.call_count == 1
+
+
+def test_a_gap_or_duplicate_in_the_leaf_indices_fails_on_load(chain: Chain) -> None:
+    """The order of the stored records does not matter."""
+    records = list(StateStore(chain.store).records())
+    reader = StateStore(chain.store)
+    history = chain.state.history
+    assert State(chain.chain_id, reader, records[::-1], history).root == chain.state.root
+    for damaged in (records[1:], [*records[1:], records[1]]):
+        with pytest.raises(InvariantViolation, match="state_leaf_numbers"):
+            State(chain.chain_id, reader, damaged, history)
