@@ -2,10 +2,11 @@
 
 A hold is stored as a settlement with one leg from the owner to a beneficiary. The ordering agency
 can lift the hold with ``cancel_settlement``. A second agency, named in the order, can confirm it
-with ``affirm_settlement``, which pays the beneficiary.
+with ``affirm_settlement``, which pays the beneficiary. An expired hold is not released
+automatically, but any account, including the owner, can then cancel it.
 
 Orders are public, and the power of a single agency is limited. Unless the second agency also signs
-the order, the hold lasts at most three days, and no single agency can hold the same asset of the
+the order, the hold expires within three days, and no single agency can hold the same asset of the
 same account again for 30 days. See protocol section 4.7.
 """
 
