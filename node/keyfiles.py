@@ -42,6 +42,13 @@ class KeyFileError(NodeError):
     """A key file is unusable. The message names the file and the reason in one line."""
 
     def __init__(self, code: str, path: Path, reason: str) -> None:
+        """Describe the defect.
+
+        Args:
+            code: The stable error code, such as ``key_file_missing``.
+            path: The key file.
+            reason: The defect and its remedy. It must not contain a key or a passphrase.
+        """
         super().__init__(f"key file {path}: {reason}")
         self.code = code
 
