@@ -325,8 +325,8 @@ class Admission:
     def _reject_signature(self, transaction: DecodedTransaction) -> SubmitResult:
         # The chain id is signed but not transmitted, so the two causes cannot be told apart.
         detail = (
-            "a signature is not valid: the transaction was changed after signing or signed for "
-            f"another chain; sign it again for chain {self._core.chain_id.hex()}"
+            "a signature is not valid: the transaction was changed after signing, or was not "
+            f"signed for this chain ({self._core.chain_id.hex()}); sign it again"
         )
         return self._reject(transaction.id, InvalidSignature.code, detail)
 
