@@ -51,7 +51,7 @@ Both calls return a list of *effects*, which are instructions for the driver.
 4. On ``Finalize``, execute and store the blocks and report ``Executed``. After a boundary block,
    also report ``EpochOpened``.
 5. Report ``WorkChanged`` when transactions start or stop waiting. An idle chain produces no blocks
-   apart from an occasional empty *beacon* block, which shows that it is still live.
+   apart from an occasional empty *beacon* block, a heartbeat which shows that it is still live.
 
 Modules
 -------

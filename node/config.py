@@ -86,9 +86,10 @@ class ConsensusConfig(Section, frozen=True):
     """Local timing settings. They cannot affect the safety of consensus."""
 
     min_block_interval_ms: Annotated[int, Meta(ge=0, le=10_000)] = 50
-    """Shortest time between the previous proposal and a proposal of this node that is not full."""
+    """Shortest time that this node waits after the previous proposal before it proposes a block.
+    It does not wait if it has enough transactions to fill the block."""
     idle_beat_ms: Annotated[int, Meta(ge=1_000, le=86_400_000)] = 30_000
-    """Time after which an idle network produces an empty block to show that it is alive."""
+    """Interval between the empty heartbeat blocks that show that an idle network is alive."""
 
 
 class LogConfig(Section, frozen=True):

@@ -39,7 +39,13 @@ PRIVATE_FILE_MODE: Final = 0o600
 
 
 class KeyFileError(NodeError):
-    """A key file is unusable. The message names the file and the reason in one line."""
+    """A key file is unusable. The message names the file and the reason in one line.
+
+    Args:
+        code: The stable error code.
+        path: The key file.
+        reason: The problem with the file, for the message.
+    """
 
     def __init__(self, code: str, path: Path, reason: str) -> None:
         """Describe the defect.

@@ -126,7 +126,14 @@ class MemoryStore(KeyValueStore):
     def iterate(
         self, start: bytes, stop: bytes, *, reverse: bool = False, limit: int | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Iterate over a range of keys, as specified by :meth:`KeyValueStore.iterate`."""
+        """Iterate over a range of keys, as specified by :meth:`KeyValueStore.iterate`.
+
+        Args:
+            start: Inclusive lower bound.
+            stop: Exclusive upper bound.
+            reverse: Whether to iterate in descending order of keys.
+            limit: Maximum number of entries, or None for all of them.
+        """
         if self._sorted_keys is None:
             self._sorted_keys = sorted(self._values)
         first = bisect_left(self._sorted_keys, start)

@@ -183,6 +183,12 @@ class LevelDBStore(KeyValueStore):
         this, the underlying iterator is not bounded at the far end of the range. It must reach a
         key outside the range, because ``LOWEST_KEY`` and ``HIGHEST_KEY`` always exist.
 
+        Args:
+            start: Inclusive lower bound.
+            stop: Exclusive upper bound.
+            reverse: Whether to iterate in descending order of keys.
+            limit: Maximum number of entries, or None for all of them.
+
         Raises:
             StoreCorrupt: Part of the range cannot be read.
         """

@@ -82,7 +82,13 @@ class _SchemaOnly(Struct, array_like=True, frozen=True):
 
 
 class SignerSession:
-    """Counts the signing writes of one run of the node. :func:`begin_session` creates it."""
+    """Counts the signing writes of one run of the node. :func:`begin_session` creates it.
+
+    Args:
+        marker_path: Path of the signer marker.
+        identity: The database's identity, with its current count of signing writes.
+        quarantine: The reason why the node starts in quarantine, or None.
+    """
 
     def __init__(
         self, marker_path: Path, identity: DatabaseIdentity, quarantine: str | None

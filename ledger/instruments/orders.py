@@ -1,7 +1,7 @@
-"""Hold orders: an enforcement agency locks an account's assets without the owner's consent.
+"""Court orders: an enforcement agency locks an account's assets without the owner's consent.
 
-A hold is stored as a settlement with one leg from the owner to a beneficiary. The ordering agency
-can lift the hold with ``cancel_settlement``. A second agency, named in the order, can confirm it
+Such a *hold* is stored as a settlement with one leg from the owner to a beneficiary. The ordering
+agency can lift it with ``cancel_settlement``. A second agency, named in the order, can confirm it
 with ``affirm_settlement``, which pays the beneficiary. An expired hold is not released
 automatically, but any account, including the owner, can then cancel it.
 
@@ -58,7 +58,7 @@ one agency could extend a hold indefinitely by repeating the order."""
 
 
 class LoneOrder(Record, frozen=True):
-    """The time of the last single-agency hold on one asset of one account."""
+    """The time when one agency, acting alone, last ordered a hold on an account's asset."""
 
     prefix = b"\x0a"
     key_only_fields = (("owner", Address), ("asset", str))
@@ -85,7 +85,7 @@ class HoldOrdered(Event, frozen=True, tag=19):
 
 
 class OrderHold(Operation, frozen=True, tag=20):
-    """Lock an account's assets under a legal order. Requires the admin of an enforcement agency."""
+    """Lock an account's assets under a court order. An enforcement agency's admin must sign."""
 
     owner: Address
     """The account whose assets are locked."""

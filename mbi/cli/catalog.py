@@ -61,7 +61,7 @@ COMMANDS: Final = {
     "validators": CommandEntry("mbi.cli.queries", "List the current validators."),
     "tx": CommandEntry("mbi.cli.tx", "Build, sign, submit and track transactions."),
     "network": CommandEntry(
-        "mbi.cli.network", "Change validators, parameters or an organisation's rights."
+        "mbi.cli.network", "Change validators, parameters or organisation settings."
     ),
     "bench": CommandEntry("mbi.cli.bench", "Measure throughput and latency."),
     "audit": CommandEntry("mbi.cli.audit", "Verify the chain and proofs without trusting a node."),

@@ -81,7 +81,13 @@ class ProofRejected(Exception):
 
 
 def require(condition: bool, code: str, reason: str) -> None:
-    """Raise :class:`ProofRejected` with the failure code and reason unless the condition holds."""
+    """Raise :class:`ProofRejected` unless a condition holds.
+
+    Args:
+        condition: The result of one check of the proof.
+        code: The failure code from protocol section 10.4.
+        reason: An explanation of the failure for the user.
+    """
     if not condition:
         raise ProofRejected(f"{code}: {reason}")
 

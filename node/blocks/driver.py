@@ -7,7 +7,8 @@ steps. Their order makes a crash at any point safe (``docs/protocol.md``, rules 
 1. :meth:`Driver.turn` passes the queued inputs to the engine and returns its effects.
 2. :meth:`Driver.prepare_write` returns the batch that must be durable before any of these effects
    is performed, and the caller writes it.
-3. The caller performs the effects in order, and passes those about blocks back to the driver.
+3. The caller performs the effects in order, and calls the driver for those that build or
+   finalize blocks.
 """
 
 from __future__ import annotations
@@ -45,10 +46,14 @@ class Signer(Protocol):
     """This node's consensus keys and its protection against signing from an outdated database."""
 
     def seat_in(self, validators: ValidatorSet) -> Seat | None:
-        """Return this node's seat in a validator set, or None if it is an observer."""
+        """Return this node's index and signing function in a set, or None if it is an observer."""
 
     def count_signing_write(self, batch: Batch) -> Callable[[], None] | None:
-        """Count a batch that contains votes, and return a function to call after its write."""
+        """Add the incremented count of vote writes to a batch (see :mod:`storage.signer`).
+
+        Returns:
+            A function to call after the batch is written, or None if no call is needed.
+        """
 
 
 class PendingWrite(NamedTuple):
@@ -192,7 +197,7 @@ class Driver:
         return self._pool.require(digest).wire_block
 
     def report_work(self) -> None:
-        """Tell the engine whether another block is needed. A repeated "no" is not sent."""
+        """Tell the engine that another block is needed, or that it is no longer needed."""
         has_work = self._builder.has_work(self.engine.tip, self.engine.view)
         if has_work or self._has_reported_work:
             self._has_reported_work = has_work
@@ -216,7 +221,7 @@ class Driver:
         self.report_work()
 
     def finalize(self, effect: ports.Finalize) -> None:
-        """Queue newly final blocks for execution, passing the certificate with the one it names."""
+        """Queue newly final blocks for execution. Only the certified block gets the certificate."""
         certified_hash = effect.certificate.value.block_hash
         for digest in effect.blocks:
             block = self._pool.require(digest)

@@ -60,6 +60,11 @@ class HttpConnection(asyncio.Protocol):
 
     At the first request that is not a plain post, the connection passes to aiohttp permanently.
     The two parsers can therefore never disagree about where a request begins.
+
+    Args:
+        app: The application, which provides the node.
+        server: Creates the aiohttp handler to which the connection may pass.
+        connections: All open connections, which are counted to enforce the connection limits.
     """
 
     def __init__(

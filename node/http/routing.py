@@ -94,6 +94,11 @@ class JsonResponse(web.Response, Generic[T]):
     """A JSON response for a route that sets its own status or headers.
 
     The value must already consist of plain JSON values. ``T`` names its type for OpenAPI.
+
+    Args:
+        value: The body, before it is encoded as JSON.
+        status: The HTTP status.
+        **headers: Headers to send in addition to the common ones.
     """
 
     def __init__(self, value: Any, status: int = 200, **headers: str) -> None:
@@ -361,7 +366,15 @@ class Route:
         media_type: str = JSON_TYPE,
         may_return_202: bool = False,
     ) -> None:
-        """Inspect the function's signature. See :func:`get` and :func:`post` for the arguments."""
+        """Inspect the function's signature.
+
+        Args:
+            path: The URL path, with parameters in braces.
+            function: The route function. Its first argument is the node.
+            body: The format of the request body of a POST route, or None for a GET route.
+            media_type: The media type of a successful response.
+            may_return_202: Whether the route can respond with status 202 as well as 200.
+        """
         self.method = "GET" if body is None else "POST"
         self.path = path
         self.function = function

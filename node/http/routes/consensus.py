@@ -46,7 +46,7 @@ class ValidatorStatus(ResponseModel):
 
 
 class QuorumRule(ResponseModel):
-    """The size of a group of validators, and the number of them that a quorum needs."""
+    """The quorum requirement for one group of validators: one chamber, or all validators."""
 
     present: int
     """The number of validators in the group that are connected."""
@@ -95,8 +95,8 @@ class Consensus(ResponseModel):
     quorum: Quorum
     validators: tuple[ValidatorStatus, ...]
     changes: int
-    """The number of governance changes so far. The next `change_network` operation must have this
-    number plus one."""
+    """The number of `change_network` operations applied so far. The `number` field of the next one
+    must be this value plus one."""
 
 
 class Equivocation(ResponseModel):

@@ -51,7 +51,7 @@ def _register_list_route(name: str, record_type: type[Record]) -> None:
         item_type = KeyedRecord[item_type]
     list_records.__name__ = name
     list_records.__doc__ = (
-        f"List all {name.replace('_', ' ')}.\n\nEach item: {class_description(record_type)}"
+        f"List all `{record_type.__name__}` records.\n\n{class_description(record_type)}"
     )
     list_records.__annotations__["return"] = Page[item_type]
     get(f"/v1/{name}")(list_records)

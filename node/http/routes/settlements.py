@@ -28,7 +28,7 @@ class OrderTransaction(Transaction, kw_only=True):
     """A transaction in which an enforcement agency placed one or more court orders."""
 
     orders: dict[str, Settlement]
-    """The current state of each of those orders, by order id."""
+    """The current state of each order that the transaction placed, by order id."""
 
 
 @get("/v1/settlements/{id}")
