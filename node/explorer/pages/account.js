@@ -57,7 +57,7 @@ function renderAmount({ amount, asset, decimals }) {
 function renderLockReason(locked) {
   const cause = locked.is_order ? "a court order" : "a settlement";
   const link = html`<a href="/settlement/${locked.settlement}">${cause}</a>`;
-  return html`by ${link}, until <${Expiry} ms=${locked.until_ms} />`;
+  return html`by ${link}, expiry <${Expiry} ms=${locked.until_ms} />`;
 }
 
 function BalanceFigure({ balance, height }) {

@@ -4,7 +4,7 @@ import { usePagedList } from "../api.js";
 import { Account, Amount, Expiry, LoadMore, Section, Table } from "../components.js";
 import { useRefreshKey } from "../live.js";
 
-const COLUMNS = ["Ordered by", "Owner", "Amount held", "Legal basis", "Held until"];
+const COLUMNS = ["Ordered by", "Owner", "Amount held", "Legal basis", "Expires"];
 /** The text that replaces the expiry date when an order has ended, by the order's outcome. */
 const OUTCOME_LABELS = { delivered: "paid out", cancelled: "lifted" };
 
