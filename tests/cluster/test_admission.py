@@ -75,5 +75,5 @@ def test_batch_with_too_many_items_is_rejected(cluster: Cluster, form: str) -> N
         count = OVERSIZED_ITEMS if form == "json" else OVERSIZED_ITEMS * 2 // 3
         body = json.dumps([item] * count, separators=(",", ":")).encode()
         content_type = "application/json"
-    answer = api.request("POST", "/v1/transactions/batch", body, Content_Type=content_type)
-    assert answer.document["code"] == "invalid_body", answer.body
+    response = api.request("POST", "/v1/transactions/batch", body, Content_Type=content_type)
+    assert response.document["code"] == "invalid_body", response.body

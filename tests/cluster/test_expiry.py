@@ -61,8 +61,8 @@ def test_idle_network_makes_a_block_to_expire_a_transaction(
         "the latest block is one second old", lambda: time.time() > latest_block_time_s(node) + 1
     )
     expired = short_lived(cluster, -SHORT_VALIDITY_S)
-    answer = node.api.submit(expired.wire, WAIT_FOR_FINALITY)
-    assert answer.document["status"] == "expired", answer.body
+    response = node.api.submit(expired.wire, WAIT_FOR_FINALITY)
+    assert response.document["status"] == "expired", response.body
     assert latest_block_time_s(node) > expired.until_ms / 1000
     again = node.api.submit(expired.wire)
     assert (again.status, again.document["code"]) == (422, "expired")
@@ -82,7 +82,7 @@ def test_fast_clock_on_one_node_does_not_expire_a_transaction(
     try:
         node.wait_ready()
         payment = short_lived(cluster, DEADLINE_S)
-        answer = node.api.submit(payment.wire, WAIT_FOR_FINALITY)
-        assert answer.document["status"] == "finalized", answer.body
+        response = node.api.submit(payment.wire, WAIT_FOR_FINALITY)
+        assert response.document["status"] == "finalized", response.body
     finally:
         node.terminate()

@@ -75,7 +75,8 @@ func (b *bank) CheckTx(_ context.Context, r *abci.RequestCheckTx) (*abci.Respons
 	if !payable {
 		return &abci.ResponseCheckTx{Code: codeRejected}, nil
 	}
-	if *wholeBlocks { // This is unsafe and only shows the best case: one forgery would invalidate every proposal.
+	// Skipping verification only shows the best case: one forgery would invalidate every proposal.
+	if *wholeBlocks {
 		return &abci.ResponseCheckTx{}, nil
 	}
 	if !ed25519.PubKey(r.Tx[:32]).VerifySignature(r.Tx[:80], r.Tx[80:]) {
