@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from ledger.execution import BlockExecution, execute_genesis
-from ledger.records import Account
+from ledger.instruments.accounts import SetStatus
+from ledger.records import Account, AccountStatus
 from tests.world.chain import Chain
 from tests.world.genesis import address, make_genesis
 from tests.world.operations import pay, register
@@ -26,3 +27,8 @@ def test_a_transaction_that_breaks_a_rule_is_not_reported_as_a_defect() -> None:
     execution = BlockExecution(chain.state, chain.next_block().header)
     assert execution.apply(chain.transaction("alice", pay("bob", 5_000))).code != "ok"
     assert execution.defects == []
+
+
+def test_a_failed_transaction_undoes_repeated_writes_of_an_unchanged_record() -> None:
+    unchanged = SetStatus(None, address("alice"), AccountStatus.ACTIVE)
+    Chain().expect_failure("insufficient_balance", "bank", unchanged, unchanged, pay("bob", 1))

@@ -25,8 +25,14 @@ from storage.signer import (
     read_marker,
     write_marker,
 )
-from tests.unit.storage.builders import BusyChain, make_certificate, raises_storage_error
+from tests.unit.storage.builders import (
+    BusyChain,
+    make_certificate,
+    make_round,
+    raises_storage_error,
+)
 from tests.world.chain import Chain, write_batch
+from tests.world.engine import Net
 
 
 @pytest.fixture
@@ -121,3 +127,15 @@ def test_certificates_of_different_kinds_in_one_view_are_all_restored() -> None:
     chain.persist(Persist(certificates=certificates))
     chain.restart()
     assert set(chain.records.votes.restore(nonce=bytes(16)).certificates) == set(certificates)
+
+
+def test_pruning_deletes_proposals_up_to_the_finalized_view_and_keeps_later_ones() -> None:
+    """A leader that lost a later proposal could sign a different one for the same view."""
+    chain = BusyChain()
+    net = Net()
+    for view in (3, 4, 5):
+        chain.persist(Persist(proposal=net.proposal(net.block(view))))
+    with write_batch(chain.store) as batch:
+        chain.records.votes.prune(batch, make_round(4))
+    proposals = chain.records.votes.restore(nonce=bytes(16)).proposals
+    assert [proposal.view for proposal in proposals] == [5]

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from ledger.errors import InvalidOperation
+from ledger.instruments.accounts import AdoptAccount
 from ledger.instruments.assets import AuthoriseHolder
 from ledger.instruments.organisations import Sandbox
-from ledger.records import AssetClass, AssetPolicy
+from ledger.records import Asset, AssetClass, AssetPolicy
 from ledger.values import Amount
 from tests.world.chain import Chain
 from tests.world.genesis import MYR, address, make_economy, make_genesis
@@ -103,3 +105,23 @@ def test_only_new_authorisations_count_towards_the_holder_limit_of_a_sandbox(cha
     )
     chain.expect_ok("issuer", authorise("alice", allowed=False), authorise("bob"))
     chain.expect_failure("sandbox_exceeded", "issuer", authorise("carol"))
+
+
+def test_the_sandbox_of_an_issuers_new_sponsor_limits_minting(chain: Chain) -> None:
+    sandbox = Sandbox(asset="thaibank/TRIAL", supply_max=Amount(100), holders_max=2)
+    chain.expect_ok("central", grant("thaibank", AssetClass.E_MONEY, chain.until(), sandbox))
+    chain.expect_ok("thaibank+issuer", AdoptAccount(None, "thaibank", address("issuer")))
+    chain.expect_failure("sandbox_exceeded", "issuer", mint("alice", 1))
+
+
+def test_a_new_asset_has_the_given_properties_and_no_supply(chain: Chain) -> None:
+    chain.expect_ok("bank", replace(create(TRIAL, policy=RESTRICTED), name="Trial", decimals=3))
+    assert chain.state.asset(TRIAL) == Asset(
+        id=TRIAL,
+        name="Trial",
+        asset_class=AssetClass.E_MONEY,
+        decimals=3,
+        issuer=address("issuer"),
+        policy=RESTRICTED,
+        supply=Amount(0),
+    )

@@ -192,3 +192,12 @@ def test_a_cosigner_needs_only_its_transfer_threshold(chain: Chain) -> None:
     chain.expect_ok("land", title(alice=1))
     chain.expect_ok("alice", charge("bob", "alice"))
     chain.expect_ok("alice+bob", pay("carol", 1, LOT))
+
+
+def test_a_new_account_must_be_able_to_reach_its_thresholds(chain: Chain) -> None:
+    with pytest.raises(InvalidOperation):
+        chain.wire("bank", replace(register("erin"), admin_threshold=2))
+
+
+def test_revoking_a_licence_needs_the_power_of_its_class(chain: Chain) -> None:
+    chain.expect_failure("power_missing", "police", RevokeLicence(None, "bank", AssetClass.E_MONEY))

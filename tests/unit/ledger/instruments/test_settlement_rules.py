@@ -166,3 +166,12 @@ def test_a_cancellation_refunds_only_locked_legs_and_clears_the_terms(chain: Cha
     record = chain.state.record(Settlement.key(settlement))
     assert record.outcome is SettlementOutcome.CANCELLED
     assert (record.legs, record.waiting, record.witnesses) == ((), (), ())
+
+
+def test_a_pure_receiver_may_cancel_at_any_time_but_an_outsider_may_not(chain: Chain) -> None:
+    legs = [PAYMENT, leg("dave", "carol", THB, 1)]
+    proposal = propose_settlement(chain.until(), *legs, witnesses=("bank",))
+    settlement = chain.propose("alice", proposal)
+    chain.expect_failure("not_party", "issuer", cancel(settlement))
+    chain.expect_ok("dave", affirm(settlement))
+    chain.expect_ok("carol", cancel(settlement))

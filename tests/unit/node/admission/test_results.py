@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from typing import Any
 from unittest.mock import Mock
 
 import msgspec
@@ -11,9 +12,9 @@ import pytest
 
 from consensus.ports import PeerId
 from ledger.crypto import SignatureItem
-from ledger.instruments.accounts import SetKeys
-from ledger.records import KeyWeight
-from ledger.transaction import TRANSACTION_TAG, DecodedTransaction
+from ledger.instruments.accounts import SetKeys, SetStatus
+from ledger.records import AccountStatus, KeyWeight
+from ledger.transaction import TRANSACTION_TAG, DecodedTransaction, decode_transaction
 from ledger.values import Height, PublicKey, encode
 from node.admission import control
 from node.admission.control import RETRY_AFTER_S
@@ -21,7 +22,7 @@ from node.admission.pipeline import Admission
 from node.admission.queue import SubmitResult
 from node.core import mempool
 from tests.world.chain import Chain
-from tests.world.genesis import make_key
+from tests.world.genesis import address, key_weight, make_key
 from tests.world.node import InlineVerifier, make_core, until
 from tests.world.operations import pay
 
@@ -203,3 +204,41 @@ async def test_only_transactions_that_a_block_needs_are_verified_urgently(
     pipeline.admission.on_gossip(PEER, [proposed.wire])
     await pipeline.admission.prioritize([proposed.wire_hash])
     assert pipeline.verifier.urgencies == [False, True, True]
+
+
+async def test_a_pending_transaction_stays_known_after_its_sender_is_suspended(
+    pipeline: Pipeline,
+) -> None:
+    """A client that was told "rejected" might pay again, although a block can still include it."""
+    payment = pipeline.payment()
+    pipeline.make_pending(payment)
+    pipeline.chain.expect_ok("bank", SetStatus(None, address("alice"), AccountStatus.SUSPENDED))
+    assert (await pipeline.submit(payment.wire)).status == "known"
+
+
+@pytest.mark.parametrize(("is_block", "expected"), [(False, "kk.kk.kk"), (True, "kkk.kkk")])
+async def test_key_validation_yields_to_the_event_loop_after_each_slice(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch, is_block: bool, expected: str
+) -> None:
+    """In the recorded steps, "k" validates the keys of one transaction and "." yields."""
+    rotation = SetKeys(None, (key_weight("joint"),), 1, 1)
+    wires = [pipeline.chain.wire("alice", rotation) for _ in range(6)]
+    steps = []
+
+    def decode(*arguments: Any, validate_keys: bool = True) -> DecodedTransaction:
+        if validate_keys:
+            steps.append("k")
+        return decode_transaction(*arguments, validate_keys=validate_keys)
+
+    async def sleep(delay_s: float) -> None:
+        assert delay_s == 0
+        steps.append(".")
+
+    monkeypatch.setattr("node.admission.pipeline.SLICE_BYTES", 2 * len(wires[0]))
+    monkeypatch.setattr("node.admission.pipeline.decode_transaction", decode)
+    monkeypatch.setattr("node.admission.pipeline.asyncio", Mock(wraps=asyncio, sleep=sleep))
+    if is_block:
+        await pipeline.admission.decode_and_verify(wires)
+    else:
+        await pipeline.admission.submit(wires)
+    assert "".join(steps).strip(".") == expected
