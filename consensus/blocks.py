@@ -3,6 +3,8 @@
 A block is validated only after its parent. A VALID block therefore always has a path of VALID
 ancestors down to the root, and checking one block is enough to know that its whole path is valid.
 The tree holds only headers. The driver holds the block bodies.
+
+Labels such as EP2 name the rules in section 8 of ``docs/protocol.md``.
 """
 
 from __future__ import annotations

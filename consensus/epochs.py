@@ -252,7 +252,7 @@ class Replica:
 
         # An observer's engine has no quarantine, so an observer never learns a safe sign floor. If
         # it may have lost votes, its quarantine begins when it becomes a validator.
-        is_quarantine_deferred = self._config.me is None and self._may_have_lost_votes
+        is_quarantine_deferred = self._config.own_index is None and self._may_have_lost_votes
         is_quarantine_unfinished = self._engine.quarantine is not None
         self._may_have_lost_votes = (
             event.restored.quarantined or is_quarantine_unfinished or is_quarantine_deferred

@@ -15,6 +15,8 @@ reported, and an honest validator never reports a lower view than it has reached
 reported view is therefore at least v - 1.
 
 See protocol sections 8.5 (signing guard) and 8.12 (restart).
+
+Labels such as RS2 name the rules in section 8 of ``docs/protocol.md``.
 """
 
 from __future__ import annotations
@@ -49,7 +51,7 @@ class Guard:
     Args:
         chain_id: The id of the chain, which is part of the signed bytes.
         epoch: The epoch in which the guard signs.
-        me: This node's index in the validator set, or None for an observer.
+        own_index: This node's index in the validator set, or None for an observer.
         sign: The function that signs with the consensus key, or None for an observer.
         floor: The sign floor that was loaded from disk.
         votes: The votes that were loaded from disk. Votes of other validators or other epochs are
@@ -60,7 +62,7 @@ class Guard:
         self,
         chain_id: Digest,
         epoch: Epoch,
-        me: int | None,
+        own_index: int | None,
         sign: Sign | None,
         floor: RoundNumber,
         votes: Iterable[Vote],
@@ -68,26 +70,26 @@ class Guard:
         self._chain_id: Final = chain_id
         self._epoch: Final = epoch
         self._sign: Final = sign
-        self.me: Final = me
+        self.own_index: Final = own_index
         self.floor = floor
         """The sign floor. It never decreases."""
         self.is_disabled = False
         """Whether all signing is suspended by a quarantine, a halt or the end of the epoch."""
         self._votes: dict[View, dict[VoteKind, Vote]] = {}
         for vote in votes:
-            if vote.epoch == epoch and vote.voter == me:
+            if vote.epoch == epoch and vote.voter == own_index:
                 self._votes.setdefault(vote.view, {})[vote.kind] = vote
 
     @property
     def _can_sign(self) -> bool:
-        return not self.is_disabled and self.me is not None and self._sign is not None
+        return not self.is_disabled and self.own_index is not None and self._sign is not None
 
     def may_vote(self, view: View) -> bool:
         """Return whether this node may vote in a view, leaving aside its earlier votes there."""
         return self._can_sign and RoundNumber(self._epoch, view) > self.floor
 
     @property
-    def votes_from(self) -> View | None:
+    def first_voting_view(self) -> View | None:
         """The first view of this epoch in which this node may vote, or None if it cannot sign."""
         if not self._can_sign:
             return None
@@ -128,14 +130,14 @@ class Guard:
         votes = self._votes.setdefault(view, {})
         if kind not in votes:
             assert self._sign is not None
-            assert self.me is not None
+            assert self.own_index is not None
             message = vote_signing_bytes(self._chain_id, kind, self._epoch, view, value)
             votes[kind] = Vote(
                 kind=kind,
                 epoch=self._epoch,
                 view=view,
                 value=value,
-                voter=self.me,
+                voter=self.own_index,
                 signature=self._sign(message),
             )
         return votes[kind]
@@ -173,7 +175,7 @@ class Quarantine:
     def __init__(self, validators: ValidatorSet, nonce: bytes) -> None:
         self._validators: Final = validators
         self.nonce: Final = nonce
-        """The nonce that a status must echo to prove that it was sent after this node started."""
+        """A peer's ``Status`` message must repeat this nonce, which proves that it is not stale."""
         self._reporters = 0
         """The validators that have reported a view, as a bit mask."""
         self._highest_view = View(0)

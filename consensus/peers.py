@@ -5,6 +5,8 @@ The engine uses this record for three optimizations, none of which affects safet
 * It relays a certificate only to the peers that may not have it (RE1).
 * It limits the rate of responses to each peer (AN1).
 * It does not wait for a leader that is unreachable or has announced that it cannot vote.
+
+Labels such as RE1 name the rules in section 8 of ``docs/protocol.md``.
 """
 
 from __future__ import annotations
@@ -53,7 +55,7 @@ class _PeerState:
     """The highest view whose notarization the peer is known to have."""
     finalized_view: View = NO_VIEW
     """The highest view whose finalization the peer is known to have."""
-    votes_from: View | None = NO_VIEW
+    first_voting_view: View | None = NO_VIEW
     """The first view in which the peer claims that it may vote, or None if it cannot vote."""
 
 
@@ -70,10 +72,10 @@ class _ResponseWindow:
 class PeerBook:
     """The connected peers of one engine. In a bit mask, bit i stands for validator i."""
 
-    def __init__(self, validators: ValidatorSet, me: int | None) -> None:
+    def __init__(self, validators: ValidatorSet, own_index: int | None) -> None:
         self._validators = validators
-        self._me = me
-        self._own_mask = 0 if me is None else 1 << me
+        self._me = own_index
+        self._own_mask = 0 if own_index is None else 1 << own_index
         self._peers: dict[PeerId, _PeerState] = {}
         self._response_windows: dict[PeerId, _ResponseWindow] = {}
         self._last_seen_ms: dict[int, int] = {}
@@ -97,7 +99,7 @@ class PeerBook:
         """Return the connected validators that claim to be unable to vote in a view, as a mask."""
         mask = 0
         for state in self._peers.values():
-            is_silent = state.votes_from is None or state.votes_from > view
+            is_silent = state.first_voting_view is None or state.first_voting_view > view
             if is_silent and state.index is not None:
                 mask |= 1 << state.index
         return mask
@@ -105,7 +107,9 @@ class PeerBook:
     def has_waiting_validator(self, view: View) -> bool:
         """Return whether a connected validator has to wait for a later view before it may vote."""
         return any(
-            state.index is not None and state.votes_from is not None and state.votes_from > view
+            state.index is not None
+            and state.first_voting_view is not None
+            and state.first_voting_view > view
             for state in self._peers.values()
         )
 
@@ -159,18 +163,18 @@ class PeerBook:
         state = self._peers.get(peer)
         if state is None:
             return
-        if state.votes_from is None or state.votes_from > vote.view:
-            state.votes_from = vote.view
+        if state.first_voting_view is None or state.first_voting_view > vote.view:
+            state.first_voting_view = vote.view
         if vote.kind is VoteKind.FINALIZE:
             state.notarized_view = max(state.notarized_view, vote.view)
         else:
             state.voted_view = max(state.voted_view, vote.view)
 
-    def record_votes_from(self, peer: PeerId, votes_from: View | None) -> None:
+    def record_first_voting_view(self, peer: PeerId, first_voting_view: View | None) -> None:
         """Record the first view in which a peer claims that it may vote."""
         state = self._peers.get(peer)
         if state is not None:
-            state.votes_from = votes_from
+            state.first_voting_view = first_voting_view
 
     def record_certificate(self, peer: PeerId, certificate: Certificate) -> None:
         """Record that a peer has a certificate."""

@@ -152,8 +152,9 @@ class ExecutionContext(RecordReader):
     def has_signed(self, address: Address, *, as_admin: bool = False) -> bool:
         """Return whether the current transaction's signatures reach an account's threshold.
 
-        The account may be suspended, and it does not have to be the sender or a source. The
-        threshold is the admin threshold if ``as_admin`` is set, or else the transfer threshold.
+        The account may be suspended, and it does not have to be the sender or an operation's
+        actor. The threshold is the admin threshold if ``as_admin`` is set, or else the transfer
+        threshold.
 
         Raises:
             AccountUnknown: The account is not registered.

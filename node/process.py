@@ -98,8 +98,8 @@ async def _serve(node: Node, environment: Mapping[str, str]) -> None:
             log.info(
                 "started", extra={"chain_id": node.chain_id.hex(), "height": node.progress.height}
             )
-            if node.home.session.quarantine is not None:
-                log.warning("quarantined", extra={"reason": node.home.session.quarantine})
+            if node.home.session.quarantine_reason is not None:
+                log.warning("quarantined", extra={"reason": node.home.session.quarantine_reason})
             await stop.wait()
             log.info("stopping", extra={"height": node.progress.height})
             forced_exit = loop.call_later(SHUTDOWN_TIMEOUT_S, os._exit, EXIT_FAILED)

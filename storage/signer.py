@@ -14,7 +14,7 @@ database, holds a copy of the count. Each signing write has three steps:
 After a crash, the database's count therefore equals the marker's or is one higher. Any other
 difference, a missing marker, or the marker of another database means that votes may be lost. The
 validator then enters *quarantine*: it does not vote until a quorum of the other validators has
-proved the current view (protocol section 8.12, rule RS2).
+reported the current view (protocol section 8.12, rule RS2).
 
 The check cannot detect that the database and the marker were restored from the same backup. ADR
 0008 explains the design.
@@ -87,15 +87,15 @@ class SignerSession:
     Args:
         marker_path: Path of the signer marker.
         identity: The database's identity, with its current count of signing writes.
-        quarantine: The reason why the node starts in quarantine, or None.
+        quarantine_reason: The reason why the node starts in quarantine, or None.
     """
 
     def __init__(
-        self, marker_path: Path, identity: DatabaseIdentity, quarantine: str | None
+        self, marker_path: Path, identity: DatabaseIdentity, quarantine_reason: str | None
     ) -> None:
         self._marker_path = marker_path
         self._identity = identity
-        self.quarantine = quarantine
+        self.quarantine_reason = quarantine_reason
         """The reason why the node started in quarantine, or None if it did not."""
 
     def count_signing_write(self, batch: Batch) -> Callable[[], None]:
@@ -142,7 +142,7 @@ def create_database(
             "marker_exists",
             f"{marker_path} shows that this node may have voted before. Put its database back, or "
             f"run `{recovery_command(marker_path)}`; the node then does not vote until a quorum "
-            "has proved the current view",
+            "has reported the current view",
         )
     store = LevelDBStore.create(path)
     try:
@@ -222,7 +222,7 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
         chain_id: Id of the network to which the database must belong.
 
     Returns:
-        The session, whose ``quarantine`` attribute says whether the validator may vote.
+        The session, whose ``quarantine_reason`` is None if the validator may vote.
 
     Raises:
         OpenError: The marker is unreadable, or :func:`read_identity` rejected the database.
@@ -236,7 +236,7 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
         # A crash may have left the marker one behind. Update it first, because a second such crash
         # would leave it two behind and cause a needless quarantine.
         write_marker(marker_path, identity)
-    # Continue above both counts, so that no older copy of the database or marker can match again.
+    # The new count exceeds both old ones, so that no older copy of either can match again.
     marker_count = 0 if marker is None else marker.signing_writes
     count = max(identity.signing_writes, marker_count) + 1
     batch = store.batch()
@@ -311,7 +311,7 @@ def read_marker(path: Path) -> Marker | None:
         raise OpenError(
             "marker_invalid",
             f"{path} is not a valid signer marker: {error}. Move it away; the node then starts, "
-            "but does not vote until a quorum has proved the current view",
+            "but does not vote until a quorum has reported the current view",
         ) from error
 
 

@@ -3,9 +3,9 @@
 A validator that forgets a vote might later sign a conflicting one. Every vote is therefore written
 to disk before it is sent, together with the block and the certificates that justify it.
 
-The *sign floor* is a round at or below which the validator never signs again. A vote may be deleted
-only once the sign floor on disk has reached the vote's round (rule P5). The floor rises with every
-finalized block, so only the votes of the last few rounds are stored.
+The *sign floor* is a round (an epoch and a view) at or below which the validator never signs again.
+A vote may be deleted only once the sign floor on disk has reached the vote's round (rule P5). The
+floor rises with every finalized block, so only the votes of the last few rounds are stored.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ if TYPE_CHECKING:
     from storage.kv import Batch, KeyValueStore
 
 CERTIFICATE_VIEWS_KEPT: Final = 1024
-"""Number of views below the head for which certificates are kept, to serve lagging peers and to
-investigate faults."""
+"""Number of views before the last executed block for which certificates are kept, to serve lagging
+peers and to investigate faults."""
 
-PRUNED_MAX: Final = 64
+PRUNE_KEYS_MAX: Final = 64
 """Maximum number of keys that one call of :meth:`VoteStore.prune` deletes from each table. A view
 adds at most three, so pruning keeps up, and a backlog delays a block by at most 0.1 ms."""
 
@@ -129,10 +129,10 @@ class VoteStore:
         self._delete_before(batch, VIEW_CERTIFICATES, head.epoch, oldest_kept_view)
 
     def _delete_before(self, batch: Batch, table: Table[Any], epoch: Epoch, view: int) -> None:
-        """Delete up to ``PRUNED_MAX`` of the table's oldest records from before a round."""
+        """Delete up to ``PRUNE_KEYS_MAX`` of a table's oldest records before a round."""
         stop = encode_round(RoundNumber(epoch, View(view)))
         keys = self._key_heaps[table]
-        for _ in range(PRUNED_MAX):
+        for _ in range(PRUNE_KEYS_MAX):
             if not keys or keys[0] >= stop:
                 break
             batch.delete(table.prefix + heappop(keys))

@@ -58,7 +58,7 @@ one agency could extend a hold indefinitely by repeating the order."""
 
 
 class LoneOrder(Record, frozen=True):
-    """The time when one agency, acting alone, last ordered a hold on an account's asset."""
+    """The time of the latest hold on an account's asset that only one agency signed."""
 
     prefix = b"\x0a"
     key_only_fields = (("owner", Address), ("asset", str))

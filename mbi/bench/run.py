@@ -28,7 +28,8 @@ from mbi.localnet.network import NodeEntry
 from mbi.localnet.processes import READY_TIMEOUT_S, process_of, start_node, wait_ready
 
 CONNECTIONS_PER_NODE: Final = 16
-"""More connections would only queue in the node. Fewer could make the generator the bottleneck."""
+"""Number of HTTP connections to each node. With more, requests would only queue in the node. With
+fewer, the generator could be the bottleneck."""
 POLL_INTERVAL_S: Final = 0.05
 RECONNECT_DELAY_S: Final = 0.2
 STALL_S: Final = 2.0
@@ -205,52 +206,52 @@ class Benchmark:
             closing(HttpConnection(urls[(node_index + 1) % len(urls)])) as fallback,
         ):
             for index in requests:
-                numbers = range(index * size, min((index + 1) * size, len(self.load.ids)))
-                due_s = await self._wait_until_due(numbers)
+                tx_numbers = range(index * size, min((index + 1) * size, len(self.load.ids)))
+                due_s = await self._wait_until_due(tx_numbers)
                 if due_s is None:
                     return
-                self.due_s.update(dict.fromkeys(numbers, due_s))
+                self.due_s.update(dict.fromkeys(tx_numbers, due_s))
                 self.lateness_s_max = max(self.lateness_s_max, time.monotonic() - due_s)
                 # Retrying on the next node is safe, since a transaction is finalized at most once.
                 for connection in (primary, fallback):
                     with suppress(Unreachable):
                         response = await connection.request(path, self.load.request_bodies[index])
-                        self._record_response(numbers, response)
+                        self._record_response(tx_numbers, response)
                         if self.plan.in_flight is not None and response.retry_after_s:
                             await asyncio.sleep(response.retry_after_s)
                         break
 
-    async def _wait_until_due(self, numbers: range) -> float | None:
+    async def _wait_until_due(self, tx_numbers: range) -> float | None:
         """Wait until a request is due. Return its due time, or None if the run has ended."""
         if self.plan.in_flight is None:
-            due_s = self.started_s + self.load.schedule_s[numbers[0]]
+            due_s = self.started_s + self.load.schedule_s[tx_numbers[0]]
             delay_s = due_s - time.monotonic()
             if delay_s > 0:
                 await asyncio.sleep(delay_s)
             return due_s
         end_s = self.started_s + self.plan.duration_s
         while (now_s := time.monotonic()) < end_s:
-            if self.in_flight + len(numbers) <= self.plan.in_flight:
+            if self.in_flight + len(tx_numbers) <= self.plan.in_flight:
                 return now_s
             self._wake_senders.clear()
             await self._wake_senders.wait()
         return None
 
-    def _record_response(self, numbers: range, response: HttpResponse) -> None:
+    def _record_response(self, tx_numbers: range, response: HttpResponse) -> None:
         """Record which transactions of a request were accepted and which were rejected."""
         rejected_before = len(self.rejected)
         if response.status not in _SUCCESS_STATUSES:
             code = str(msgspec.json.decode(response.body).get("code", f"http_{response.status}"))
-            self.rejected.update(dict.fromkeys(numbers, code))
+            self.rejected.update(dict.fromkeys(tx_numbers, code))
         elif self.plan.request_size > 1:
             items = _decode_batch_response(response.body)["items"]
-            for number, item in zip(numbers, items, strict=True):
+            for number, item in zip(tx_numbers, items, strict=True):
                 if item.status == "rejected":
                     self.rejected[number] = str(item.code)
         newly_rejected = len(self.rejected) - rejected_before
         if newly_rejected:
             self._wake_senders.set()
-        self.accepted += len(numbers) - newly_rejected
+        self.accepted += len(tx_numbers) - newly_rejected
 
     async def _watch_blocks_forever(self, numbers_by_id: dict[bytes, int]) -> None:
         """Long-poll the first node for blocks, and record when each transaction appears."""

@@ -203,8 +203,10 @@ def verify_finalization(chain_id: bytes, header: Any, certificate: Any, validato
     require(has_supermajority, code, "no quorum: more than two thirds of the validators must sign")
     for chamber in CHAMBERS.values():
         signed = sum(signer[VALIDATOR_CHAMBER] == chamber for signer in signers)
-        seats = sum(validator[VALIDATOR_CHAMBER] == chamber for validator in validators)
-        require(2 * signed >= seats, code, "no quorum: at least half of each chamber must sign")
+        chamber_size = sum(validator[VALIDATOR_CHAMBER] == chamber for validator in validators)
+        require(
+            2 * signed >= chamber_size, code, "no quorum: at least half of each chamber must sign"
+        )
 
     vote = struct.pack(
         ">16s32sQQBQ32s", b"MBI-VOTE-v1", chain_id, epoch, view, FINALIZE_VOTE, parent_view, digest

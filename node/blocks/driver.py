@@ -29,7 +29,7 @@ from ledger.values import Digest, View
 from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BLOCKS_MAX, BlockPool, PoolBlock
 from node.core.shared import Core
-from node.home import Seat
+from node.home import ValidatorIdentity
 from storage.kv import Batch
 
 INBOX_MAX: Final = 8_192
@@ -45,7 +45,7 @@ log = logging.getLogger("node")
 class Signer(Protocol):
     """This node's consensus keys and its protection against signing from an outdated database."""
 
-    def seat_in(self, validators: ValidatorSet) -> Seat | None:
+    def identity_in(self, validators: ValidatorSet) -> ValidatorIdentity | None:
         """Return this node's index and signing function in a set, or None if it is an observer."""
 
     def count_signing_write(self, batch: Batch) -> Callable[[], None] | None:
@@ -113,14 +113,14 @@ class Driver:
     def _engine_config(self) -> ports.EngineConfig:
         """Return the engine's configuration for the current epoch."""
         epoch = self._core.epochs.current
-        seat = self._signer.seat_in(epoch.validators)
+        identity = self._signer.identity_in(epoch.validators)
         return ports.EngineConfig(
             chain_id=self._core.chain_id,
             validators=epoch.validators,
-            me=None if seat is None else seat.member_index,
+            own_index=None if identity is None else identity.member_index,
             base=epoch.base,
             timing=self._timing,
-            sign=None if seat is None else seat.sign,
+            sign=None if identity is None else identity.sign,
             verify=self._core.verify,
             epoch=epoch.number,
         )
@@ -265,7 +265,9 @@ class Driver:
         core = self._core
         config = self._engine_config()
         core.mempool.apply_parameters(core.state.parameters, core.now_ms())
-        log.info("epoch_opened", extra={"epoch": config.epoch, "voting": config.me is not None})
+        log.info(
+            "epoch_opened", extra={"epoch": config.epoch, "voting": config.own_index is not None}
+        )
         restored = ports.Restored(
             finalized=config.base,
             sign_floor=core.database.votes.sign_floor,

@@ -27,7 +27,8 @@ from node.core.epochs import decode_validators, validate_next_validators
 from node.core.shared import Core
 
 TIME_AHEAD_MS_MAX: Final = 500
-"""A block gets no vote while its timestamp is further ahead of the local clock (rule V2)."""
+"""Furthest that a block's time may be ahead of the local clock. The node delays its vote for a
+block that is further ahead (rule V2)."""
 
 FetchTransactions = Callable[
     [RequestVerification, Mapping[int, Digest]], Awaitable[dict[Digest, DecodedTransaction]]
@@ -54,7 +55,7 @@ class BlockValidator:
         self._fetch_transactions = fetch_transactions
 
     async def validate(self, request: RequestVerification) -> Verdict:
-        """Return whether a block may be voted for. Invalid data is a verdict, never an error."""
+        """Decide whether to vote for a block. Invalid data gives INVALID, not an error."""
         header = request.header
         if header.time_ms > self._core.now_ms() + TIME_AHEAD_MS_MAX:
             return Verdict.NOT_YET
@@ -78,13 +79,13 @@ class BlockValidator:
             )
             return Verdict.INVALID
         if verdict is Verdict.NOT_YET:
-            # Execution may have caught up during the fetch. The engine has already been told so,
-            # and would not ask for another verdict until its retry timer fires.
+            # Execution may have caught up during the fetch. Check again now, because the engine was
+            # already notified of that progress and would otherwise wait for its retry timer.
             return self._validate_execution_results(header)
         return verdict
 
     def _validate_execution_results(self, header: Header) -> Verdict:
-        """Compare the header's roots and next validator set with local execution (V3 and V5)."""
+        """Compare the header's roots and next validators with local execution (rules V3, V5)."""
         roots = self._core.progress.roots_at(header.executed_height)
         if roots is None:
             return Verdict.NOT_YET

@@ -59,7 +59,9 @@ class NodeCollector(Collector):
         node = self._node
         status = node.engine.status()
         validators = node.validators
-        is_voting = status.me is not None and not status.quarantined and status.halted is None
+        is_voting = (
+            status.own_index is not None and not status.quarantined and status.halted is None
+        )
         failed_checks = [check for check in node.readiness.checks() if not check.ok]
         is_halted = any(not isinstance(check, LocalCheck) for check in failed_checks)
         yield _gauge("consensus_epoch", "Current epoch", status.epoch)

@@ -27,7 +27,7 @@ from node.blocks.pool import BlockPool, PoolBlock
 from node.blocks.validation import BlockValidator
 from node.core.clock import CpuTimers, Stage
 from node.core.shared import Core
-from node.home import Database, Seat
+from node.home import Database, ValidatorIdentity
 from node.sync.fetches import FetchContext
 from node.sync.server import SyncServer
 from storage.chain import ChainStore
@@ -88,13 +88,15 @@ class Home(Database):
         """Decode a stored block's transactions through the simulator's cache."""
         return [self._process.world.universe.decode(wire) for wire in block.transactions]
 
-    def seat_in(self, validators: ValidatorSet) -> Seat | None:
-        """Return this node's seat in a validator set, or None if it is not a member."""
+    def identity_in(self, validators: ValidatorSet) -> ValidatorIdentity | None:
+        """Return this node's identity in a validator set, or None if it is not a member."""
         node = self._process.node
         member_index = None if node.key is None else validators.index_of_key(node.key.public_key)
         if member_index is None:
             return None
-        return Seat(member_index=member_index, sign=self._process.world.signer(node.index))
+        return ValidatorIdentity(
+            member_index=member_index, sign=self._process.world.signer(node.index)
+        )
 
     def count_signing_write(self, batch: Batch) -> None:
         """Do nothing, because a simulated node has no signer marker file."""

@@ -64,7 +64,9 @@ CERTIFICATE_NAMES: Final = {
 class Scenario:
     """The node under test, the names of its peers and blocks, and the supported inputs."""
 
-    def __init__(self, government: int, commercial: int, me: str, *, quarantined: bool) -> None:
+    def __init__(
+        self, government: int, commercial: int, own_index: str, *, quarantined: bool
+    ) -> None:
         self.net = Net(government, commercial)
         self.new_validator = Validator(
             "joiner", "joiner", Chamber.GOVERNMENT, PublicKey(b"j" * 32), PublicKey(b"k" * 32)
@@ -72,12 +74,12 @@ class Scenario:
         turns = (self.net.validators[self.net.leader(v)] for v in range(1, self.net.n + 1))
         self.validators = dict(zip(ascii_uppercase, [*turns, self.new_validator], strict=False))
         self.previous_net: Net | None = None
-        self.own_letter = me
+        self.own_letter = own_index
         self.base = "genesis"
         self.blocks: dict[str, Block] = {"genesis": self.net.base}
         self.names: dict[Digest, str] = {self.net.base.hash: "genesis"}
         restored = Restored(self.net.base_header, quarantined=quarantined, nonce=NONCE)
-        self.node = DrivenReplica(self.net, self._find_index(me), restored=restored)
+        self.node = DrivenReplica(self.net, self._find_index(own_index), restored=restored)
         self.node.auto_verdict = None
         self.commands: list[tuple[str, Callable[..., object]]] = [
             (r"transactions are waiting", lambda: self.node.work()),
@@ -253,7 +255,9 @@ class Scenario:
         self, letter: str, verb: str, view: str, unproven: str | None, votes: str | None
     ) -> None:
         proof = None if view == "1" or unproven else self.net.nullification(int(view) - 1)
-        votes_from = None if votes == "cannot vote" else View(int((votes or "1").split()[-1]))
+        first_voting_view = (
+            None if votes == "cannot vote" else View(int((votes or "1").split()[-1]))
+        )
         status = Status(
             nonce=NONCE if verb == "responds" else b"",
             epoch=self.net.epoch,
@@ -262,7 +266,7 @@ class Scenario:
             previous_view=proof,
             notarization=None,
             finalization=None,
-            votes_from=votes_from,
+            first_voting_view=first_voting_view,
         )
         self._deliver(letter, status)
 

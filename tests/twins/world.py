@@ -74,7 +74,7 @@ class Schedule(list[int]):
 class Instance(DrivenReplica):
     """One replica with a minimal application, which also checks the replica's effects."""
 
-    def __init__(self, net: Net, me: int, twin: int, twin_number: int) -> None:
+    def __init__(self, net: Net, own_index: int, twin: int, twin_number: int) -> None:
         self.view_limit = 0
         """The highest view for which a block may be built. Later requests are deferred."""
         self.twin_number = twin_number
@@ -86,14 +86,14 @@ class Instance(DrivenReplica):
         """The full blocks that this instance can serve to others."""
         self.final: list[Digest] = []
         """The hashes of the finalized blocks, starting at height 1."""
-        self.peer = net.peer(me)
-        with patch.object(epochs, "Engine", Twin if me == twin else engine_module.Engine):
-            super().__init__(net, me)
+        self.peer = net.peer(own_index)
+        with patch.object(epochs, "Engine", Twin if own_index == twin else engine_module.Engine):
+            super().__init__(net, own_index)
         self.work()
 
     def respond(self, effect: Effect) -> Input | None:
         """Respond as the application would, and check the effect against the invariants."""
-        is_honest = self.me != self.twin
+        is_honest = self.own_index != self.twin
         match effect:
             case ports.RequestVerification():
                 if effect.payload is not None:
@@ -110,9 +110,11 @@ class Instance(DrivenReplica):
                 votes = self.disk.votes
                 for vote in effect.votes:
                     if any(are_conflicting(vote, v) for v in votes if v.view == vote.view):
-                        raise Violation(f"I3: validator {self.me} signed two conflicting votes")
+                        raise Violation(
+                            f"I3: validator {self.own_index} signed two conflicting votes"
+                        )
             case ports.Halt() if is_honest:
-                raise Violation(f"I1: validator {self.me} halted: {effect.reason}")
+                raise Violation(f"I1: validator {self.own_index} halted: {effect.reason}")
             case ports.ReportEvidence() if is_honest and effect.first.voter != self.twin:
                 raise Violation(f"I9: evidence against honest validator {effect.first.voter}")
             case ports.Penalize() if is_honest and effect.peer != self.net.peer(self.twin):
@@ -164,7 +166,7 @@ class World:
         self.can_recover = net.validators.has_quorum(mask_of(self.honest))
         """Whether the honest validators form a quorum, and so must finalize after healing."""
         with patch.object(engine_module, "leader_order", lambda *_: self.schedule):
-            self.nodes = [Instance(net, me, twin, 0) for me in range(net.n)]
+            self.nodes = [Instance(net, own_index, twin, 0) for own_index in range(net.n)]
             self.nodes.append(Instance(net, twin, twin, 1))
 
     def play_round(
@@ -233,7 +235,7 @@ def run_until_idle(nodes: Sequence[Instance], now_ms: int, kinds: Collection[Tim
 
 def route(nodes: Sequence[Instance], node: Instance, effect: Effect) -> list[Delivery]:
     """Return the deliveries that an effect causes within a group."""
-    others = [other for other in nodes if other.me != node.me]
+    others = [other for other in nodes if other.own_index != node.own_index]
     match effect:
         case ports.FetchBlock():
             copies = [o.blocks[effect.block_hash] for o in others if effect.block_hash in o.blocks]

@@ -277,16 +277,16 @@ class DrivenReplica:
     def __init__(
         self,
         net: Net,
-        me: int | None,
+        own_index: int | None,
         *,
         restored: Restored | None = None,
         connect: Iterable[int] | None = None,
         start_ms: int = 0,
     ) -> None:
         self.net = net
-        self.me = me
-        if me is not None and me not in net.under_test and net.n > 1:
-            net.under_test = [me]
+        self.own_index = own_index
+        if own_index is not None and own_index not in net.under_test and net.n > 1:
+            net.under_test = [own_index]
         self.now_ms = start_ms
         self.timers: dict[Timer, int] = {}
         self.disk = Disk()
@@ -300,9 +300,9 @@ class DrivenReplica:
         self.auto_verdict: Verdict | None = Verdict.VALID
         """The immediate response to every ``RequestVerification``, or None if the test responds."""
         self.signature_count = 0
-        self.replica = Replica(self.config(net, me), restored or Restored(net.base_header))
+        self.replica = Replica(self.config(net, own_index), restored or Restored(net.base_header))
         self._perform(self.replica.start(self.now_ms))
-        all_peers = net.others(*([] if me is None else [me]))
+        all_peers = net.others(*([] if own_index is None else [own_index]))
         for index in all_peers if connect is None else connect:
             self.feed(ports.PeerConnected(net.peer(index)))
 
@@ -318,35 +318,35 @@ class DrivenReplica:
             reached = gc.get_referents(*new.values())
         return [item for item in found.values() if isinstance(item, kind)]
 
-    def config(self, net: Net, me: int | None) -> ports.EngineConfig:
+    def config(self, net: Net, own_index: int | None) -> ports.EngineConfig:
         """Return the engine configuration for the epoch of ``net``."""
         return ports.EngineConfig(
             chain_id=CHAIN_ID,
             validators=net.validators,
-            me=me,
+            own_index=own_index,
             base=net.base_header,
             timing=Timing(idle_ms=None),
-            sign=None if me is None else self._sign,
+            sign=None if own_index is None else self._sign,
             verify=verify,
             epoch=net.epoch,
         )
 
     def open_epoch(
-        self, net: Net, me: int | None, closing_certificate: Certificate, **restored: Any
+        self, net: Net, own_index: int | None, closing_certificate: Certificate, **restored: Any
     ) -> list[Effect]:
         """Report that the boundary block is executed, which opens the epoch of ``net``."""
         self.net = net
-        self.me = me
-        net.under_test = [] if me is None else [me]
+        self.own_index = own_index
+        net.under_test = [] if own_index is None else [own_index]
         opened = ports.EpochOpened(
-            self.config(net, me), Restored(net.base_header, **restored), closing_certificate
+            self.config(net, own_index), Restored(net.base_header, **restored), closing_certificate
         )
         return self.feed(opened)
 
     def _sign(self, message: bytes) -> Signature:
-        assert self.me is not None
+        assert self.own_index is not None
         self.signature_count += 1
-        return sign(self.net.validators[self.me].consensus_key, message)
+        return sign(self.net.validators[self.own_index].consensus_key, message)
 
     def feed(self, event: Input) -> list[Effect]:
         """Deliver an input and any automatic responses, and return all resulting effects."""
@@ -432,7 +432,9 @@ class DrivenReplica:
             proposals=tuple(self.disk.proposals),
             **changes,
         )
-        return DrivenReplica(self.net, self.me, restored=restored, connect=(), start_ms=5_000)
+        return DrivenReplica(
+            self.net, self.own_index, restored=restored, connect=(), start_ms=5_000
+        )
 
     # --- Inspecting effects -----------------------------------------------------------------------
 
@@ -450,7 +452,7 @@ class DrivenReplica:
         """Return the kind and view of each vote that this node sent, including in proposals."""
         votes = self.sent(Vote, effects)
         votes += [p.leader_vote for p in self.sent(Proposal, effects)]
-        return [(v.kind, v.view) for v in votes if v.voter == self.me]
+        return [(v.kind, v.view) for v in votes if v.voter == self.own_index]
 
     def finalized(self, effects: Iterable[Effect] | None = None) -> list[Digest]:
         return [h for e in self.all_of(ports.Finalize, effects) for h in e.blocks]

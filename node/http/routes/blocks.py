@@ -76,7 +76,7 @@ class Block(ResponseModel):
     epoch: int
     """The epoch of the block. The validators and network parameters are fixed within an epoch."""
     view: int
-    """The consensus round in which the block was proposed, counted within the epoch."""
+    """The view in which the block was proposed, counted within the epoch."""
     state_root: Digest
     """The Merkle root of the state after this block. The header of a later block certifies it."""
 
@@ -107,7 +107,7 @@ class Certificate(ResponseModel):
     """The hash of the signed block."""
     epoch: int
     view: int
-    """The consensus round in which the validators voted."""
+    """The view in which the validators voted."""
     parent_view: int
     """The view of the signed block's parent. It is part of the signed message."""
     validators: tuple[Signer, ...]

@@ -76,7 +76,7 @@ class Consensus(ResponseModel):
     epoch: int
     """The current epoch, starting at 0. A change of validators or parameters starts a new epoch."""
     view: int
-    """The current consensus round, counted within the epoch."""
+    """The current view, counted within the epoch."""
     leader: str
     """The name of the validator that may propose a block in the current view."""
     active: bool
@@ -127,7 +127,7 @@ async def consensus(node: Node) -> Consensus:
         view=engine.view,
         leader=names[engine.leader],
         active=engine.active,
-        validator=None if engine.me is None else names[engine.me],
+        validator=None if engine.own_index is None else names[engine.own_index],
         quarantined=engine.quarantined,
         halted=engine.halted,
         missing=tuple(names[index] for index in engine.missing),

@@ -35,7 +35,7 @@ class Status(ResponseModel):
     """Whether this is a development network, whose keys are not secret and whose money is only for
     testing."""
     chain_id: Digest
-    """The hash of the genesis. Every signature covers it, and so is valid on this network only."""
+    """The hash of the genesis. Signatures cover it, so they are valid on this network only."""
     height: Height
     """The height of the latest block that this node has executed. Queries see the state after this
     block."""
@@ -62,7 +62,7 @@ async def status(node: Node) -> Status:
     reason = failure_summary(node.readiness.checks())
     return Status(
         name=node.home.config.name,
-        role="observer" if node.engine.config.me is None else "validator",
+        role="observer" if node.engine.config.own_index is None else "validator",
         version=VERSION,
         network=node.genesis.network,
         dev=node.genesis.dev,

@@ -166,7 +166,7 @@ def test_after_a_restart_nothing_at_or_below_the_head_is_signed(net: Net) -> Non
     node = DrivenReplica(net, net.leader(4), restored=Restored(finalized=blocks[2].header))
     assert node.view == 4
     node.receive(StatusRequest(bytes(16)), net.leader(1))
-    assert [status.votes_from for status in node.sent(Status)] == [4]
+    assert [status.first_voting_view for status in node.sent(Status)] == [4]
 
 
 def test_a_node_that_restarts_on_an_idle_chain_stays_idle(net: Net) -> None:
@@ -382,10 +382,10 @@ def test_only_the_finalization_of_the_boundary_block_opens_an_epoch(
 
 def test_a_block_built_for_the_old_epoch_is_not_proposed(switched: EpochChange) -> None:
     node = switched.node
-    leader = next(v for v in range(1, 9) if switched.after.leader(v) == node.me)
+    leader = next(v for v in range(1, 9) if switched.after.leader(v) == node.own_index)
     for view in range(1, leader):
         skip = switched.after.nullification(view)
-        node.receive(CertificateMessage((skip,)), switched.after.others(node.me or 0)[0])
+        node.receive(CertificateMessage((skip,)), switched.after.others(node.own_index or 0)[0])
     node.work()
     node.advance(50)
     assert node.all_of(RequestProposal, node.history)

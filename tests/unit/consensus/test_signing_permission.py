@@ -17,7 +17,7 @@ NONCE = bytes(range(16))
 
 def make_guard(**changes: Any) -> Guard:
     arguments: dict[str, Any] = {
-        "me": 0,
+        "own_index": 0,
         "sign": lambda _: Signature(bytes(64)),
         "floor": RoundNumber(EPOCH, View(5)),
         "votes": (),
@@ -25,25 +25,25 @@ def make_guard(**changes: Any) -> Guard:
     return Guard(CHAIN_ID, EPOCH, **(arguments | changes))
 
 
-@pytest.mark.parametrize("missing", ["me", "sign"])
+@pytest.mark.parametrize("missing", ["own_index", "sign"])
 def test_a_node_without_an_index_or_a_key_never_votes(missing: str) -> None:
     guard = make_guard(**{missing: None})
     assert not guard.may_vote(View(9))
-    assert guard.votes_from is None
+    assert guard.first_voting_view is None
 
 
 def test_a_disabled_guard_never_votes() -> None:
     guard = make_guard()
     guard.is_disabled = True
     assert not guard.may_vote(View(9))
-    assert guard.votes_from is None
+    assert guard.first_voting_view is None
 
 
 @pytest.mark.parametrize(("floor_epoch", "first_view"), [(EPOCH, 6), (EPOCH - 1, 1)])
 def test_voting_starts_above_the_floor_or_in_the_first_view_of_a_later_epoch(
     floor_epoch: Epoch, first_view: int
 ) -> None:
-    assert make_guard(floor=RoundNumber(floor_epoch, View(5))).votes_from == first_view
+    assert make_guard(floor=RoundNumber(floor_epoch, View(5))).first_voting_view == first_view
 
 
 @pytest.mark.parametrize("kind", [VoteKind.NOTARIZE, VoteKind.FINALIZE])

@@ -64,7 +64,7 @@ class Home:
         for _ in range(votes):
             vote(store, session)
         store.close()
-        return session.quarantine
+        return session.quarantine_reason
 
     def marker_count(self) -> int:
         """Return the count in the marker."""
@@ -268,7 +268,7 @@ def test_a_crash_never_causes_a_quarantine(tmp_path: Path, monkeypatch: pytest.M
             patched.setattr(store, "write", power.guard(store.write))
             try:
                 session = begin_session(store, marker, CHAIN)
-                assert session.quarantine is None
+                assert session.quarantine_reason is None
                 vote(store, session)
                 vote(store, session)
             except PowerFailure:
@@ -283,7 +283,7 @@ def test_a_crash_never_causes_a_quarantine(tmp_path: Path, monkeypatch: pytest.M
         for steps in (first, second):
             store, has_failed = run(store, steps)
             failures += has_failed
-        assert begin_session(store, marker, CHAIN).quarantine is None
+        assert begin_session(store, marker, CHAIN).quarantine_reason is None
     assert failures >= STEP_COUNTS * 6
 
 

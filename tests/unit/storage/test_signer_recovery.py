@@ -69,7 +69,7 @@ def test_a_crash_during_a_start_does_not_hide_a_lost_marker(chain: Chain, marker
     failure = WriteError(marker, "power failure")
     with patch.object(MemoryStore, "write", side_effect=failure), pytest.raises(WriteError):
         begin_session(chain.store, marker, chain.chain_id)
-    assert begin_session(chain.store, marker, chain.chain_id).quarantine is not None
+    assert begin_session(chain.store, marker, chain.chain_id).quarantine_reason is not None
 
 
 def test_an_empty_marker_counts_as_missing(marker: Path) -> None:

@@ -12,7 +12,7 @@ from storage.schema import VOTES, encode_round
 from storage.signer import (
     initialize_store,
 )
-from storage.votes import CERTIFICATE_VIEWS_KEPT, PRUNED_MAX
+from storage.votes import CERTIFICATE_VIEWS_KEPT, PRUNE_KEYS_MAX
 from tests.unit.storage.builders import (
     BusyChain,
     make_certificate,
@@ -117,7 +117,7 @@ def test_only_a_new_sign_floor_ends_the_quarantine(node: Node) -> None:
 
 def test_pruning_is_limited_per_call_and_continues_in_the_next_call(node: Node) -> None:
     """The first call already writes the final sign floor."""
-    head_view = PRUNED_MAX * 2 + 1
+    head_view = PRUNE_KEYS_MAX * 2 + 1
     votes = [make_vote(view, VoteKind.NULLIFY) for view in range(1, head_view + 3)]
     node.persist(Persist(votes=(*votes, make_vote(1, VoteKind.NULLIFY, epoch=1))))
     remaining = []
@@ -126,7 +126,7 @@ def test_pruning_is_limited_per_call_and_continues_in_the_next_call(node: Node) 
         restored = node.restored()
         assert restored.sign_floor == make_round(head_view)
         remaining.append(len(restored.votes) - 3)
-    assert remaining == [PRUNED_MAX + 1, 1, 0, 0]
+    assert remaining == [PRUNE_KEYS_MAX + 1, 1, 0, 0]
 
 
 def test_a_corrupt_vote_prevents_startup(node: Node) -> None:

@@ -31,7 +31,7 @@ class Host:
         self.inputs: list[ports.Input] = []
         self.core = make_core(self.chain, self.inputs.append)
         self.pool = BlockPool(must_retain=lambda *_: True)
-        self.signer = Mock(seat_in=lambda _: None)
+        self.signer = Mock(identity_in=lambda _: None)
         self.execute = Mock()
         self.driver = Driver(
             self.core,
