@@ -4,7 +4,9 @@
 takes longer than the view's timeout, the view is nullified and the work is repeated, just when the
 load is highest. The size limit therefore adapts like a TCP congestion window (RFC 5681): it is
 halved after a slow block and grows by a quarter after a fast one. A small block says nothing about
-large ones, so only a block that uses more than half of the limit raises it (RFC 7661).
+large ones, so only a block that uses more than half of the limit raises it (RFC 7661). Only
+this node's own blocks lower the limit, because a faulty leader can make its blocks as slow as it
+likes. Another leader's nullified view has no effect on the size or the delay.
 
 **Batching delay.** Every block has a fixed cost on each validator, equal to 50 or 60 transactions.
 That cost matters only on a busy machine, where blocks are slow to execute. The leader therefore
@@ -22,8 +24,9 @@ from statistics import fmean
 from typing import Final, NamedTuple
 
 from consensus.messages import Proposal
-from consensus.ports import Broadcast, Effect, Finalize, RequestVerification
+from consensus.ports import Broadcast, Effect, Finalize, RequestVerification, Store
 from ledger.block import Header
+from ledger.validators import VoteKind
 from ledger.values import View
 from node.core.shared import Core
 
@@ -54,6 +57,7 @@ class _TrackedProposal(NamedTuple):
     proposed_s: float
     """Monotonic time at which this node sent or received the proposal."""
     transaction_count: int
+    is_own: bool
 
 
 class Pacing:
@@ -65,7 +69,6 @@ class Pacing:
         self._size_limit = TRANSACTIONS_INITIAL
         self._view = View(0)
         self._proposals: OrderedDict[View, _TrackedProposal] = OrderedDict()
-        self._last_proposal_s = -math.inf
         self._execution_times_s = deque([0.0], maxlen=EXECUTIONS_KEPT)
 
     @property
@@ -83,7 +86,8 @@ class Pacing:
         Returns:
             The remaining delay in seconds. Zero or less means that the block is due.
         """
-        elapsed_s = time.monotonic() - self._last_proposal_s
+        last = next(reversed(self._proposals.values()), None)
+        elapsed_s = math.inf if last is None else time.monotonic() - last.proposed_s
         interval_left_s = self._min_block_interval_s - elapsed_s
         # A lone validator exchanges no votes, so larger blocks save little and waiting idles it.
         if validator_count == 1:
@@ -111,20 +115,23 @@ class Pacing:
             self._view = view
         for effect in effects:
             if isinstance(effect, Broadcast) and isinstance(effect.message, Proposal):
-                self._track_proposal(effect.message.view, effect.message.header, now_s)
+                self._track_proposal(effect.message.view, effect.message.header, now_s, is_own=True)
             elif isinstance(effect, RequestVerification):
-                self._track_proposal(effect.header.view, effect.header, now_s)
+                self._track_proposal(effect.header.view, effect.header, now_s, is_own=False)
+            elif isinstance(effect, Store):
+                for certificate in effect.certificates:
+                    if certificate.kind is VoteKind.NULLIFY:
+                        self._on_nullified(certificate.view, now_s)
             elif isinstance(effect, Finalize):
                 self._on_finalized(effect.certificate.view, now_s)
         if view != self._view:
             self._on_view_ended(self._view, now_s)
             self._view = view
 
-    def _track_proposal(self, view: View, header: Header, now_s: float) -> None:
+    def _track_proposal(self, view: View, header: Header, now_s: float, *, is_own: bool) -> None:
         if view in self._proposals:
             return
-        self._last_proposal_s = now_s
-        self._proposals[view] = _TrackedProposal(now_s, header.transaction_count)
+        self._proposals[view] = _TrackedProposal(now_s, header.transaction_count, is_own)
         if len(self._proposals) > TRACKED_VIEWS_MAX:
             self._proposals.popitem(last=False)
 
@@ -134,6 +141,16 @@ class Pacing:
             elapsed_s = now_s - proposal.proposed_s
             self._core.metrics.stage_seconds.labels("finalization").observe(elapsed_s)
 
+    def _on_nullified(self, view: View, now_s: float) -> None:
+        """Discard a failed proposal, so that it neither raises the limit nor delays a block."""
+        proposal = self._proposals.pop(view, None)
+        if proposal is not None and view == self._view:
+            self._shrink_if_slow(proposal, now_s)
+
+    def _shrink_if_slow(self, proposal: _TrackedProposal, now_s: float) -> None:
+        if proposal.is_own and now_s - proposal.proposed_s > SLOW_BLOCK_S:
+            self._size_limit = max(TRANSACTIONS_MIN, self.transactions_max // 2)
+
     def _on_view_ended(self, view: View, now_s: float) -> None:
         """Adapt the size limit to the time from the view's proposal to the end of the view."""
         proposal = self._proposals.get(view)
@@ -141,9 +158,8 @@ class Pacing:
             return
         elapsed_s = now_s - proposal.proposed_s
         self._core.metrics.stage_seconds.labels("notarization").observe(elapsed_s)
+        self._shrink_if_slow(proposal, now_s)
         limit = self.transactions_max
         network_limit = self._core.state.parameters.block_transactions_max
-        if elapsed_s > SLOW_BLOCK_S:
-            self._size_limit = max(min(TRANSACTIONS_MIN, network_limit), limit // 2)
-        elif elapsed_s < FAST_BLOCK_S and proposal.transaction_count > limit // 2:
+        if elapsed_s < FAST_BLOCK_S and proposal.transaction_count > limit // 2:
             self._size_limit = min(network_limit, limit + limit // 4 + 1)

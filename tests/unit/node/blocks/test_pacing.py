@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from prometheus_client import generate_latest
 
-from consensus.ports import Broadcast, Effect, Finalize, RequestVerification, Timing
+from consensus.ports import Broadcast, Effect, Finalize, RequestVerification, Store, Timing
 from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.values import ZERO_DIGEST, View
 from node.blocks import pacing
@@ -28,6 +28,7 @@ from tests.world.node import make_core
 SLOW = SLOW_BLOCK_S + 0.1
 FAST = FAST_BLOCK_S / 2
 INTERVAL_MS = 50
+NET = Net()
 
 
 class Leader:
@@ -47,15 +48,20 @@ class Leader:
     def delay_s(self) -> float:
         return self.pacing.delay_s(self.validator_count, self.admission_idle_s)
 
-    def run_view(self, seconds: float, transactions: int) -> int:
+    def run_view(
+        self, seconds: float, transactions: int, *, is_own: bool = True, fails: bool = False
+    ) -> int:
         """Simulate a view that lasts ``seconds``, and return the new size limit."""
         header = make_header(self.view)
         header = msgspec.structs.replace(header, transaction_count=transactions)
         started: list[Effect] = [RequestVerification(ZERO_DIGEST, header, b"", None)]
+        if is_own:
+            started = [Broadcast(NET.proposal(NET.block(self.view), header=header))]
         self.pacing.on_effects(started, View(self.view))
         self.now_s += seconds
+        ended: list[Effect] = [Store((NET.nullification(self.view),))] if fails else []
         self.view += 1
-        self.pacing.on_effects([], View(self.view))
+        self.pacing.on_effects(ended, View(self.view))
         return self.pacing.transactions_max
 
     def batching_delay_s(self, execution_s: float) -> float:
@@ -148,3 +154,22 @@ def test_a_view_is_timed_from_this_nodes_proposal(leader: Leader) -> None:
     page = generate_latest(leader.core.metrics.registry)
     for stage in (b"notarization", b"finalization"):
         assert b'mbi_consensus_stage_seconds_sum{stage="%s"} 0.25' % stage in page
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_only_this_nodes_own_slow_blocks_lower_its_limit(leader: Leader, fails: bool) -> None:
+    full = TRANSACTIONS_INITIAL
+    assert leader.run_view(SLOW, full, is_own=False, fails=fails) == full
+    assert leader.run_view(SLOW, full, is_own=True, fails=fails) == full // 2
+
+
+def test_a_view_that_fails_quickly_does_not_raise_the_limit(leader: Leader) -> None:
+    full = TRANSACTIONS_INITIAL
+    assert leader.run_view(FAST, full, is_own=False, fails=True) == full
+    assert leader.run_view(FAST, full, is_own=False) > full
+
+
+def test_a_failed_proposal_does_not_delay_the_next_block(leader: Leader) -> None:
+    leader.run_view(INTERVAL_MS / 1000, 1)
+    leader.run_view(0.001, 1, is_own=False, fails=True)
+    assert leader.delay_s() <= 0
