@@ -65,7 +65,8 @@ Modules
 * :mod:`~consensus.rounds`: the proposal, votes and certificates of each view; vote counting.
 * :mod:`~consensus.blocks`: the tree of blocks that are not final yet.
 * :mod:`~consensus.catchup`: requests for missing certificates and blocks.
-* :mod:`~consensus.pacing`: the idle policy and timeout backoff.
+* :mod:`~consensus.pacing`: the idle policy.
+* :mod:`~consensus.timeouts`: how long to wait for each leader.
 * :mod:`~consensus.peers`: the state of connected peers.
 
 Votes and validator sets are defined in :mod:`ledger.validators`, because the ledger also verifies

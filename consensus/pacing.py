@@ -1,4 +1,4 @@
-"""The idle policy, which decides when the chain needs a block, and the timeout backoff.
+"""The idle policy, which decides when the chain needs a block, and the jitter of retries.
 
 An idle chain changes no views, produces no blocks and runs no timers except for the beacon. It
 becomes active for one of these reasons, which are labeled as in protocol section 8.9:
@@ -25,39 +25,8 @@ from consensus.rules import is_boundary
 from ledger.block import Header
 from ledger.values import Height, View
 
-BACKOFF_MIN: Final = 1000
-"""The lowest backoff factor, in thousandths. It leaves the timeouts unchanged."""
-
-BACKOFF_MAX: Final = 8000
-"""The highest backoff factor, in thousandths. It limits the default view timeout to 16 s, so the
-chain resumes quickly even after a long outage."""
-
 JITTER_PERCENT: Final = 10
 """Maximum deviation of a retry interval. It keeps the nodes from all retrying at the same time."""
-
-
-class Backoff:
-    """The factor that lengthens the LEAD and VIEW timeouts after views have timed out.
-
-    The factor decays gradually. If one finalized block reset it, every second view would time out
-    on a slow network.
-    """
-
-    def __init__(self) -> None:
-        self.factor = BACKOFF_MIN
-        """The factor in thousandths, between ``BACKOFF_MIN`` and ``BACKOFF_MAX``."""
-
-    def grow(self) -> None:
-        """Multiply the factor by 1.5 after a timeout."""
-        self.factor = min(BACKOFF_MAX, self.factor * 3 // 2)
-
-    def decay(self) -> None:
-        """Multiply the factor by 0.9 after a finalized block."""
-        self.factor = max(BACKOFF_MIN, self.factor * 9 // 10)
-
-    def scaled(self, period_ms: int) -> int:
-        """Return the period multiplied by the factor."""
-        return period_ms * self.factor // BACKOFF_MIN
 
 
 def jittered(period_ms: int, seed: int, attempt: int) -> int:

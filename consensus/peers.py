@@ -134,29 +134,27 @@ class PeerBook:
         connected = tuple(peer for peer in candidates if peer in self._peers)
         return connected or self.all
 
-    def is_unreachable(self, index: int, now_ms: int, inactive_ms: int) -> bool:
-        """Return whether a validator is disconnected or quiet while a quorum is not.
+    def unreachable(self, now_ms: int, inactive_ms: int) -> int:
+        """Return the validators that are disconnected or quiet while a quorum is not, as a mask.
 
         Without a reachable quorum, the fault may be in this node's own network, and no validator
         counts as unreachable.
 
         Args:
-            index: The validator's index.
             now_ms: The monotonic time.
             inactive_ms: The time without messages after which a validator counts as quiet.
         """
-        if index == self._me:
-            return False
-        validator_bit = 1 << index
         connected = self.connected
-        if not connected & validator_bit:
-            return self._validators.has_quorum(connected)
         recently_seen = self._own_mask
-        for other, last_seen_ms in self._last_seen_ms.items():
+        for index, last_seen_ms in self._last_seen_ms.items():
             if now_ms - last_seen_ms < inactive_ms:
-                recently_seen |= 1 << other
-        is_quiet = not recently_seen & validator_bit
-        return is_quiet and self._validators.has_quorum(recently_seen)
+                recently_seen |= 1 << index
+        mask = 0
+        if self._validators.has_quorum(connected):
+            mask |= ((1 << self._validators.size) - 1) & ~connected
+        if self._validators.has_quorum(recently_seen):
+            mask |= connected & ~recently_seen
+        return mask
 
     def record_vote(self, peer: PeerId, vote: Vote) -> None:
         """Record the progress that a peer shows by sending its own vote."""

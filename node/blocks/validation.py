@@ -30,6 +30,10 @@ TIME_AHEAD_MS_MAX: Final = 500
 """Furthest that a block's time may be ahead of the local clock. The node delays its vote for a
 block that is further ahead (rule V2)."""
 
+CLOCK_WAIT_MS_MAX: Final = 2_000
+"""Longest wait for the local clock to approach a block's timestamp. It exceeds the interval at
+which the engine repeats a deferred validation, so one of those repetitions falls into the wait."""
+
 FetchTransactions = Callable[
     [RequestVerification, Mapping[int, Digest]], Awaitable[dict[Digest, DecodedTransaction]]
 ]
@@ -53,6 +57,17 @@ class BlockValidator:
         self._core = core
         self._pool = pool
         self._fetch_transactions = fetch_transactions
+
+    def clock_wait_ms(self, header: Header) -> int:
+        """Return how long the caller should wait before it calls :meth:`validate` (rule V2).
+
+        A leader can choose a timestamp that is just too far ahead for some nodes. Without this
+        wait, they would validate the block again only on the engine's next retry, a second later,
+        and could neither propose nor vote for its descendants until then.
+        """
+        early_ms = header.time_ms - self._core.now_ms() - TIME_AHEAD_MS_MAX
+        # The extra millisecond covers the rounding of the clock and of the caller's timer.
+        return early_ms + 1 if 0 < early_ms <= CLOCK_WAIT_MS_MAX else 0
 
     async def validate(self, request: RequestVerification) -> Verdict:
         """Decide whether to vote for a block. Invalid data gives INVALID, not an error."""

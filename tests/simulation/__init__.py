@@ -13,6 +13,7 @@ Modules:
 * ``process`` and ``components`` connect the production components of one node to the simulator.
 * ``workload`` submits transfers and governance changes.
 * ``hardware`` simulates time, links and disks, and ``faults`` decides when they fail.
+* ``leaders`` makes a validator slow, distant or otherwise a bad leader while it stays connected.
 * ``byzantine``, ``puppets`` and ``forgery`` implement the Byzantine validators.
 * ``test_scenarios`` scripts situations that random runs rarely reach.
 * ``mutants`` injects known bugs, to confirm that the simulator detects them.

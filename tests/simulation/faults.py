@@ -2,7 +2,7 @@
 
 Each kind of fault is a recurring event at random intervals. :meth:`Faults.heal` stops these events
 and repairs the *core*, the nodes that must then make progress: it reconnects and restarts them, and
-gives them good clocks and disks. Validators outside the core stay crashed or isolated.
+gives them good clocks and disks. Validators outside the core stay crashed, isolated or faulty.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from ledger.validators import RoundNumber
 from ledger.values import Epoch, View
 from storage.schema import QUARANTINE_KEY, SIGN_FLOOR_KEY, decode_round
 from tests.simulation.hardware import Image
+from tests.simulation.leaders import FaultyLeader
 from tests.simulation.options import has_quorum_without
 from tests.simulation.process import Node
 from tests.simulation.workload import Governance
@@ -45,6 +46,7 @@ class Faults:
         self._old_image: Image | None = None
         self._has_lost_disk = False
         self._latest_clock_ms = 0
+        self._faulty_leaders: dict[int, FaultyLeader] = {}
 
     def start(self) -> None:
         """Schedule the first fault of each kind."""
@@ -67,6 +69,9 @@ class Faults:
         for node in self.world.nodes.values():
             node.verification_ms = options.verification_ms
             self._set_clock(node)
+        for name, fault in options.faulty_leaders:
+            index = self.world.names[name]
+            self._faulty_leaders[index] = FaultyLeader(self.world, index, fault)
 
     def heal(self) -> None:
         """Stop injecting faults, choose the core, and repair its nodes."""
@@ -80,10 +85,16 @@ class Faults:
         outside = self._choose_outside() if self._options.outside_core else []
         self.core = tuple(index for index in world.nodes if index not in outside)
         connected = [index for index in world.node_indexes if index not in outside]
+        for index, faulty_leader in self._faulty_leaders.items():
+            if index in self.core:
+                faulty_leader.recover()
         world.reconnect_all()
         world.net.heal(connected, self._options.delta_ms)
         for index in outside:
-            self._disable_permanently(world.nodes[index])
+            if index in self._faulty_leaders:
+                world.count("faulty leader after healing")
+            else:
+                self._disable_permanently(world.nodes[index])
         for index in self.core:
             node = world.nodes[index]
             node.disk.sync_ms = 0

@@ -50,6 +50,20 @@ BEHAVIOURS: Final = (
 """Names of the Byzantine actors in :mod:`tests.simulation.byzantine`, repeated to weight the draw.
 The forger is the most frequent because it has many rules to break."""
 
+LEADER_FAULTS: Final = (
+    "slow",
+    "distant",
+    "lagging",
+    "clock ahead",
+    "clock slightly ahead",
+    "clock behind",
+    "empty promise",
+    "late proposal",
+    "partial proposal",
+    "alternating",
+)
+"""Names of the lasting faults in :mod:`tests.simulation.leaders`."""
+
 
 @dataclass(frozen=True, slots=True)
 class Options:
@@ -118,6 +132,9 @@ class Options:
     """Whether some transactions expire while they are being gossiped."""
     rejoins: bool = False
     """Whether the run ends with each validator that a quorum can spare losing its disk in turn."""
+    faulty_leaders: tuple[tuple[str, str], ...] = ()
+    """Pairs of an honest validator's name and its fault from ``LEADER_FAULTS``. The fault outlasts
+    the healing if the validator is outside the core."""
 
 
 def expand(seed: int) -> Options:
@@ -180,6 +197,10 @@ def expand(seed: int) -> Options:
         hours_jump=random.random() < 0.25,
         short_lived=random.random() < 0.4,
         rejoins=random.random() < 0.2,
+        faulty_leaders=tuple(
+            (name, random.choice(LEADER_FAULTS))
+            for name in random.sample(honest, sometimes(50, 1, 1, 2))
+        ),
     )
 
 

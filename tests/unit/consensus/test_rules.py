@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from consensus.blocks import BlockTree, Gap, KnownBlock
 from consensus.errors import InvalidHeader
 from consensus.messages import Certificate, certificate_hash
-from consensus.pacing import Backoff, jittered
-from consensus.ports import Timing, Verdict
+from consensus.pacing import jittered
+from consensus.ports import Verdict
 from consensus.rounds import Rounds
 from consensus.rules import (
     EXECUTION_LAG_MAX,
@@ -212,28 +212,7 @@ def test_the_first_leader_varies_between_epochs() -> None:
     assert len(orders) > 3
 
 
-# --- Timeouts -------------------------------------------------------------------------------------
-
-
-def test_the_backoff_is_capped() -> None:
-    """An uncapped exponential backoff would keep the chain waiting long after an outage ends."""
-    backoff = Backoff()
-    for _ in range(10_000):
-        backoff.grow()
-    assert backoff.scaled(Timing().view_ms) == 16_000
-
-
-def test_the_backoff_decays_gradually_with_finalized_blocks() -> None:
-    """If the factor were reset to 1, every second view would time out on a slow network."""
-    backoff = Backoff()
-    for _ in range(3):
-        backoff.grow()
-    grown = backoff.factor
-    backoff.decay()
-    assert grown * 0.89 < backoff.factor < grown * 0.91
-    for _ in range(100):
-        backoff.decay()
-    assert backoff.scaled(800) == 800
+# --- Retries --------------------------------------------------------------------------------------
 
 
 def test_jitter_varies_the_period_by_up_to_ten_percent() -> None:

@@ -1,0 +1,216 @@
+"""Decides how long this node waits for the leader of a view (protocol section 8.10).
+
+A view can fail because of its leader or because of the network, and the two need opposite
+responses. A faulty leader should be skipped quickly, and a slow network needs longer timeouts. A
+node tells them apart by comparing the recent *turns* of the leaders, which are the views that they
+led. A *rotation* is a run of views in which every validator has one turn.
+
+* If the leaders with better turns form a quorum, the fault is the leader's. The leader is then a
+  *suspect*, and the node waits only briefly for it. The timeouts for other leaders do not change.
+* If so many leaders fail that the rest are no quorum, or if no block becomes final in a whole
+  rotation, the fault is the network's. The :class:`Backoff` then lengthens the timeouts for all.
+
+These are local decisions about timers. They change neither the leader of a view nor the validity of
+a block, so they cannot endanger safety. Protocol section 8.15 argues that they preserve liveness,
+and ADR 0035 explains the numbers.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from consensus.ports import Timing
+from ledger.validators import ValidatorSet
+from ledger.values import View
+
+BACKOFF_MIN: Final = 1000
+"""The lowest backoff factor, in thousandths. It leaves the timeouts unchanged."""
+
+BACKOFF_MAX: Final = 8000
+"""The highest backoff factor, in thousandths. It limits the default view timeout to 16 s, so the
+chain resumes quickly even after a long outage."""
+
+BAD_TURN_SCORE: Final = 32
+"""The amount that a failed or slow turn adds to its leader's fault score. A good turn subtracts 1,
+so a leader cannot clear its record by alternating good and bad turns. A suspect has a higher score
+than this, because a single bad turn happens to healthy leaders too."""
+
+SCORE_MAX: Final = 4 * BAD_TURN_SCORE
+"""The highest fault score. It bounds the number of good turns in which a leader recovers."""
+
+ROTATIONS_KEPT: Final = 16
+"""Number of recent rotations from which the duration of a good turn is derived."""
+
+SLOW_TURN_FACTOR: Final = 2
+"""A turn is slow if it takes this many times longer than a quorum of the leaders has needed."""
+
+TRIAL_ROTATIONS: Final = 32
+"""A suspect that keeps failing gets the time for a good turn once in this many rotations. These
+rotations follow from the view number, so all nodes wait in the same ones."""
+
+FULL_TRIAL_ROTATIONS: Final = 1024
+"""A suspect gets the normal timeouts once in this many rotations, so even a very distant validator
+never loses its turn for good. On a busy chain, these turns take less than 1% of the time."""
+
+
+class Backoff:
+    """The factor that lengthens the LEAD and VIEW timeouts while the network is slow.
+
+    The factor decays gradually. If one fast view reset it, most views would time out on a network
+    whose speed varies.
+    """
+
+    def __init__(self) -> None:
+        self.factor = BACKOFF_MIN
+        """The factor in thousandths, between ``BACKOFF_MIN`` and ``BACKOFF_MAX``."""
+
+    def grow(self) -> None:
+        """Multiply the factor by 1.5."""
+        self.factor = min(BACKOFF_MAX, self.factor * 3 // 2)
+
+    def decay(self) -> None:
+        """Multiply the factor by 0.9."""
+        self.factor = max(BACKOFF_MIN, self.factor * 9 // 10)
+
+    def scaled(self, period_ms: int) -> int:
+        """Return the period multiplied by the factor."""
+        return period_ms * self.factor // BACKOFF_MIN
+
+
+class CurrentView(NamedTuple):
+    """The facts about the engine's current view on which its timeouts depend."""
+
+    view: View
+    leader: int
+    """The index of the view's leader."""
+    decided_view: View
+    """The highest view that is known to be finalized."""
+    unavailable: int
+    """The validators that are unreachable or say that they cannot vote, as a bit mask."""
+
+
+class _Turn(NamedTuple):
+    """The outcome of one view."""
+
+    leader: int
+    duration_ms: int | None
+    """The time from becoming active until the block was certified, or None if it was nullified."""
+
+
+class Timeouts:
+    """The recent turns of all leaders, and the timeouts that follow from them.
+
+    In a bit mask, bit i stands for validator i.
+    """
+
+    def __init__(self, validators: ValidatorSet, timing: Timing) -> None:
+        self._validators = validators
+        self._timing = timing
+        self._backoff = Backoff()
+        self._turns: dict[View, _Turn] = {}
+        """The views of the last ``ROTATIONS_KEPT`` rotations whose outcome this node knows."""
+        self._scores = [0] * validators.size
+        """The fault score of each validator, from 0 to ``SCORE_MAX``."""
+
+    @property
+    def lead_ms(self) -> int:
+        """The normal timeout for a proposal."""
+        return self._backoff.scaled(self._timing.lead_ms)
+
+    @property
+    def view_ms(self) -> int:
+        """The normal timeout for a whole view."""
+        return self._backoff.scaled(self._timing.view_ms)
+
+    def record_success(self, current: CurrentView, duration_ms: int) -> None:
+        """Record that a block was certified ``duration_ms`` after its view became active."""
+        is_slow = duration_ms > self._timing.brief_ms and duration_ms > self._good_turn_ms()
+        self._add_score(current.leader, BAD_TURN_SCORE if is_slow else -1)
+        self._turns[current.view] = _Turn(current.leader, duration_ms)
+        may_decay = self._backoff.factor > BACKOFF_MIN and 2 * duration_ms < self.lead_ms
+        if may_decay and not self._is_network_failing(current, also_failed=0):
+            self._backoff.decay()
+
+    def record_failure(self, view: View, leader: int) -> None:
+        """Record a nullified view. Later blocks may skip it, even if it was also notarized."""
+        self._add_score(leader, BAD_TURN_SCORE)
+        self._turns[view] = _Turn(leader, duration_ms=None)
+
+    def prune(self, current_view: View) -> None:
+        """Delete the turns that are more than ``ROTATIONS_KEPT`` rotations old."""
+        first_kept_view = current_view - ROTATIONS_KEPT * self._validators.size
+        for view in [view for view in self._turns if view < first_kept_view]:
+            del self._turns[view]
+
+    def on_timeout(self, current: CurrentView) -> None:
+        """Grow the backoff after a normal timeout, unless a few faulty leaders explain it (TI1)."""
+        leader_bit = 1 << current.leader
+        # An unavailable leader is no sign that the timeout was too short.
+        if not current.unavailable & leader_bit and self._is_network_failing(current, leader_bit):
+            self._backoff.grow()
+
+    def shortened_view_ms(self, current: CurrentView) -> int | None:
+        """Return the view's timeout if its leader is a suspect, and otherwise None (TI3)."""
+        size = self._validators.size
+        rotation = current.view // size
+        is_full_trial = rotation % FULL_TRIAL_ROTATIONS == 0
+        if is_full_trial or self._is_stalled(current) or not self._is_suspect(current):
+            return None
+        last_turn = self._turns.get(View(current.view - size))
+        has_just_failed = last_turn is not None and last_turn.duration_ms is None
+        is_trial = rotation % TRIAL_ROTATIONS == 0
+        is_brief = has_just_failed and not is_trial
+        timeout_ms = self._timing.brief_ms if is_brief else self._good_turn_ms()
+        return timeout_ms if timeout_ms < self.view_ms else None
+
+    def _is_stalled(self, current: CurrentView) -> bool:
+        """Return whether every leader has had a turn since the last finalized view."""
+        return current.view - current.decided_view > self._validators.size
+
+    def _is_network_failing(self, current: CurrentView, also_failed: int) -> bool:
+        """Return whether the chain has stalled, or too many leaders failed in their last turn."""
+        size = self._validators.size
+        failed = also_failed
+        for view, turn in self._turns.items():
+            if turn.duration_ms is None and view > current.view - size:
+                failed |= 1 << turn.leader
+        failed &= ~current.unavailable
+        others = ((1 << size) - 1) & ~failed
+        # One failure is never enough, although some sets have no quorum without a certain member.
+        have_many_failed = failed.bit_count() > 1 and not self._validators.has_quorum(others)
+        return have_many_failed or self._is_stalled(current)
+
+    def _good_turn_ms(self) -> int:
+        """Return the longest duration of a turn that does not count as slow.
+
+        It is a multiple of the time in which a quorum of the leaders completed all their successful
+        turns. The slowest leaders therefore do not influence it.
+        """
+        longest_ms: dict[int, int] = {}
+        for leader, duration_ms in self._turns.values():
+            if duration_ms is not None and duration_ms >= longest_ms.get(leader, 0):
+                longest_ms[leader] = duration_ms
+        fastest = 0
+        for leader, duration_ms in sorted(longest_ms.items(), key=lambda item: item[1]):
+            fastest |= 1 << leader
+            if self._validators.has_quorum(fastest):
+                return max(self._timing.brief_ms, SLOW_TURN_FACTOR * duration_ms)
+        return self.view_ms
+
+    def _is_suspect(self, current: CurrentView) -> bool:
+        """Return whether the leader has a high score, and an available quorum has lower ones (TI2).
+
+        The quorum that is better than the best suspect contains no suspect, so the validators that
+        are not suspects always form a quorum.
+        """
+        leader_score = self._scores[current.leader]
+        if leader_score <= BAD_TURN_SCORE:
+            return False
+        better = 0
+        for index, score in enumerate(self._scores):
+            if score < leader_score:
+                better |= 1 << index
+        return self._validators.has_quorum(better & ~current.unavailable)
+
+    def _add_score(self, leader: int, amount: int) -> None:
+        self._scores[leader] = max(0, min(SCORE_MAX, self._scores[leader] + amount))
