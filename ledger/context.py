@@ -11,7 +11,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sized
 from typing import Any, Protocol
 
-from ledger.errors import AccountUnknown, AssetUnknown, OrganisationUnknown
+from msgspec.structs import replace
+
+from ledger.errors import AccountFrozen, AccountUnknown, AssetUnknown, OrganisationUnknown
 from ledger.records import (
     EMPTY_HOLDING,
     Account,
@@ -23,7 +25,16 @@ from ledger.records import (
     ValidatorsRecord,
     signed_weight,
 )
-from ledger.values import Address, Digest, Height, PublicKey, TimeMs, format_address
+from ledger.values import (
+    TITLE_SEPARATOR,
+    Address,
+    Digest,
+    Height,
+    PublicKey,
+    TimeMs,
+    format_address,
+    time_text,
+)
 
 
 class TransactionFields(Protocol):
@@ -69,9 +80,39 @@ class RecordReader:
         return organisation
 
     def asset(self, asset_id: str) -> Asset | None:
-        """Return the asset with this id, or None."""
+        """Return the asset with this id, or None. A title has its register's current settings."""
         asset: Asset | None = self.record(Asset.prefix + asset_id.encode())
-        return asset
+        if asset is None or not asset.is_title:
+            return asset
+        register_id = asset_id.partition(TITLE_SEPARATOR)[0]
+        register: Asset | None = self.record(Asset.key(register_id))
+        # Only a genesis that is still being validated can lack the register.
+        return None if register is None else _with_register_settings(asset, register)
+
+
+def _with_register_settings(title: Asset, register: Asset) -> Asset:
+    """Apply a register's settings to a title, because ``set_asset`` cannot rewrite every title."""
+    encumbrances = []
+    for encumbrance in title.encumbrances:
+        # Only the registrar can hold a caveat without an expiry, so it passes on with the office.
+        belongs_to_registrar = not encumbrance.is_charge and encumbrance.until_ms is None
+        holder = register.issuer if belongs_to_registrar else encumbrance.holder
+        encumbrances.append(replace(encumbrance, holder=holder))
+    return replace(
+        title,
+        issuer=register.issuer,
+        policy=register.policy,
+        terms=register.terms,
+        encumbrances=tuple(encumbrances),
+    )
+
+
+def frozen_error(account: Account) -> AccountFrozen:
+    """Return the error for a frozen account that tries to act, co-sign or give."""
+    return AccountFrozen(
+        f"account {format_address(account.address)} is frozen by an enforcement agency "
+        f"until {time_text(account.frozen_until_ms)}"
+    )
 
 
 class ExecutionContext(RecordReader):
@@ -158,7 +199,12 @@ class ExecutionContext(RecordReader):
 
         Raises:
             AccountUnknown: The account is not registered.
+            AccountFrozen: The account has signed, but it is frozen.
         """
         account = self.require_account(address)
         threshold = account.admin_threshold if as_admin else account.transfer_threshold
-        return signed_weight(account, self.transaction.signers) >= threshold
+        if signed_weight(account, self.transaction.signers) < threshold:
+            return False
+        if account.is_frozen(self.time_ms):
+            raise frozen_error(account)
+        return True

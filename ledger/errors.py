@@ -160,6 +160,10 @@ class AccountSuspended(ExecutionError):
     """The account is suspended, so it can neither act nor receive assets."""
 
 
+class AccountFrozen(ExecutionError):
+    """An agency has frozen the account, so it cannot act, co-sign or give in a settlement."""
+
+
 class InsufficientSignatures(ExecutionError):
     """The total weight of the signing keys is below the account's threshold."""
 
@@ -181,7 +185,7 @@ class LicenceMissing(ExecutionError):
 
 
 class AdminLockout(ExecutionError):
-    """The change would leave an organisation without an active admin account."""
+    """An admin account is protected against this change, or the new admin is suspended."""
 
 
 class AssetUnknown(ExecutionError):

@@ -13,7 +13,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ledger.instruments.settlements import Delivered, Locked
+import msgspec
+
+from ledger.instruments.settlements import Delivered, Locked, Settlement
 from ledger.records import HOLDING_ASSET_OFFSET, Holding
 from storage.kv import prefix_end
 from storage.schema import RELATION_PREFIX, Topic
@@ -32,12 +34,24 @@ def put_relations(batch: Batch, outcome: BlockOutcome) -> None:
             holder = key[len(Holding.prefix) : HOLDING_ASSET_OFFSET]
             asset = key[HOLDING_ASSET_OFFSET:].decode()
             batch.put(_key_prefix(Topic.object(f"asset:{asset}")) + holder, b"")
+    if outcome.height == 0:
+        _put_inherited_settlements(batch, outcome)
     for receipt in outcome.receipts:
         for event in receipt.events:
             if type(event) is Locked:
                 batch.put(_key_prefix(Topic.account(event.giver)) + event.settlement, b"")
             elif type(event) is Delivered:
                 batch.delete(_key_prefix(Topic.account(event.giver)) + event.settlement)
+
+
+def _put_inherited_settlements(batch: Batch, genesis: BlockOutcome) -> None:
+    """Index the open settlements of an exported genesis, for which there are no events."""
+    for key, leaf in genesis.state_writes:
+        if key.startswith(Settlement.prefix):
+            settlement_id = key.removeprefix(Settlement.prefix)
+            settlement = msgspec.msgpack.decode(leaf.value, type=Settlement)
+            for leg in settlement.locked_legs():
+                batch.put(_key_prefix(Topic.account(leg.giver)) + settlement_id, b"")
 
 
 def related_ids(

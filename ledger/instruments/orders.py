@@ -1,9 +1,9 @@
 """Court orders: an enforcement agency locks an account's assets without the owner's consent.
 
-Such a *hold* is stored as a settlement with one leg from the owner to a beneficiary. The ordering
-agency can lift it with ``cancel_settlement``. A second agency, named in the order, can confirm it
-with ``affirm_settlement``, which pays the beneficiary. An expired hold is not released
-automatically, but any account, including the owner, can then cancel it.
+Such a *hold* is stored as a settlement with one leg from the owner to a beneficiary. A second
+agency, named in the order, can confirm it with ``affirm_settlement``, which pays the beneficiary.
+Either agency can lift it with ``cancel_settlement``. An expired hold is not released automatically,
+but any account, including the owner, can then cancel it.
 
 Orders are public, and the power of a single agency is limited. Unless the second agency also signs
 the order, the hold expires within three days, and no single agency can hold the same asset of the
@@ -50,11 +50,11 @@ from ledger.values import (
 )
 
 SINGLE_AGENCY_HOLD_MS_MAX: Final = 3 * DAY_MS
-"""The longest hold that one agency can order without a second agency's signature."""
+"""The longest hold or freeze that one agency can order without a second agency's signature."""
 
 SINGLE_AGENCY_INTERVAL_MS: Final = 30 * DAY_MS
-"""The minimum time between single-agency holds on the same asset of the same account. Without it,
-one agency could extend a hold indefinitely by repeating the order."""
+"""The minimum time between single-agency holds on the same asset of the same account, and between
+any freeze and a single-agency freeze. Without it, one agency could repeat its order forever."""
 
 
 class LoneOrder(Record, frozen=True):
@@ -142,6 +142,7 @@ class OrderHold(Operation, frozen=True, tag=20):
             lock=None,
             until_ms=self.until_ms,
             is_order=True,
+            agencies=(actor.organisation, context.require_account(self.second).organisation),
         )
         add_settlement(context, order_id, order)
         ordered = HoldOrdered(

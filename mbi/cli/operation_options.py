@@ -40,6 +40,7 @@ from ledger.json_codec import codec_for
 from ledger.operation import Operation
 from ledger.values import DAY_MS, Address, Amount, Digest, PublicKey, TimeMs, Wire
 from mbi.cli.base import Session, require_asset_id
+from mbi.errors import UsageError
 from mbi.wallet import minor_units
 
 DECIMAL_AMOUNT_TYPES: Final = (Burn, Leg, Mint, OrderHold, Transfer)
@@ -54,6 +55,10 @@ OPTION_DEFAULTS: Final = {
     "admin_threshold": 1,
 }
 """Defaults for fields that the protocol requires but that may be omitted on the command line."""
+
+_THRESHOLD_FIELDS: Final = ("transfer_threshold", "admin_threshold")
+"""Their defaults apply only to a single key. With several, a default of 1 would let each key take
+over the account."""
 
 _DAYS: Final = re.compile(r"(\d{1,4}) ?d(?:ays?)?", re.ASCII)
 _BOOLEAN_WORDS: Final = {"yes": "true", "no": "false"}
@@ -96,12 +101,17 @@ def parse_fields(
 
     Raises:
         InvalidField: A value does not fit its field.
-        MbiError: An amount is malformed, or its asset cannot be looked up.
+        MbiError: An amount is malformed, its asset cannot be looked up, or a threshold was
+            omitted although there are several keys.
     """
     values: dict[str, Any] = {}
     for field in structs.fields(structure):
         text = texts[field.name]
         if text is None:
+            if field.name in _THRESHOLD_FIELDS and len(values["keys"]) > 1:
+                raise UsageError(
+                    "with several keys, specify both --transfer-threshold and --admin-threshold"
+                )
             if field.required:
                 values[field.name] = OPTION_DEFAULTS.get(field.name)
             continue
@@ -181,6 +191,8 @@ def _describe_field(operation_type: type[Operation], field: FieldInfo) -> str:
         value_format = "a decimal number, such as 100.50"
     else:
         value_format = _describe_format(field.type)
+    if field.name in _THRESHOLD_FIELDS:
+        meaning += " Required with several keys, and otherwise 1 by default."
     return f"{meaning.replace('``', '`')} Format: {value_format}.".lstrip()
 
 

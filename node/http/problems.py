@@ -282,8 +282,9 @@ class SenderQuota(Problem):
 class NonceReserved(Problem):
     """A pending transaction of this sender uses the same nonce.
 
-    Only one of the two transactions can be included in a block. Sign the transaction again with
-    another nonce, or submit it again after the other one has expired.
+    If this is a different payment, sign it again with another nonce. If it is meant to replace the
+    pending transaction, wait for the outcome of that one first. A nonce is reserved only until its
+    transaction expires, so two transactions with different expiry times can both take effect.
     """
 
     status = 429

@@ -6,7 +6,8 @@ operation is the method of ``Rulebook`` that has its name.
 """
 
 from collections import namedtuple
-from functools import partialmethod
+from collections.abc import Callable
+from functools import cache, partialmethod
 from hashlib import sha256
 from typing import Any
 
@@ -23,12 +24,18 @@ NEVER = 2**53 - 1
 
 Organisation = namedtuple("Organisation", "powers admin")
 Licence = namedtuple("Licence", "regulator until sandbox")
-Account = namedtuple("Account", "organisation signing is_active")
-Asset = namedtuple("Asset", "kind issuer policy supply holders is_title encumbrances")
+Account = namedtuple(
+    "Account", "organisation signing is_active frozen_until is_joint", defaults=(0, False)
+)
+Asset = namedtuple(
+    "Asset", "kind issuer policy supply holders is_title encumbrances is_paused", defaults=(False,)
+)
 Encumbrance = namedtuple("Encumbrance", "holder is_charge owner until")
 Holding = namedtuple("Holding", "amount is_authorised day sent", defaults=(0, False, 0, 0))
-Settlement = namedtuple("Settlement", "legs waiting witnesses lock until is_order")
+Settlement = namedtuple("Settlement", "legs waiting witnesses lock until agencies")
 Leg = namedtuple("Leg", "giver receiver asset amount")
+
+operation_name: Callable[[type], str] = cache(name_of)
 
 
 def require(condition: object, code: str) -> None:
@@ -61,18 +68,17 @@ class Rulebook:
         self.state = dict(before)
         try:
             sources = (operation.source for operation in transaction.operations)
-            actors = {
-                address: self.account(address)
-                for address in (transaction.sender, *sources)
-                if address
-            }
-            require(all(actor.is_active for actor in actors.values()), "account_suspended")
+            actors = {}
+            for address in filter(None, (transaction.sender, *sources)):
+                actors[address] = self.account(address)
+                require(actors[address].is_active, "account_suspended")
+                require(not self.is_frozen(actors[address]), "account_frozen")
             require(self.has_signed(actors[transaction.sender]), "insufficient_signatures")
             for operation in transaction.operations:
                 self.actor_address = operation.source or transaction.sender
                 self.actor = actors[self.actor_address]
                 require(self.has_signed(self.actor), "insufficient_signatures")
-                getattr(self, name_of(type(operation)))(operation)
+                getattr(self, operation_name(type(operation)))(operation)
         except PermissionError as rejection:
             self.state = before
             return str(rejection)
@@ -84,8 +90,32 @@ class Rulebook:
         require((kind, name) in self.state, f"{kind}_unknown")
         return self.state[kind, name]
 
-    account = partialmethod(find, "account")
-    asset = partialmethod(find, "asset")
+    def account(self, address: bytes) -> Any:
+        return self.find("account", address)
+
+    def asset(self, name: str) -> Any:
+        """Return an asset. A title has the current issuer and policy of its register."""
+        asset = self.find("asset", name)
+        if not asset.is_title:
+            return asset
+        register = self.state["asset", name.partition(":")[0]]
+        encumbrances = dict(asset.encumbrances)
+        for document, encumbrance in asset.encumbrances.items():
+            if not encumbrance.is_charge and encumbrance.until == NEVER:
+                encumbrances[document] = encumbrance._replace(holder=register.issuer)
+        return asset._replace(
+            issuer=register.issuer, policy=register.policy, encumbrances=encumbrances
+        )
+
+    def is_frozen(self, account: Any) -> bool:
+        return bool(self.now <= account.frozen_until)
+
+    def is_jointly_frozen(self, address: bytes) -> bool:
+        account = self.account(address)
+        return bool(account.is_joint and self.is_frozen(account))
+
+    def is_agency(self, organisation: str) -> bool:
+        return ENFORCEMENT in self.state["organisation", organisation].powers
 
     def holding(self, address: bytes, asset: str) -> Any:
         return self.state.get(("holding", address, asset), Holding())
@@ -104,7 +134,9 @@ class Rulebook:
 
     def has_signed(self, account: Any, threshold: str = "transfer_threshold") -> bool:
         weight = sum(key.weight for key in account.signing.keys if key.public_key in self.signers)
-        return bool(weight >= getattr(account.signing, threshold))
+        is_reached = bool(weight >= getattr(account.signing, threshold))
+        require(not (is_reached and self.is_frozen(account)), "account_frozen")
+        return is_reached
 
     has_signed_as_admin = partialmethod(has_signed, threshold="admin_threshold")
 
@@ -114,13 +146,14 @@ class Rulebook:
             self.find("organisation", organisation).admin == self.actor_address,
             "not_organisation_admin",
         )
-        return self.licence(self.actor.organisation, licence) if licence else None
+        return self.licence(organisation, licence) if licence else None
 
     def issuer_of(self, name: str, *, is_licensed: bool = False) -> Any:
         asset = self.asset(name)
         require(asset.issuer == self.actor_address, "not_issuer")
         if is_licensed:
-            self.licence(self.actor.organisation, asset.kind)
+            self.licence(organisation_of(name), asset.kind)
+        require(self.actor.organisation == organisation_of(name), "foreign_issuer")
         return asset
 
     def licence(self, organisation: str, kind: int) -> Any:
@@ -144,19 +177,32 @@ class Rulebook:
         other = self.account(second)
         self.require_power(self.actor_address, self.actor, ENFORCEMENT)
         self.require_power(second, other, ENFORCEMENT)
-        both = self.has_signed_as_admin(
-            self.account(self.actor_address)
-        ) and self.has_signed_as_admin(other)
-        require(both and other.organisation != self.actor.organisation, "second_agency_missing")
+        require(other.organisation != self.actor.organisation, "second_agency_missing")
+        for account in (self.account(self.actor_address), other):
+            require(self.has_signed_as_admin(account), "second_agency_missing")
+
+    def require_acts_for_agency(self) -> None:
+        self.require_power(self.actor_address, self.actor, ENFORCEMENT)
+        account = self.account(self.actor_address)
+        require(self.has_signed_as_admin(account), "insufficient_signatures")
 
     def require_receiver(self, address: bytes, name: str) -> None:
         asset = self.asset(name)
         require(self.account(address).is_active, "account_suspended")
-        if asset.policy.holder_authorisation and address != asset.issuer:
+        if address != asset.issuer:
+            self.require_in_circulation(name)
+            self.require_authorised(address, name)
+
+    def require_in_circulation(self, name: str) -> None:
+        asset = self.asset(name)
+        require(not asset.is_paused, "asset_paused")
+        licence = self.state["licence", organisation_of(name), asset.kind]
+        if asset.policy.holder_authorisation and licence.sandbox:
+            require(licence.sandbox.asset == name and self.now <= licence.until, "licence_missing")
+
+    def require_authorised(self, address: bytes, name: str) -> None:
+        if self.asset(name).policy.holder_authorisation:
             require(self.holding(address, name).is_authorised, "holder_not_authorised")
-            licence = self.state["licence", organisation_of(name), asset.kind]
-            is_sandboxed = licence.sandbox and licence.sandbox.asset == name
-            require(not is_sandboxed or self.now <= licence.until, "licence_missing")
 
     def require_consent(self, name: str, owner: bytes, agreed: Any = ()) -> None:
         """Require each encumbrance holder to be in ``agreed`` or, without it, to have signed."""
@@ -165,12 +211,13 @@ class Rulebook:
                 has_signed = not agreed and self.has_signed(self.account(encumbrance.holder))
                 require(has_signed or encumbrance.holder in agreed, "consent_missing")
 
-    def debit(self, name: str, amount: int) -> None:
+    def debit(self, name: str, to: bytes, amount: int) -> None:
         policy, holding = self.asset(name).policy, self.holding(self.actor_address, name)
         require(self.has_memo or not policy.memo_required, "memo_required")
         require(holding.amount >= amount, "insufficient_balance")
         self.add(self.actor_address, name, -amount)
-        if self.actor_address != self.asset(name).issuer:
+        if self.asset(name).issuer not in (self.actor_address, to):
+            self.require_authorised(self.actor_address, name)
             require(amount <= (policy.transfer_max or amount), "transfer_limit_exceeded")
             if policy.day_max:
                 sent = amount + (holding.sent if holding.day == self.now // DAY else 0)
@@ -211,7 +258,7 @@ class Rulebook:
         self.change("account", self.actor_address, signing=op)
 
     def set_status(self, op: Any) -> None:
-        self.admin_of(self.account(op.account).organisation)
+        self.admin_of(self.account(op.account).organisation, 0 if op.status == 1 else MEMBERSHIP)
         require(op.account != self.actor_address, "admin_lockout")
         self.change("account", op.account, is_active=op.status == 1)
 
@@ -233,14 +280,24 @@ class Rulebook:
         fits = not sandbox or (sandbox.asset == op.asset and op.policy.holder_authorisation)
         require(fits, "sandbox_exceeded")
 
+    def set_asset(self, op: Any) -> None:
+        organisation = organisation_of(op.asset)
+        self.admin_of(organisation)
+        asset = self.asset(op.asset)
+        require(self.account(op.issuer).organisation == organisation, "foreign_issuer")
+        is_restricted = op.is_paused or op.policy.holder_authorisation
+        require(asset.kind < LAND or not is_restricted, "wrong_class")
+        if asset.policy.holder_authorisation and not op.policy.holder_authorisation:
+            require(not self.licence(organisation, asset.kind).sandbox, "sandbox_exceeded")
+        self.change("asset", op.asset, issuer=op.issuer, policy=op.policy, is_paused=op.is_paused)
+
     def mint(self, op: Any) -> None:
         asset = self.issuer_of(op.asset, is_licensed=True)
         require(asset.kind < LAND, "wrong_class")
         self.change("asset", op.asset, supply=asset.supply + op.amount)
-        for organisation in (self.actor.organisation, organisation_of(op.asset)):
-            sandbox = self.state["licence", organisation, asset.kind].sandbox
-            limit = sandbox.supply_max if sandbox and sandbox.asset == op.asset else 0
-            require(not sandbox or self.asset(op.asset).supply <= limit, "sandbox_exceeded")
+        sandbox = self.licence(organisation_of(op.asset), asset.kind).sandbox
+        limit = sandbox.supply_max if sandbox and sandbox.asset == op.asset else 0
+        require(not sandbox or self.asset(op.asset).supply <= limit, "sandbox_exceeded")
         self.require_receiver(op.to, op.asset)
         self.add(op.to, op.asset, op.amount)
 
@@ -260,11 +317,11 @@ class Rulebook:
         require(self.has_memo or not asset.policy.memo_required, "memo_required")
         self.require_consent(op.asset, self.actor_address)
         self.require_receiver(op.to, op.asset)
-        self.debit(op.asset, op.amount)
+        self.debit(op.asset, op.to, op.amount)
         self.add(op.to, op.asset, op.amount)
 
     def authorise_holder(self, op: Any) -> None:
-        asset = self.issuer_of(op.asset)
+        asset = self.issuer_of(op.asset, is_licensed=op.is_authorised)
         self.account(op.holder)
         if op.is_authorised and not self.holding(op.holder, op.asset).is_authorised:
             sandbox = self.state["licence", organisation_of(op.asset), asset.kind].sandbox
@@ -322,11 +379,10 @@ class Rulebook:
         require(encumbrance, "encumbrance_unknown")
         if op.second:
             self.require_two_agencies(op.second)
+        elif not encumbrance.is_charge and self.actor_address == title.issuer:
+            self.issuer_of(op.title, is_licensed=True)
         else:
-            require(
-                self.actor_address in (encumbrance.holder, encumbrance.is_charge or title.issuer),
-                "not_issuer",
-            )
+            require(self.actor_address == encumbrance.holder, "not_issuer")
         self.change("asset", op.title, encumbrances=encumbrances)
 
     # --- settlements, orders, records (4.6 to 4.8) ---
@@ -348,7 +404,9 @@ class Rulebook:
         require(self.actor_address in waiting | {leg.receiver for leg in op.legs}, "not_party")
         for leg in op.legs:
             self.asset(leg.asset)
-        name = self.propose(op, op.legs, waiting, op.witnesses, op.lock, op.until_ms, False)
+        for address in waiting | {leg.receiver for leg in op.legs}:
+            self.account(address)
+        name = self.propose(op, op.legs, waiting, op.witnesses, op.lock, op.until_ms, ())
         if self.actor_address in waiting - {*op.witnesses}:
             self.affirm(name)
 
@@ -361,29 +419,52 @@ class Rulebook:
                 "wrong_secret",
             )
             self.change("settlement", op.settlement, lock=None)
+        elif settlement.agencies:
+            first, second = settlement.agencies
+            require(self.actor.organisation == second and second != first, "not_party")
+            self.require_acts_for_agency()
+            require(self.is_agency(first), "power_missing")
+            self.end(op.settlement, "receiver")
+            return
         else:
             require(self.actor_address in settlement.waiting, "not_party")
-        if settlement.is_order:
-            self.require_power(self.actor_address, self.actor, ENFORCEMENT)
-            require(
-                self.has_signed_as_admin(self.account(self.actor_address)),
-                "insufficient_signatures",
-            )
-            first = self.account(settlement.witnesses[0])
-            require(first.organisation != self.actor.organisation, "not_party")
+            if self.actor_address in settlement.witnesses:
+                sellers = {leg.giver for leg in settlement.legs if self.asset(leg.asset).is_title}
+                require(not sellers & settlement.waiting, "not_party")
         self.affirm(op.settlement)
 
     def affirm(self, name: bytes) -> None:
         settlement = self.state["settlement", name]
         for leg in settlement.legs:
+            require(not self.is_frozen(self.account(leg.giver)), "account_frozen")
+        for leg in settlement.legs:
             if leg.giver == self.actor_address and self.actor_address in settlement.waiting:
                 self.require_receiver(leg.receiver, leg.asset)
-                self.debit(leg.asset, leg.amount)
+                self.debit(leg.asset, leg.receiver, leg.amount)
         self.change("settlement", name, waiting=settlement.waiting - {self.actor_address})
-        if not settlement.waiting - {self.actor_address} and not settlement.lock:
-            for leg in () if settlement.is_order else settlement.legs:
-                self.require_consent(leg.asset, leg.giver, {leg.receiver, *settlement.witnesses})
-            self.end(name, "receiver")
+        if settlement.waiting - {self.actor_address} or settlement.lock:
+            return
+        for leg in settlement.legs:
+            self.require_deliverable(settlement, leg)
+        for leg in settlement.legs:
+            remaining = {
+                document: encumbrance
+                for document, encumbrance in self.asset(leg.asset).encumbrances.items()
+                if not (encumbrance.is_charge and encumbrance.holder in settlement.witnesses)
+            }
+            self.change("asset", leg.asset, encumbrances=remaining)
+        self.end(name, "receiver")
+
+    def require_deliverable(self, settlement: Any, leg: Any) -> None:
+        asset = self.asset(leg.asset)
+        if leg.receiver != asset.issuer:
+            self.require_in_circulation(leg.asset)
+            if leg.giver != asset.issuer:
+                self.require_authorised(leg.giver, leg.asset)
+        self.require_consent(leg.asset, leg.giver, {leg.receiver, *settlement.witnesses})
+        if any(encumbrance.is_charge for encumbrance in asset.encumbrances.values()):
+            sold = sum(other.amount for other in settlement.legs if other.asset == leg.asset)
+            require(sold == asset.supply, "consent_missing")
 
     def end(self, name: bytes, side: str) -> None:
         settlement = self.state["settlement", name]
@@ -394,16 +475,26 @@ class Rulebook:
 
     def cancel_settlement(self, op: Any) -> None:
         settlement = self.open_settlement(op.settlement)
-        givers, receivers = (
-            {leg.giver for leg in settlement.legs},
-            {leg.receiver for leg in settlement.legs},
-        )
-        parties = receivers | givers if givers & settlement.waiting else receivers - givers
-        require(
-            self.now > settlement.until or self.actor_address in parties | {*settlement.witnesses},
-            "not_party",
-        )
+        if self.now <= settlement.until and settlement.agencies:
+            is_own = self.actor.organisation in settlement.agencies
+            require(is_own or not any(map(self.is_agency, settlement.agencies)), "not_party")
+            self.require_acts_for_agency()
+        elif self.now <= settlement.until:
+            self.require_early_cancellation(settlement)
         self.end(op.settlement, "giver")
+
+    def require_early_cancellation(self, settlement: Any) -> None:
+        givers = {leg.giver for leg in settlement.legs}
+        receivers = {leg.receiver for leg in settlement.legs}
+        parties = receivers | givers if givers & settlement.waiting else receivers - givers
+        if self.actor_address in parties | {*settlement.witnesses}:
+            return
+        if any(map(self.is_jointly_frozen, givers)) and self.is_agency(self.actor.organisation):
+            self.require_acts_for_agency()
+            return
+        for leg in settlement.legs:
+            require(self.has_signed(self.account(leg.giver)), "not_party")
+            require(self.has_signed(self.account(leg.receiver)), "not_party")
 
     def order_hold(self, op: Any) -> None:
         self.require_regulator(ENFORCEMENT)
@@ -420,7 +511,52 @@ class Rulebook:
         require(amount, "insufficient_balance")
         self.add(op.owner, op.asset, -amount)
         legs = (Leg(op.owner, op.beneficiary, op.asset, amount),)
-        self.propose(op, legs, {op.second}, (self.actor_address,), None, op.until_ms, True)
+        agencies = self.actor.organisation, self.account(op.second).organisation
+        self.propose(op, legs, {op.second}, (self.actor_address,), None, op.until_ms, agencies)
+
+    def freeze_account(self, op: Any) -> None:
+        self.require_regulator(ENFORCEMENT)
+        account = self.account(op.account)
+        sponsor = self.state["organisation", account.organisation]
+        require(not sponsor.powers or sponsor.admin != op.account, "admin_lockout")
+        if op.second is None:
+            is_long_ago = account.frozen_until <= self.now - 30 * DAY
+            require(account.frozen_until == 0 or is_long_ago, "second_agency_missing")
+            self.require_end_within(3, op.until_ms)
+        else:
+            self.require_two_agencies(op.second)
+            if op.until_ms == 0:
+                require(self.is_frozen(account), "until_out_of_range")
+                self.change("account", op.account, frozen_until=self.now - 1)
+                return
+            self.require_end_within(366, op.until_ms)
+        self.change("account", op.account, frozen_until=op.until_ms, is_joint=bool(op.second))
+
+    def recover_account(self, op: Any) -> None:
+        self.require_regulator(ENFORCEMENT)
+        sponsor = self.account(op.account).organisation
+        admin = self.state["organisation", sponsor].admin
+        require(admin != op.account, "admin_lockout")
+        self.require_two_agencies(op.second)
+        agencies = self.actor.organisation, self.account(op.second).organisation
+        require(sponsor not in agencies, "second_agency_missing")
+        self.licence(sponsor, MEMBERSHIP)
+        require(self.has_signed_as_admin(self.account(admin)), "insufficient_signatures")
+        self.change("account", op.account, signing=op)
 
     def anchor_record(self, op: Any) -> None:
         self.new("anchor", (self.actor_address, op.reference), op.document)
+
+    def change_network(self, op: Any) -> None:
+        """Apply a change of an organisation (4.9). The model assumes that it is duly approved."""
+        change = op.change
+        admin = self.account(change.admin)
+        if admin.organisation == change.organisation:
+            require(admin.is_active, "admin_lockout")
+        else:
+            former = self.state["organisation", admin.organisation]
+            require(former.admin != change.admin, "admin_lockout")
+        self.change("account", change.admin, organisation=change.organisation, is_active=True)
+        self.change("organisation", change.organisation, powers=change.powers, admin=change.admin)
+        if change.powers and self.is_frozen(admin):
+            self.change("account", change.admin, frozen_until=self.now - 1)

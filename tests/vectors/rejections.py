@@ -79,6 +79,11 @@ REJECTED: list[tuple[str, bytes, str]] = [
     ("a signer without signature", with_fields(signers=[bytes(32), KEY]), "invalid_signers"),
     ("a key twice", with_keys([(KEY, 1), (KEY, 1)]), "invalid_operation"),
     ("a threshold above the total weight", with_keys([(KEY, 1)], admin=2), "invalid_operation"),
+    (
+        "an admin threshold below the transfer threshold",
+        with_keys([(KEY, 2)], transfer=2),
+        "invalid_operation",
+    ),
     ("a threshold of 0", with_keys([(KEY, 1)], transfer=0), "malformed_encoding"),
     ("a weight of 1001", with_keys([(KEY, 1001)]), "malformed_encoding"),
     ("a key of low order", with_keys([(b"\x01" + bytes(31), 1)]), "weak_public_key"),

@@ -251,7 +251,6 @@ def test_only_authorised_holders_can_receive_a_restricted_asset() -> None:
     chain.expect_ok("alice", pay("dave", 5))
     chain.expect_ok("issuer", authorise("dave", allowed=False))
     chain.expect_failure("holder_not_authorised", "alice", pay("dave", 1))
-    chain.expect_ok("dave", pay("alice", 5))  # Sending needs no authorisation.
     chain.expect_ok("alice", pay("issuer", 1))  # The issuer can always receive.
 
 

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.errors import InvalidOperation
-from ledger.instruments.accounts import AdoptAccount
 from ledger.instruments.assets import AuthoriseHolder
 from ledger.instruments.organisations import Sandbox
 from ledger.records import Asset, AssetClass, AssetPolicy
@@ -84,17 +83,14 @@ def test_a_sandboxed_asset_circulates_until_the_last_millisecond_of_its_licence(
     chain.expect_failure("licence_missing", "alice", pay("bob", 1, TRIAL), time_ms=until_ms + 1)
 
 
-@pytest.mark.parametrize("sandbox", [None, SANDBOX], ids=["full licence", "sandbox"])
-def test_an_asset_outside_a_sandbox_circulates_after_the_licence_has_ended(
-    chain: Chain, sandbox: Sandbox | None
-) -> None:
+def test_an_asset_outside_a_sandbox_circulates_after_the_licence_has_ended(chain: Chain) -> None:
     asset = "bank/CLUB"
     chain.expect_ok("bank", create(asset, policy=RESTRICTED))
     chain.expect_ok(
         "issuer", authorise("alice", asset), authorise("bob", asset), mint("alice", 5, asset)
     )
     until_ms = chain.until()
-    chain.expect_ok("central", grant("bank", AssetClass.E_MONEY, until_ms, sandbox))
+    chain.expect_ok("central", grant("bank", AssetClass.E_MONEY, until_ms))
     chain.expect_ok("alice", pay("bob", 1, asset), time_ms=until_ms + 1)
 
 
@@ -105,13 +101,6 @@ def test_only_new_authorisations_count_towards_the_holder_limit_of_a_sandbox(cha
     )
     chain.expect_ok("issuer", authorise("alice", allowed=False), authorise("bob"))
     chain.expect_failure("sandbox_exceeded", "issuer", authorise("carol"))
-
-
-def test_the_sandbox_of_an_issuers_new_sponsor_limits_minting(chain: Chain) -> None:
-    sandbox = Sandbox(asset="thaibank/TRIAL", supply_max=Amount(100), holders_max=2)
-    chain.expect_ok("central", grant("thaibank", AssetClass.E_MONEY, chain.until(), sandbox))
-    chain.expect_ok("thaibank+issuer", AdoptAccount(None, "thaibank", address("issuer")))
-    chain.expect_failure("sandbox_exceeded", "issuer", mint("alice", 1))
 
 
 def test_a_new_asset_has_the_given_properties_and_no_supply(chain: Chain) -> None:

@@ -98,7 +98,8 @@ def test_sending_and_receiving_keep_a_holder_authorised(
 
 
 def test_sending_and_refunds_do_not_authorise_a_holder(chain: Chain) -> None:
-    chain.expect_ok("carol", pay("bob", 1))
-    proposal = propose_settlement(chain.until(), leg("carol", "bob", MYR, 1), witnesses=("alice",))
+    chain.expect_ok("carol", pay("issuer", 1))
+    redemption = leg("carol", "issuer", MYR, 1)
+    proposal = propose_settlement(chain.until(), redemption, witnesses=("alice",))
     chain.expect_ok("alice", cancel(chain.propose("carol", proposal)))
     chain.expect_failure("holder_not_authorised", "bob", pay("carol", 1))

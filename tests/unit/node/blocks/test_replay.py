@@ -1,4 +1,4 @@
-"""A sender's nonce appears at most once in a chain of blocks, executed or not (rule V6)."""
+"""A nonce stays reserved until its transaction expires, in executed blocks or not (rule V6)."""
 
 from __future__ import annotations
 

@@ -1,0 +1,205 @@
+"""Orders about a whole account: freezing it, and recovering it with new keys.
+
+A hold (``ledger.instruments.orders``) reaches only the balance that is available at that moment. A
+*freeze* also covers value that arrives later and value that is locked in settlements. A frozen
+account can receive, but it cannot act or co-sign, and no settlement in which it is a giver is
+delivered. As with holds, a single agency can act only briefly, and cannot repeat its order soon.
+
+A *recovery* replaces the keys of an account after a loss, a theft or a death. It hands over
+everything that the account owns, so it needs three organisations: two agencies and the sponsor.
+
+See protocol section 4.7 and ADR 0036.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledger.context import ExecutionContext
+from ledger.errors import AdminLockout, InsufficientSignatures
+from ledger.instruments.accounts import replace_keys, validate_keys, validate_not_admin
+from ledger.instruments.orders import SINGLE_AGENCY_HOLD_MS_MAX, SINGLE_AGENCY_INTERVAL_MS
+from ledger.instruments.organisations import (
+    SecondAgencyMissing,
+    UntilOutOfRange,
+    require_licence,
+    validate_two_agencies,
+    validate_until,
+)
+from ledger.operation import Event, Operation, Requirement, admin_with_power
+from ledger.records import Account, AssetClass, KeysField, ThresholdField
+from ledger.values import (
+    DAY_MS,
+    MEMO_BYTES_MAX,
+    Address,
+    Digest,
+    TextField,
+    TimeField,
+    format_address,
+    time_text,
+    validate_text,
+)
+
+JOINT_FREEZE_MS_MAX: Final = 366 * DAY_MS
+"""The longest freeze that two agencies can order. They must then review it and order it again."""
+
+LIFT_FREEZE: Final = 0
+"""The value of ``until_ms`` that lifts a freeze. Any other past time is rejected, so that a freeze
+that reaches a block late cannot turn into its opposite."""
+
+
+class FreezeOrdered(Event, frozen=True, tag=23):
+    """Agencies froze an account or lifted its freeze. The operation states the legal basis."""
+
+    account_fields = ("account", "agency", "second")
+
+    account: Address
+    agency: Address
+    """The admin account of the ordering agency."""
+    second: Address | None
+    """The admin account of the second agency. Null if one agency acted alone."""
+    document: Digest
+    until_ms: TimeField
+    """The last block time at which the account is frozen, or 0 if the freeze was lifted."""
+
+
+class AccountRecovered(Event, frozen=True, tag=25):
+    """Two agencies and the sponsor replaced an account's keys. A ``keys_changed`` event follows."""
+
+    account_fields = ("account", "agency", "second", "sponsor")
+
+    account: Address
+    agency: Address
+    """The admin account of the ordering agency."""
+    second: Address
+    """The admin account of the second agency."""
+    sponsor: Address
+    """The admin account of the account's sponsor."""
+    document: Digest
+
+
+class FreezeAccount(Operation, frozen=True, tag=23):
+    """Freeze an account, or lift its freeze. An enforcement agency's admin must sign."""
+
+    account: Address
+    """The account to freeze. It must not be the admin of an organisation that has powers."""
+    second: Address | None
+    """The admin account of another agency, which must also sign. Null means that one agency acts
+    alone, which is not possible during a freeze of the account or in the 30 days after it."""
+    document: Digest
+    """SHA-256 hash of the written order."""
+    basis: TextField
+    """The legal basis, such as a statute and a file number. This text is public and permanent, so
+    it must not contain personal data."""
+    until_ms: TimeField
+    """The last block time at which the account is frozen. It may be up to 3 days ahead, or 366 days
+    with a second agency. With a second agency, 0 lifts the freeze."""
+
+    def validate(self) -> None:
+        validate_text(self.basis, MEMO_BYTES_MAX)
+
+    def requires(self, context: ExecutionContext) -> Requirement:
+        return admin_with_power(AssetClass.ENFORCEMENT)
+
+    def apply(self, actor: Account, context: ExecutionContext) -> FreezeOrdered:
+        account = context.require_account(self.account)
+        sponsor = context.require_organisation(account.organisation)
+        if sponsor.powers and sponsor.admin == account.address:
+            # Otherwise one agency could lock out the agencies that could undo its order.
+            raise AdminLockout(
+                f"the admin account of {sponsor.id} cannot be frozen while that organisation has "
+                "powers; only the validators can withdraw them"
+            )
+        if self.second is None:
+            _validate_no_recent_freeze(context, account)
+            validate_until(context, self.until_ms, SINGLE_AGENCY_HOLD_MS_MAX)
+            updated = replace(account, frozen_until_ms=self.until_ms, is_freeze_joint=False)
+        elif self.until_ms == LIFT_FREEZE:
+            validate_two_agencies(context, actor, self.second)
+            if not account.is_frozen(context.time_ms):
+                raise UntilOutOfRange(
+                    f"until_ms 0 lifts a freeze, but {format_address(self.account)} is not frozen"
+                )
+            updated = account.unfrozen(context.time_ms)
+        else:
+            validate_two_agencies(context, actor, self.second)
+            validate_until(context, self.until_ms, JOINT_FREEZE_MS_MAX)
+            updated = replace(account, frozen_until_ms=self.until_ms, is_freeze_joint=True)
+        context.put(Account.key(self.account), updated)
+        return FreezeOrdered(
+            account=self.account,
+            agency=actor.address,
+            second=self.second,
+            document=self.document,
+            until_ms=self.until_ms,
+        )
+
+
+class RecoverAccount(Operation, frozen=True, tag=24):
+    """Replace an account's keys under a legal order. Two agencies and the sponsor must sign.
+
+    The account keeps its address, its assets, its status and any freeze.
+    """
+
+    validates_keys = True
+
+    account: Address
+    """The account to recover. It must not be an organisation's admin account."""
+    keys: KeysField
+    """The new public keys and their weights."""
+    transfer_threshold: ThresholdField
+    """The total signature weight needed to send transactions and move assets."""
+    admin_threshold: ThresholdField
+    """The total signature weight needed to change the account. At least the transfer threshold."""
+    second: Address
+    """The admin account of another agency. Neither agency may be the account's sponsor."""
+    document: Digest
+    """SHA-256 hash of the written order."""
+    basis: TextField
+    """The legal basis, such as a statute and a file number. This text is public and permanent, so
+    it must not contain personal data."""
+
+    def validate(self) -> None:
+        validate_text(self.basis, MEMO_BYTES_MAX)
+        validate_keys(self.keys, self.transfer_threshold, self.admin_threshold)
+
+    def requires(self, context: ExecutionContext) -> Requirement:
+        return admin_with_power(AssetClass.ENFORCEMENT)
+
+    def apply(self, actor: Account, context: ExecutionContext) -> tuple[Event, ...]:
+        account = context.require_account(self.account)
+        validate_not_admin(context, account)
+        validate_two_agencies(context, actor, self.second)
+        sponsor = context.require_organisation(account.organisation)
+        if sponsor.admin in (actor.address, self.second):
+            raise SecondAgencyMissing(
+                f"{sponsor.id} sponsors the account, so two other agencies must sign its recovery"
+            )
+        require_licence(context, sponsor.id, AssetClass.MEMBERSHIP)
+        if not context.has_signed(sponsor.admin, as_admin=True):
+            raise InsufficientSignatures(
+                f"the admin account of the sponsor {sponsor.id} must sign with its admin threshold"
+            )
+        recovered = AccountRecovered(
+            account=self.account,
+            agency=actor.address,
+            second=self.second,
+            sponsor=sponsor.admin,
+            document=self.document,
+        )
+        keys_changed = replace_keys(
+            context, self.account, self.keys, self.transfer_threshold, self.admin_threshold
+        )
+        return recovered, keys_changed
+
+
+def _validate_no_recent_freeze(context: ExecutionContext, account: Account) -> None:
+    """Keep a single agency from shortening, extending or soon repeating any freeze."""
+    was_ever_frozen = account.frozen_until_ms > 0
+    if was_ever_frozen and context.time_ms < account.frozen_until_ms + SINGLE_AGENCY_INTERVAL_MS:
+        raise SecondAgencyMissing(
+            f"the account's latest freeze runs to {time_text(account.frozen_until_ms)}; until 30 "
+            "days after that, another order needs a second agency's signature"
+        )

@@ -1,0 +1,116 @@
+"""Sales of titles in settlements, against a dishonest seller and a dishonest or silent witness."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from ledger.instruments.titles import TitleDischarged
+from ledger.records import Asset
+from ledger.values import Digest
+from tests.world.chain import Chain
+from tests.world.genesis import MYR, address, make_economy
+from tests.world.operations import (
+    DOCUMENT,
+    LOT,
+    affirm,
+    cancel,
+    caveat,
+    charge,
+    freeze,
+    leg,
+    propose_settlement,
+    title,
+)
+
+
+@pytest.fixture
+def chain() -> Chain:
+    """A chain on which alice owns both shares of a title."""
+    chain = Chain(make_economy())
+    chain.expect_ok("land", title(alice=2))
+    return chain
+
+
+def offer(chain: Chain, shares: int = 2) -> Digest:
+    """Let bob lock his payment for alice's title, with carol as the witness."""
+    legs = leg("alice", "bob", LOT, shares), leg("bob", "alice", MYR, 900)
+    return chain.propose("bob", propose_settlement(chain.until(), *legs, witnesses=("carol",)))
+
+
+def encumbrance_count(chain: Chain) -> int:
+    return len(chain.state.record(Asset.key(LOT)).encumbrances)
+
+
+def test_delivery_discharges_a_charge_that_the_seller_gave_to_the_witness(chain: Chain) -> None:
+    sale = offer(chain)
+    by_witness = replace(affirm(sale), source=address("carol"))
+    receipt = chain.send("alice+carol", charge("carol", "alice"), affirm(sale), by_witness)
+    assert TitleDischarged(LOT, address("carol"), DOCUMENT) in receipt.events
+    assert chain.balance("bob", LOT) == 2
+    assert encumbrance_count(chain) == 0
+
+
+def test_delivery_keeps_the_buyers_charge_and_a_witnesss_caveat(chain: Chain) -> None:
+    chain.expect_ok("alice", charge("bob", "alice"))
+    chain.expect_ok("land", caveat("carol", chain.until()))
+    sale = offer(chain)
+    chain.expect_ok("alice", affirm(sale))
+    chain.expect_ok("carol", affirm(sale))
+    assert encumbrance_count(chain) == 2
+
+
+def test_a_charged_title_is_sold_only_whole(chain: Chain) -> None:
+    sale = offer(chain, shares=1)
+    chain.expect_ok("alice", charge("carol", "alice"), affirm(sale))
+    chain.expect_failure("consent_missing", "carol", affirm(sale))
+
+
+def test_a_charged_title_can_be_sold_to_several_buyers_at_once(chain: Chain) -> None:
+    chain.expect_ok("alice", charge("carol", "alice"))
+    legs = leg("alice", "bob", LOT, 1), leg("alice", "dave", LOT, 1)
+    sale = chain.propose("alice", propose_settlement(chain.until(), *legs, witnesses=("carol",)))
+    chain.expect_ok("carol", affirm(sale))
+    assert encumbrance_count(chain) == 0
+
+
+def test_a_witness_may_affirm_only_after_the_titles_are_locked(chain: Chain) -> None:
+    """Otherwise the seller could borrow from the witness afterwards and have the charge removed."""
+    sale = offer(chain)
+    chain.expect_failure("not_party", "carol", affirm(sale))
+    chain.expect_ok("alice", affirm(sale))
+    chain.expect_failure("owner_missing", "alice", charge("carol", "alice"))
+    chain.expect_ok("carol", affirm(sale))
+
+
+def test_all_parties_together_can_cancel_when_the_witness_is_silent(chain: Chain) -> None:
+    sale = offer(chain)
+    chain.expect_ok("alice", affirm(sale))
+    for party in ("alice", "bob"):
+        chain.expect_failure("not_party", party, cancel(sale))
+    chain.expect_ok("alice+bob", cancel(sale))
+    assert (chain.balance("alice", LOT), chain.balance("bob")) == (2, 1_000)
+
+
+def test_the_givers_cannot_cancel_an_escrow_without_its_receiver(chain: Chain) -> None:
+    proposal = propose_settlement(chain.until(), leg("alice", "bob", MYR, 5), witnesses=("carol",))
+    chain.expect_failure("not_party", "alice", cancel(chain.propose("alice", proposal)))
+
+
+def test_a_frozen_party_cannot_join_a_cancellation(chain: Chain) -> None:
+    sale = offer(chain)
+    chain.expect_ok("alice", affirm(sale))
+    chain.expect_ok("police", freeze("alice", chain.until()))
+    chain.expect_failure("account_frozen", "bob+alice", cancel(sale))
+
+
+@pytest.mark.parametrize(
+    ("giver", "receiver", "witness"),
+    [("nobody", "bob", "carol"), ("bob", "nobody", "carol"), ("bob", "carol", "nobody")],
+)
+def test_parties_and_witnesses_must_be_registered(
+    chain: Chain, giver: str, receiver: str, witness: str
+) -> None:
+    legs = leg("dave", "alice", MYR, 1), leg(giver, receiver, MYR, 1)
+    proposal = propose_settlement(chain.until(), *legs, witnesses=(witness,))
+    chain.expect_failure("account_unknown", "alice", proposal)
