@@ -1,8 +1,14 @@
 """The tree of unfinalized blocks, rooted at the highest finalized block.
 
-A block is validated only after its parent. A VALID block therefore always has a path of VALID
+A block is validated only after its parent. The result is its *verdict*: VALID, INVALID, or NOT_YET
+if validation must be tried again later. A VALID block therefore always has a path of VALID
 ancestors down to the root, and checking one block is enough to know that its whole path is valid.
-The tree holds only headers. The driver holds the block bodies.
+The tree holds only headers. The block bodies are held by the *driver*, the node's code that runs
+the consensus engine and performs its I/O.
+
+An epoch starts from its *base block* and ends with a *boundary block*, which names the next
+validator set and is the base block of the next epoch. A block is *certified* in a view if it has a
+notarization or a finalization from that view.
 
 Labels such as EP2 name the rules in section 8 of ``docs/protocol.md``.
 """
@@ -49,7 +55,7 @@ class KnownBlock:
     verdict: Verdict | None = None
     """The result of validation, or None if the block still has to be validated."""
     is_verification_pending: bool = False
-    """Whether the application has yet to respond to a ``RequestVerification`` for the block."""
+    """Whether the driver has yet to respond to a ``RequestVerification`` for the block."""
     is_durable: bool = False
     """Whether the full block is on disk, or will be before the next vote is sent."""
 
@@ -94,7 +100,8 @@ class BlockTree:
         """The ``seen_ms`` of the highest finalized block, or None if it predates this tree."""
         self._blocks: dict[Digest, KnownBlock] = {}
         self._final_hash_by_view: dict[View, Digest] = {final_view: final_hash}
-        """The recently finalized blocks. It is complete from ``_lowest_final_view`` upwards."""
+        """The hashes of the recently finalized blocks, by view. No finalized block is missing from
+        view ``_lowest_final_view`` upwards."""
         self._lowest_final_view = final_view
 
     def __len__(self) -> int:
@@ -134,7 +141,7 @@ class BlockTree:
         self._blocks.pop(block_hash, None)
 
     def find_obstacle(self, block_hash: Digest) -> Unvalidated | Gap | None:
-        """Follow the parent links from a block that is not VALID, and find out why it is not.
+        """Find the block that keeps a given block from being VALID, by following parent links.
 
         Returns:
             :class:`Unvalidated` for the first block on the way that is INVALID or has a valid
@@ -157,7 +164,10 @@ class BlockTree:
             block_hash = block.header.parent_hash
 
     def highest_valid_ancestor(self, block_hash: Digest) -> Digest | None:
-        """Return the block if it is valid, else its nearest valid ancestor, or None at a gap."""
+        """Return the hash of the block if it is valid, or else of its nearest valid ancestor.
+
+        The result is None if a block on the way to that ancestor is missing.
+        """
         while not self.is_valid(block_hash):
             block = self._blocks.get(block_hash)
             if block is None:
@@ -217,7 +227,8 @@ class BlockTree:
         block_hash = certificate.value.block_hash
         if self._final_hash_by_view.get(certificate.view) == block_hash:
             return True
-        # A boundary block can be repeated (EP2), so it may be certified in other views as well.
+        # A boundary block can be proposed again in later views (EP2), so it may be certified in
+        # other views as well.
         return self.is_closed and block_hash == self.final_hash
 
     def contradicts_final_chain(self, certificate: Certificate) -> bool:

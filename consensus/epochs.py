@@ -2,21 +2,26 @@
 
 An :class:`~consensus.engine.Engine` works with a single validator set. The :class:`Replica` holds
 the engine of the current epoch, routes each message according to its epoch, and replaces the engine
-when the driver reports that the boundary block has been executed and stored.
+when the epoch's last block, its *boundary block*, has been executed and stored. The *driver*, which
+is the node's code that runs the replica and performs its I/O, reports this with the input
+``EpochOpened``.
 
 The replica implements these rules of protocol sections 8.12 and 8.13:
 
 * EP5  On ``EpochOpened``, cancel the old engine's timers and start an engine for the new validator
-       set. Pass it the connected peers, the last ``WorkChanged`` and the buffered messages.
+       set. Pass it the connected peers, the last ``WorkChanged`` (the driver's report of pending
+       work) and the buffered messages.
 * EP6  Respond to a message of an earlier epoch with that epoch's *closing certificate*, which is
        the finalization of its boundary block. The lagging peer can verify it with its own validator
-       set. Never respond to a certificate, because it may itself be such a response.
+       set. Never respond to a certificate, because it may itself be such a response, and two nodes
+       could then respond to each other forever.
 * EP7  A message of a later epoch cannot be verified, because the validator set is not known yet.
        Tell the engine that the peer is ahead. If the message belongs to the next epoch, also buffer
        it, up to a limit per peer.
-* EP8  A quarantine (RS2) that has not ended continues in the next epoch.
+* EP8  A validator that may have lost votes is in *quarantine* and does not vote (rule RS2). A
+       quarantine that has not ended continues in the next epoch.
 
-A halted engine (HA1) is never replaced.
+An engine that has halted because it detected a safety violation (rule HA1) is never replaced.
 """
 
 from __future__ import annotations
@@ -65,9 +70,9 @@ BUFFERED_MESSAGES_MAX: Final = 32
 covers the votes and statuses of several views."""
 
 BUFFERED_CERTIFICATES_MAX: Final = 8
-"""Maximum number of certificates in a buffered message. Only the response to ``GetCertificates``
-has more, and this node never requests certificates of the next epoch. Without this limit, the
-buffer could grow to 17 MB per peer."""
+"""Maximum number of certificates in a buffered message. Only a response to ``GetCertificates``
+contains more certificates, and this node never requests certificates of the next epoch. Without
+this limit, the buffer could grow to 17 MB per peer."""
 
 
 @dataclass(slots=True)
@@ -75,7 +80,8 @@ class _PeerState:
     """The state of a connected peer that outlasts a single engine."""
 
     claimed_epoch: Epoch
-    """The highest epoch in the peer's messages, and at least the epoch in which it connected."""
+    """The highest epoch that the peer's messages have named. It starts as this node's epoch at the
+    time when the peer connected."""
     last_response_ms: int | None = None
     """The monotonic time at which the peer was last sent a closing certificate."""
     buffered_proposal: Proposal | None = None
@@ -250,8 +256,9 @@ class Replica:
             return []
         effects: list[Effect] = [CancelTimer(timer) for timer in old_status.timers]
 
-        # An observer's engine has no quarantine, so an observer never learns a safe sign floor. If
-        # it may have lost votes, its quarantine begins when it becomes a validator.
+        # An observer's engine has no quarantine, so an observer never learns a safe sign floor (the
+        # round up to which it must not sign). If the observer may have lost votes from an earlier
+        # time as a validator, its quarantine begins when it becomes a validator again.
         is_quarantine_deferred = self._config.own_index is None and self._may_have_lost_votes
         is_quarantine_unfinished = self._engine.quarantine is not None
         self._may_have_lost_votes = (

@@ -1,7 +1,8 @@
 """Errors for invalid consensus data, each with a stable code.
 
-These errors are permanent: the same data can never become valid. A check whose result may change
-later does not raise an error, but gives the verdict ``NOT_YET``.
+These errors are permanent: the same data can never become valid. If data may become valid later,
+such as a block whose timestamp is still in the future, the check raises no error. It gives the
+verdict ``NOT_YET`` instead, and is repeated later.
 """
 
 from __future__ import annotations
@@ -25,6 +26,9 @@ class InvalidCertificate(ConsensusError):
 
 
 class InvalidHeader(ConsensusError):
-    """A header breaks one of the rules A1-A3 or V1-V5. The message starts with the rule number."""
+    """A block breaks an ancestry rule (A1-A3) or a header rule (V1-V5).
+
+    The message starts with the rule's label. :mod:`consensus.rules` lists the rules.
+    """
 
     code = "invalid_header"

@@ -3,20 +3,22 @@
 Safety depends on each validator remembering its own votes. :meth:`Guard.cast` signs a vote only if
 it is consistent with the earlier ones, and the engine writes each new vote to disk before sending
 it. The *sign floor* is the round (epoch and view) at or below which the guard signs nothing, so
-votes up to the floor no longer have to be remembered. A remote signer would implement the same
-class on top of its own durable storage.
+votes up to the floor no longer have to be remembered. A signer that runs outside the node, such as
+a hardware module, would implement the same class on top of its own durable storage.
 
 A validator that may have lost votes starts in :class:`Quarantine`. It follows the chain without
 voting until a quorum of other validators have reported their current views, each proven by a
 certificate of the preceding view. It then sets its sign floor to the highest reported view plus
-one. This is safe for the following reason. If the validator voted in view v, then a quorum had
-signed a certificate of view v - 1. That quorum shares an honest validator with the quorum that
-reported, and an honest validator never reports a lower view than it has reached. The highest
-reported view is therefore at least v - 1.
+one. This is safe for the following reason. Suppose that the validator voted in view v before it
+lost its data. It could enter view v only after a quorum had signed a certificate of view v - 1. Any
+two quorums share an honest validator, so one of those signers is honest and is among the validators
+that reported. An honest validator never reports a lower view than it has reached. The highest
+reported view is therefore at least v - 1, and the new floor is at least v.
 
 See protocol sections 8.5 (signing guard) and 8.12 (restart).
 
-Labels such as RS2 name the rules in section 8 of ``docs/protocol.md``.
+The labels RS2 (quarantine) and P5 (pruning of votes) name rules in section 8 of
+``docs/protocol.md``.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ class Guard:
 
     The guard maintains these invariants for every view:
 
-    * The NOTARIZE vote and the FINALIZE vote have the same value.
+    * The NOTARIZE vote and the FINALIZE vote have the same value, so they are for the same block.
     * There is never both a NULLIFY vote and a FINALIZE vote.
     * No vote is signed at or below ``floor``.
     * A vote is signed only once. Casting it again returns the same bytes.
@@ -85,7 +87,7 @@ class Guard:
         return not self.is_disabled and self.own_index is not None and self._sign is not None
 
     def may_vote(self, view: View) -> bool:
-        """Return whether this node may vote in a view, leaving aside its earlier votes there."""
+        """Return whether this node may vote in a view, ignoring its earlier votes in that view."""
         return self._can_sign and RoundNumber(self._epoch, view) > self.floor
 
     @property
@@ -175,7 +177,8 @@ class Quarantine:
     def __init__(self, validators: ValidatorSet, nonce: bytes) -> None:
         self._validators: Final = validators
         self.nonce: Final = nonce
-        """A peer's ``Status`` message must repeat this nonce, which proves that it is not stale."""
+        """A peer's ``Status`` message must repeat this nonce, which proves that the message is not
+        stale."""
         self._reporters = 0
         """The validators that have reported a view, as a bit mask."""
         self._highest_view = View(0)

@@ -4,8 +4,9 @@ Leaders take turns in a fixed rotation that alternates between the two chambers 
 8.2). The order is public and predictable. That is acceptable in a permissioned network, and it lets
 an auditor confirm that every organisation gets its turns.
 
-The leader and the voters apply the same validity rules (protocol section 8.7). The ancestry rules
-decide which block a proposal may extend:
+The leader and the voters apply the same validity rules (protocol section 8.7). A notarization or a
+finalization is a quorum of votes for a view's block, and a nullification is a quorum of votes to
+skip a view. The ancestry rules decide which block a proposal may extend:
 
 * A1  The parent's view is below the proposal's view, and not below the finalized view.
 * A2  The parent is the finalized block, or has a notarization or finalization in its view.
@@ -17,14 +18,16 @@ The header rules compare a header with its parent:
 * V1  The version, epoch, height, proposer, validator set, hash links and sizes are correct, and the
   header commits to a certificate of its parent.
 * V2  The timestamp is later than the parent's.
-* V3  ``parent.executed_height <= executed_height <= parent.height``.
-* V4  A block more than :data:`EXECUTION_LAG_MAX` above its ``executed_height`` is empty.
+* V3  ``parent.executed_height <= executed_height <= parent.height``. Execution lags behind voting,
+  and ``executed_height`` is the height of the earlier block whose state root the header carries.
+* V4  A block more than :data:`EXECUTION_LAG_MAX` heights above its ``executed_height`` is empty.
 * V5  A header that names the next validator set belongs to a *boundary block*. Such a block has no
   transactions, and no child in its own epoch (EP1).
 
-The application checks the rest when it receives ``RequestVerification``: the timestamp against the
-clock (V2), the state and history roots (V3), the choice of the next validator set (V5) and the
-transactions (V6).
+The remaining checks need a clock, the ledger state or the block's body. The node performs them when
+the consensus engine emits ``RequestVerification``. They cover the timestamp against the clock (V2),
+the state and history roots (V3), the choice of the next validator set (V5) and the transactions
+(V6).
 """
 
 from __future__ import annotations
@@ -148,8 +151,9 @@ def value_matches_block(header: Header, parent_view: View | None, view: View, va
     """Return whether the views in a vote or certificate are consistent with its block.
 
     In the block's own view, ``value.parent_view`` must be the view of the block's parent
-    certificate. In a later view, the block must be a repeated boundary block (EP2), and
-    ``value.parent_view`` is an earlier view in which that block was certified.
+    certificate. In a later view, the block must be a boundary block that was proposed again because
+    it was not yet final (rule EP2). In that case, ``value.parent_view`` is an earlier view in which
+    that block was certified.
 
     Args:
         header: The header of the block. The caller compares its hash with ``value.block_hash``.
@@ -171,7 +175,8 @@ def validate_parent_certificate(
 
     Args:
         header: The header of the child block.
-        certificate: The parent certificate. It must be None exactly if the parent is the base.
+        certificate: The parent certificate. It must be None if, and only if, the parent is the
+            epoch's base block.
         rules: The parameters of the epoch.
 
     Returns:

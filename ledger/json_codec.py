@@ -3,7 +3,7 @@
 Each value has exactly one JSON representation:
 
 - Amounts and nonces are decimal strings, because many JSON parsers round integers above 2^53.
-- Addresses are bech32m text, and keys, hashes and signatures are lower-case hex.
+- Addresses are bech32m text (``mbi1...``). Keys, hashes and signatures are lower-case hex.
 - Enumeration members are their lower-case names, and times are integer milliseconds.
 - Structures are objects. A member of a union, such as an operation, has its name in ``type``.
 
@@ -113,9 +113,13 @@ def from_json(structure: type[S], value: object, path: str = "$") -> S:
 
 
 def record_to_json(key: bytes, record: Record) -> dict[str, Any]:
-    """Convert a state record to a JSON object, including the fields that only its key contains."""
+    """Convert a state record to a JSON object.
+
+    Some fields, listed in ``key_only_fields``, are stored only in the record's state key. They are
+    decoded from ``key`` and included in the object.
+    """
     key_values: dict[str, Any] = {}
-    remaining = key[1:]
+    remaining = key[1:]  # The first byte is the prefix of the record type.
     for name, field_type in record.key_only_fields:
         if field_type is str:
             key_values[name] = remaining.decode()
@@ -326,7 +330,7 @@ def codec_for(annotation: Any) -> Codec:
     if annotation is bytes and limits.max_length is not None:
         return _hex_codec(limits.max_length)
     if annotation is bool:
-        return _native_codec(bool, "true or false")
+        return _passthrough_codec(bool, "true or false")
     if annotation is str:
         return _sized_codec(str, "text of {} to {} characters", limits)
     if issubclass(annotation, IntEnum):
@@ -366,7 +370,7 @@ def _decimal_codec(limits: Meta) -> Codec:
     )
 
 
-def _native_codec(
+def _passthrough_codec(
     json_type: type, description: str, is_valid: Callable[[Any], bool] = lambda _: True
 ) -> Codec:
     """Return a codec for values that JSON represents directly, so they need only be checked."""
@@ -383,7 +387,7 @@ def _integer_codec(limits: Meta) -> Codec:
     minimum = int(limits.ge or 0)
     maximum = int(limits.le or _SAFE_INTEGER_MAX)
     description = f"an integer from {minimum} to {maximum}"
-    return _native_codec(int, description, lambda value: minimum <= value <= maximum)
+    return _passthrough_codec(int, description, lambda value: minimum <= value <= maximum)
 
 
 def _sized_codec(json_type: type, description_template: str, limits: Meta) -> Codec:
@@ -391,12 +395,14 @@ def _sized_codec(json_type: type, description_template: str, limits: Meta) -> Co
     minimum = limits.min_length or 0
     maximum = limits.max_length or UINT64_MAX
     description = description_template.format(minimum, maximum)
-    return _native_codec(json_type, description, lambda value: minimum <= len(value) <= maximum)
+    return _passthrough_codec(
+        json_type, description, lambda value: minimum <= len(value) <= maximum
+    )
 
 
 def _name_codec(choices: Mapping[str, Any]) -> Codec:
     """Return a codec for a string that must be one of the keys of ``choices``."""
-    return _native_codec(str, "one of " + ", ".join(choices), lambda value: value in choices)
+    return _passthrough_codec(str, "one of " + ", ".join(choices), lambda value: value in choices)
 
 
 def _enum_codec(enum: type[IntEnum]) -> Codec:
@@ -423,7 +429,7 @@ def _list_codec(item_codec: Codec, limits: Meta) -> Codec:
 
 
 def _optional_codec(codec: Codec) -> Codec:
-    """Extend a codec to None. Its description still covers only the other values."""
+    """Return a codec that also accepts None (JSON null). Its description does not mention null."""
     return Codec(
         write=lambda value: None if value is None else codec.write(value),
         read=lambda value, path: None if value is None else codec.read(value, path),

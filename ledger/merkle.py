@@ -1,9 +1,9 @@
 """Merkle trees for the transactions, the receipts, the state and the block history.
 
 All four are *dense* trees: the leaves are numbered from 0 without gaps, and each node has up to 16
-children. Level 0 holds the leaf digests. A *page* is the concatenation of the digests below one
-node, and the node's digest is the hash of its page. Wide nodes make the tree fast in Python, where
-the cost of hashing is dominated by the number of calls.
+children. Level 0 holds the leaf digests. A *page* is the concatenation of the digests of one node's
+children, and the node's digest is the hash of its page. Wide nodes make the tree fast in Python,
+where the cost of hashing is dominated by the number of calls to the hash function.
 
 The root also commits to the number of leaves. The tree's shape and the path of each leaf follow
 from that number, so a proof is valid only for the leaf's actual index.
@@ -146,6 +146,7 @@ class DenseTree:
             node_count = _parent_count(node_count)
         self._staged_pages = staged
         self._staged_count = count
+        # An update without changes stages no top page, so the old top node remains.
         old_top = self._levels[-1] if count else ZERO_DIGEST
         top = staged[-1].get(0) or old_top
         return root_digest(count, bytes(top))
@@ -269,8 +270,9 @@ def _require_page(read_page: ReadPage, level: int, page_number: int) -> bytes:
 def history_path(read_page: ReadPage, count: int, height: Height) -> tuple[bytes, ...]:
     """Return a block's Merkle path in the history tree as it was when it had ``count`` leaves.
 
-    The stored tree may have grown since then. Only the nodes on the old right edge can have
-    changed, so those are recomputed from the level below and all others are read from storage.
+    The stored tree may have grown since then. Appending leaves can have changed only the node that
+    was the last one on each level. These nodes are recomputed from the level below, and all other
+    nodes are read from storage.
 
     Args:
         read_page: Reads the stored pages.

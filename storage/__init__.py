@@ -6,9 +6,9 @@ design follows from two guarantees that must hold after a crash at any instructi
 * A finalized block is stored together with all its results, or not at all.
 * A vote is on disk before it is sent, so a restarted validator never contradicts itself.
 
-The store classes read from the database directly, but never write to it. They add their changes to
-a batch that the caller provides. The caller can thus combine several changes into one atomic write,
-and can wait for the disk in another thread::
+The classes ``ChainStore`` and ``VoteStore`` read from the database directly, but never write to it.
+They add their changes to a batch that the caller provides. The caller can thus combine several
+changes into one atomic write, and can wait for the disk in another thread::
 
     store, session = open_database(path, marker_path, chain_id)
     chain = ChainStore(store, chain_id)

@@ -2,12 +2,15 @@
 
 The *head* is the last block that was executed and stored. A block's body is written once: when this
 node first votes for the block, or else when it executes the block. All results of executing a block
-go into a single batch: the header and roots, receipts, index entries, state changes, history pages
-and the new head. After a crash, the database therefore holds either the old head or the new head,
-in each case with all of its data.
+go into a single batch: the header and roots, receipts, index entries, state changes, pages of the
+history tree (the Merkle tree over all executed blocks) and the new head. After a crash, the
+database therefore holds either the old head or the new head, in each case with all of its data.
 
-A block's header is checked against the block hash when the block is read. LevelDB's checksums would
-not detect a file that was copied from another node's database.
+A block that this node voted for, but that lost to another block at its height, is *abandoned* and
+is deleted. A *finalization* is the certificate of votes that makes a block final.
+
+A block's header is checked against the block hash when the block is read. This check is needed
+because LevelDB's checksums would not detect a file that was copied from another node's database.
 """
 
 from __future__ import annotations
@@ -60,7 +63,7 @@ if TYPE_CHECKING:
 
 
 class HistoryPage(NamedTuple):
-    """One page of a topic's transaction history."""
+    """One page of the transactions that involve a *topic*: an account, object or event type."""
 
     locations: list[Location]
     next_cursor: Location | None
@@ -97,12 +100,13 @@ class ChainStore:
         self._cached_head: tuple[bytes, ExecutedBlock] | None = None
         """The encoded height and the record of the head, as they were last read."""
         self._topic_index: TopicIndex | None = None
-        self._candidates: dict[int, set[Digest]] = {}
-        """Hashes of the stored blocks at each height that may still have abandoned blocks."""
+        self._block_hashes_by_height: dict[int, set[Digest]] = {}
+        """Hashes of the stored blocks, for each height whose abandoned blocks are not deleted
+        yet."""
         start = BLOCKS.prefix + (store.get(HEAD_KEY) or b"")
         for key, _ in store.iterate(start, prefix_end(BLOCKS.prefix)):
             height, digest = _decode_block_key(key[len(BLOCKS.prefix) :])
-            self._candidates.setdefault(height, set()).add(digest)
+            self._block_hashes_by_height.setdefault(height, set()).add(digest)
 
     # --- Reading ----------------------------------------------------------------------------------
 
@@ -180,7 +184,7 @@ class ChainStore:
             yield block
 
     def unexecuted_blocks(self) -> list[Block]:
-        """Return the blocks above the head that were stored with a vote, in order of height."""
+        """Return the stored blocks above the head, which this node voted for, lowest first."""
         blocks = []
         for key, block in BLOCKS.scan(self._store, encode_height(self.head().height + 1)):
             _, digest = _decode_block_key(key)
@@ -247,8 +251,9 @@ class ChainStore:
         """Iterate over the validator sets that blocks above a height scheduled, oldest first.
 
         The state holds only the latest scheduled set. Consensus also needs the earlier sets,
-        because a block's duty to close its epoch depends on the set that was scheduled as of the
-        height that the block certifies (rule V5 of the protocol).
+        because whether a block must end its epoch depends on the set that was scheduled as of the
+        block's ``executed_height``, which may be below the head (header rule V5, protocol section
+        8.7).
         """
         for key, members in SCHEDULES.scan(self._store, encode_height(above + 1)):
             yield decode_height(key), members
@@ -285,7 +290,7 @@ class ChainStore:
         height_key = encode_height(block.header.height)
         BLOCKS.put(batch, height_key + digest, block)
         batch.put(BLOCK_HEIGHT_PREFIX + digest, height_key)
-        self._candidates.setdefault(block.header.height, set()).add(digest)
+        self._block_hashes_by_height.setdefault(block.header.height, set()).add(digest)
 
     def add_finalized(
         self,
@@ -361,17 +366,19 @@ class ChainStore:
     def _delete_abandoned_blocks(self, batch: Batch, height: int) -> None:
         """Delete the blocks at an executed height other than the finalized block.
 
-        This runs one block late. When a height is executed, a batch with a vote for a competing
-        block may still be in flight, but it is on disk before the next block is executed.
+        The caller passes the height before the block that it is adding. When a block is executed, a
+        batch that stores a competing block of the same height may still be waiting to be written,
+        so it is too early to delete that block. The batch is on disk before the next block is
+        executed.
         """
-        stored = self._candidates.get(height, set())
+        stored = self._block_hashes_by_height.get(height, set())
         if len(stored) > 1:
             finalized = self.require_executed(height).block_hash
             for digest in sorted(stored - {finalized}):
                 batch.delete(BLOCKS.prefix + encode_height(height) + digest)
                 batch.delete(BLOCK_HEIGHT_PREFIX + digest)
-        for pruned_height in [other for other in self._candidates if other <= height]:
-            del self._candidates[pruned_height]
+        for pruned_height in [other for other in self._block_hashes_by_height if other <= height]:
+            del self._block_hashes_by_height[pruned_height]
 
     def _verify_hash(self, block: Block, digest: Digest) -> Block:
         if block_hash(self._chain_id, block.header) != digest:
@@ -397,7 +404,7 @@ class StateStore:
         return STATE.get(self._store, key)
 
     def predecessor(self, key: bytes) -> tuple[bytes, StateRecord]:
-        """Return the greatest existing key that is at most ``key``, together with its record.
+        """Return the last existing key that sorts at or before ``key``, and its record.
 
         Raises:
             StoreCorrupt: There is no such key, although the sentinel record with the empty key must

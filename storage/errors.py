@@ -73,5 +73,8 @@ class WriteError(StorageError):
 
 
 def recovery_command(path: Path) -> str:
-    """Return the command that replaces a lost database. ``path`` is directly in the node's home."""
+    """Return the command that replaces a lost database.
+
+    The parent directory of ``path`` must be the node's home directory.
+    """
     return f"mbi node rejoin --home {shlex.quote(str(path.parent))}"

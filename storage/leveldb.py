@@ -35,10 +35,10 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 WRITE_BUFFER_BYTES_RANGE: Final = range(5 * 1024 * 1024, 10 * 1024 * 1024)
-"""Range from which each start picks a random write buffer size. All validators write the same data,
-so with equal sizes they would all compact at the same time and slow down every quorum. With the
-default of 4 MiB, compaction used twice the CPU time. With 16 MiB, the buffer exceeds the CPU cache
-and writes cost a quarter more."""
+"""Range from which a random write buffer size is picked whenever the database is opened. All
+validators write the same data, so with equal sizes they would all compact at the same time and slow
+down every quorum. With LevelDB's default buffer of 4 MiB, compaction used twice the CPU time. With
+16 MiB, the buffer exceeds the CPU cache and writes cost a quarter more."""
 
 CACHE_BYTES: Final = 32 * 1024 * 1024
 """Size of LevelDB's block cache. It mostly serves the API, because the ledger caches the state."""
@@ -53,15 +53,16 @@ bytes, so most of a default 4 KiB block would be wasted. Among a million records
 makes a lookup a fifth cheaper."""
 
 TABLE_BYTES: Final = 8 * 1024 * 1024
-"""Size of a table file. It is above the default of 2 MB because of :data:`OPEN_FILES_MAX`."""
+"""Size of a table file. It is above the default of 2 MB, so that more of the database fits into the
+:data:`OPEN_FILES_MAX` files that can be open at once."""
 
 OPEN_FILES_MAX: Final = 256
 """Maximum number of files that the database keeps open. Sockets need file descriptors too."""
 
 COMPACTION_NICENESS: Final = 6
 """Nice value of the compaction thread. On a busy machine it gets a quarter of a normal thread's CPU
-share, which is about its long-term need. At normal priority, a burst of compaction halves the
-throughput for several seconds."""
+share, which is about as much as compaction needs on average. At normal priority, a burst of
+compaction halves the throughput for several seconds."""
 
 # LevelDB has no error codes for these conditions, so they can be recognized only by their messages.
 _DISK_FULL: Final = re.compile("no space left|file too large|quota exceeded", re.I)
@@ -180,8 +181,9 @@ class LevelDBStore(KeyValueStore):
         """Iterate over a range of keys, as specified by :meth:`KeyValueStore.iterate`.
 
         If a table file is corrupt, plyvel may end an iteration early without an error. To detect
-        this, the underlying iterator is not bounded at the far end of the range. It must reach a
-        key outside the range, because ``LOWEST_KEY`` and ``HIGHEST_KEY`` always exist.
+        this, the underlying iterator is not bounded at the far end of the range. Because
+        ``LOWEST_KEY`` and ``HIGHEST_KEY`` always exist, an intact database always yields a key
+        outside the range. An iterator that ends without such a key reveals corruption.
 
         Args:
             start: Inclusive lower bound.
@@ -315,8 +317,9 @@ def _open_error(path: Path, error: Exception) -> StorageError:
 def _find_corrupt_file(path: Path, message: str) -> str:
     """Return the name of the file that prevented the database from opening.
 
-    The error message may name it. Otherwise, LevelDB's ``LOG`` file names a corrupt write-ahead
-    log. If neither does, the corrupt file is the manifest, which the ``CURRENT`` file names.
+    The name is taken from the error message if possible. Otherwise, LevelDB's ``LOG`` file is
+    searched for a report of a corrupt write-ahead log. If there is no such report, the manifest is
+    assumed to be corrupt, and its name is read from the ``CURRENT`` file.
     """
     file_name = _FILE_NAME.search(message)
     if file_name:

@@ -1,12 +1,13 @@
 """Secondary indexes for two queries that the order of the state's keys cannot serve.
 
-* The holders of an asset: the asset's topic is related to each holder's address. An account stays
-  in this index when its balance falls to zero. Only a new holding causes a write, so a payment
-  between existing holders adds no cost.
-* The settlements that currently lock funds of an account: the account's topic is related to each
-  settlement's id.
+* The holders of an asset. There is one relation from the asset to each holder's address. An account
+  stays in this index when its balance falls to zero. Only an account's first balance of the asset
+  causes a write, so a payment between existing holders adds no cost.
+* The settlements that currently lock funds of an account. There is one relation from the account to
+  each settlement's id.
 
-A relation is stored as a key with an empty value.
+A *relation* is stored as a key with an empty value. The key contains the *topic* of the asset or
+account (its encoded name, see :class:`storage.schema.Topic`), followed by the related id.
 """
 
 from __future__ import annotations

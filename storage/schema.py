@@ -1,6 +1,8 @@
 """The layout of the database: every key prefix and the type of its values.
 
-Numbers in the table are sizes in bytes.
+Numbers in the table are sizes in bytes. A *topic* is an account, object or event type by which
+transactions can be looked up. The *head* is the last executed block. The *history tree* is the
+Merkle tree over all executed blocks. A *round* is an epoch and a view in that epoch.
 
 ======  ========================  ====================  ============================================
 Prefix  Rest of the key           Value                 Content
@@ -63,7 +65,8 @@ SCHEMA_VERSION: Final = 6
 IDENTITY_KEY: Final = b"m/identity"
 """Key of the :class:`storage.signer.DatabaseIdentity` record."""
 QUARANTINE_KEY: Final = b"m/quarantine"
-"""Key of the reason, as text, why the validator must not vote yet. It is absent otherwise."""
+"""Key of the reason, as text, why the validator must not vote yet. The key is absent if the
+validator may vote."""
 HEAD_KEY: Final = b"m/head"
 """Key of the height (8 bytes) of the *head*, which is the last executed block."""
 SIGN_FLOOR_KEY: Final = b"m/sign-floor"
@@ -71,8 +74,8 @@ SIGN_FLOOR_KEY: Final = b"m/sign-floor"
 
 SPAN_HEIGHTS: Final = 32
 """Number of consecutive heights that share one index entry per topic. With 100,000 accounts,
-doubling it would save only a tenth of the entries, but would double the index's memory (10 MB at
-1,000 transactions per block) and its rebuild time at startup."""
+doubling this number would save only a tenth of the entries, but would double the index's memory (10
+MB at 1,000 transactions per block) and its rebuild time at startup."""
 
 TOPIC_BYTES_MAX: Final = 255
 """Longest topic name, because its length is stored in one byte. No real id is this long, but a
@@ -161,7 +164,8 @@ class ExecutedBlock(Wire, frozen=True):
     block_hash: Digest
     header: Header
     state_root: Digest
-    """Root of the state after this block. The header of a later block certifies it."""
+    """Root of the state after this block. The header of a later block contains this root, so that
+    validators sign it."""
     history_root: Digest
     """Root of the history tree over all executed blocks, up to and including this block."""
     receipts_root: Digest
@@ -237,7 +241,8 @@ ACCOUNT_TOPIC_PREFIX: Final = TOPIC_PREFIX + bytes((_TopicKind.ACCOUNT, ADDRESS_
 HISTORY_PAGE_PREFIX: Final = b"p"
 
 ENCODED_INDEXES: Final = tuple(index.to_bytes(2, "big") for index in range(BLOCK_TRANSACTIONS_MAX))
-"""The 2-byte encoding of each position in a block. A lookup is four times as fast as encoding."""
+"""The 2-byte encoding of each transaction index in a block. A lookup in this tuple is four times as
+fast as encoding."""
 
 _HEIGHT = BinaryLayout(">Q")
 _LOCATION = BinaryLayout(">QH")

@@ -1,7 +1,8 @@
 """Creates and opens the database, and detects whether it has lost any of this validator's votes.
 
-A truncated log or a restored backup opens without an error, but lacks the latest votes. A validator
-that continued from such a database could sign votes that conflict with those it has already sent.
+A database with a truncated write-ahead log, or one that was restored from a backup, opens without
+an error, but lacks the latest votes. A validator that continued from such a database could sign
+votes that conflict with those it has already sent.
 
 To detect this, the database counts its *signing writes*: every start of the node, and every batch
 that contains the validator's own votes. The *signer marker*, a small JSON file outside the
@@ -14,10 +15,10 @@ database, holds a copy of the count. Each signing write has three steps:
 After a crash, the database's count therefore equals the marker's or is one higher. Any other
 difference, a missing marker, or the marker of another database means that votes may be lost. The
 validator then enters *quarantine*: it does not vote until a quorum of the other validators has
-reported the current view (protocol section 8.12, rule RS2).
+reported the current view (the quarantine rule RS2 in protocol section 8.12).
 
-The check cannot detect that the database and the marker were restored from the same backup. ADR
-0008 explains the design.
+If the database and the marker are both restored from the same backup, their counts agree, and the
+check cannot detect the loss. ADR 0008 explains the design.
 """
 
 from __future__ import annotations
@@ -233,10 +234,12 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
     marker = read_marker(marker_path)
     reason = quarantine_reason(identity, marker)
     if reason is None:
-        # A crash may have left the marker one behind. Update it first, because a second such crash
-        # would leave it two behind and cause a needless quarantine.
+        # A crash may have left the marker's count one below the database's. Update the marker
+        # first, because a second such crash would make the difference two and cause a needless
+        # quarantine.
         write_marker(marker_path, identity)
-    # The new count exceeds both old ones, so that no older copy of either can match again.
+    # The new count exceeds the old counts of both the database and the marker, so that an older
+    # copy of either one is detected if it is restored later.
     marker_count = 0 if marker is None else marker.signing_writes
     count = max(identity.signing_writes, marker_count) + 1
     batch = store.batch()

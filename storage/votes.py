@@ -4,8 +4,9 @@ A validator that forgets a vote might later sign a conflicting one. Every vote i
 to disk before it is sent, together with the block and the certificates that justify it.
 
 The *sign floor* is a round (an epoch and a view) at or below which the validator never signs again.
-A vote may be deleted only once the sign floor on disk has reached the vote's round (rule P5). The
-floor rises with every finalized block, so only the votes of the last few rounds are stored.
+A vote may be deleted only once the sign floor on disk has reached the vote's round (the pruning
+rule P5 of the protocol). The floor rises with every finalized block, so only the votes of the last
+few rounds are stored.
 """
 
 from __future__ import annotations
@@ -44,7 +45,8 @@ peers and to investigate faults."""
 
 PRUNE_KEYS_MAX: Final = 64
 """Maximum number of keys that one call of :meth:`VoteStore.prune` deletes from each table. A view
-adds at most three, so pruning keeps up, and a backlog delays a block by at most 0.1 ms."""
+adds at most three keys to a table, so pruning keeps up. Deleting a backlog of old keys delays a
+block by at most 0.1 ms."""
 
 
 class VoteStore:
@@ -64,8 +66,9 @@ class VoteStore:
     def persist(self, batch: Batch, effect: Persist, block_of: Callable[[Digest], Block]) -> None:
         """Add the data that must be on disk before a vote or proposal is sent.
 
-        If the effect sets a sign floor, the batch also ends the quarantine, because the floor now
-        covers every vote that the validator may have forgotten (rule RS2).
+        If the effect sets a sign floor, the batch also ends the *quarantine*, the period in which a
+        validator that may have lost votes does not vote. That is safe because the new floor is at
+        or above every round in which the validator may have voted (protocol rule RS2).
 
         Args:
             batch: The batch to add to.
