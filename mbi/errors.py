@@ -1,4 +1,4 @@
-"""Client-side errors, and the exit code of the ``mbi`` command for each.
+"""Client-side errors, and the exit code of the ``mbi`` command for each error.
 
 ::
 

@@ -32,7 +32,8 @@ def main() -> int:
     )
     home: Path = parser.parse_args().home
     # Importing aiohttp loads the system's certificate authorities, which takes a fifth of the
-    # start-up time. A node trusts only its network's authority, so hide the others first.
+    # start-up time. A node trusts only its own network's certificate authority, so the system's
+    # list is replaced by an empty file before that import.
     os.environ["SSL_CERT_FILE"] = os.devnull
     from node.process import EXIT_FAILED, run_process
 

@@ -9,7 +9,7 @@
     ├── Mismatch       an audit has found an inconsistency (``node.audit``)
     └── FatalError     the process must stop, for example after a failed disk write
 
-The ledger's ``InvariantViolation`` is not among them. It indicates a bug and stops the node.
+The ledger's ``InvariantViolation`` is not a ``NodeError``. It indicates a bug and stops the node.
 """
 
 from __future__ import annotations

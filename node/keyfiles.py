@@ -42,19 +42,12 @@ class KeyFileError(NodeError):
     """A key file is unusable. The message names the file and the reason in one line.
 
     Args:
-        code: The stable error code.
+        code: The stable error code, such as ``key_file_missing``.
         path: The key file.
-        reason: The problem with the file, for the message.
+        reason: The problem and its remedy. It must not contain a key or a passphrase.
     """
 
     def __init__(self, code: str, path: Path, reason: str) -> None:
-        """Describe the defect.
-
-        Args:
-            code: The stable error code, such as ``key_file_missing``.
-            path: The key file.
-            reason: The defect and its remedy. It must not contain a key or a passphrase.
-        """
         super().__init__(f"key file {path}: {reason}")
         self.code = code
 
@@ -155,7 +148,7 @@ def is_encrypted(path: Path) -> bool:
 
 
 def read_passphrase_file(path: Path) -> bytes:
-    """Return the first line of a passphrase file. Like a key file, it must be private."""
+    """Return the first line of a passphrase file. Only its owner may have access to it."""
     content = _read_private_file(path)
     line = content.split(b"\n", 1)[0].removesuffix(b"\r")
     if not line or len(line) > PASSPHRASE_BYTES_MAX:

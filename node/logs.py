@@ -32,7 +32,9 @@ class EventFormatter(logging.Formatter):
         level = record.levelname.lower()
         event = record.getMessage()
         fields = {"node": self._node_name, "logger": record.name}
-        fields |= {k: v for k, v in vars(record).items() if k not in _STANDARD_ATTRIBUTES}
+        fields |= {
+            name: value for name, value in vars(record).items() if name not in _STANDARD_ATTRIBUTES
+        }
         traceback = self.formatException(record.exc_info) if record.exc_info else ""
         if self._is_json:
             document = {"timestamp": timestamp, "level": level, "event": event, **fields}

@@ -2,7 +2,8 @@
 
 SIGTERM and SIGINT stop the process within :data:`SHUTDOWN_TIMEOUT_S`. SIGHUP reloads the list of
 peers from the configuration. An unexpected error in any task stops the process with a non-zero exit
-code and a last line that gives the reason. A supervisor is expected to restart it.
+code and a last line on standard error that gives the reason. A supervisor, such as systemd, is
+expected to restart the process.
 """
 
 from __future__ import annotations

@@ -1,11 +1,14 @@
 """Builds proof files, which show offline that a transaction or a state record is final.
 
 A proof file (``docs/protocol.md``, section 10.3) contains a claim about one block and everything
-that links the block to the genesis: each change of the validator set, and a finalized header whose
-history root covers the block. ``mbi/cli/check_proof.py`` verifies it with only the genesis file.
+that links the block to the genesis: each change of the validator set, and a certified header that
+covers the block. A header is *certified* if it has a finalization certificate of its own. It
+*covers* a block if its history root, the Merkle root over all blocks up to the header's
+``executed_height``, includes that block. ``mbi/cli/check_proof.py`` verifies a proof file with only
+the genesis file.
 
-Execution lags consensus, so the newest blocks are not yet covered by a finalized header. Claims
-about them become provable a few blocks later.
+Blocks are executed only after they are final, so the newest blocks are not yet covered by any
+header. Claims about them become provable a few blocks later.
 """
 
 from __future__ import annotations
@@ -33,7 +36,8 @@ TRANSACTION_CLAIM: Final = 1
 STATE_CLAIM: Final = 2
 
 SEARCHED_HEADERS_MAX: Final = 256
-"""Limit on the search for a header that covers a block. The first or second one usually does."""
+"""Maximum number of headers that are examined to find one that covers a block. Usually the first or
+second header covers it."""
 
 
 def with_checksum(data: bytes) -> bytes:
@@ -64,17 +68,18 @@ class Prover:
         self._chain = chain
         self._state = state
         self._set_changes: list[msgspec.Raw] = []
-        """A cache of the encoded validator set changes, by epoch. They are final, so it never goes
-        stale, and it is no larger than one proof file."""
+        """A cache of the encoded validator set changes, by epoch. The changes are final, so the
+        cache never goes stale. It is no larger than one proof file."""
 
     def transaction_proof(self, transaction_id: Digest, *, newest: bool = False) -> bytes | None:
         """Build the proof of a final transaction and its receipt.
 
         Args:
             transaction_id: The id of the transaction.
-            newest: Whether to end the proof at the newest certified header, so that it includes
-                every epoch checkpoint so far. By default it ends at the first header that covers
-                the block, which gives the smallest file.
+            newest: Whether to end the proof at the newest certified header, so that the proof
+                passes through every epoch so far and can be checked against a trusted hash (a
+                checkpoint) of any of them. By default it ends at the first header that covers the
+                block, which gives the smallest file.
 
         Returns:
             The proof file, or None if the transaction is not final or no header covers it yet.
@@ -104,8 +109,9 @@ class Prover:
     def snapshot_key(self, key: bytes) -> KeySnapshot:
         """Capture the current value or absence of a state key, for :meth:`key_proof`.
 
-        If the state has not changed since the last certified height, the snapshot is dated to that
-        height. It is then provable at once, even on an idle network that produces no further block.
+        If the state has not changed since the highest block that a certified header covers, the
+        snapshot gets the height of that block. The snapshot is then provable at once, even on an
+        idle network that produces no further block.
         """
         height = self._state.height
         certified = self._newest_covering(Height(0))

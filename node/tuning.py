@@ -17,31 +17,35 @@ from storage.leveldb import lower_compaction_priority
 
 TIME_SLICE_NS: Final = 10_000_000
 """Requested scheduler time slice. When nodes share cores, each context switch leaves the CPU cache
-cold. Compared with the usual 1 to 3 ms, this raises the throughput of four nodes on two cores by
-a tenth."""
+cold. Compared with the usual 1 to 3 ms, this longer slice raises the throughput of four nodes on
+two cores by a tenth."""
 SCHED_SETATTR_SYSCALL: Final = {"x86_64": 314, "aarch64": 274}
 """System call number of ``sched_setattr(2)`` by architecture. Python has no wrapper for it."""
 
 M_TRIM_THRESHOLD: Final = -1
-"""The ``mallopt(3)`` option for the amount of free heap that is returned to the system."""
+"""The ``mallopt(3)`` option for the amount of free heap above which glibc returns memory to the
+system."""
 M_MMAP_THRESHOLD: Final = -3
 """The ``mallopt(3)`` option for the size from which an allocation gets its own mapping."""
 MMAP_THRESHOLD_BYTES: Final = 2 * 1024 * 1024
-"""A size above a full block of payments, and below the nonce table of a busy minute."""
+"""Size from which an allocation gets its own mapping. It is larger than a full block of payments,
+so blocks come from the heap. It is smaller than the table in which a busy node records one minute's
+used nonces, so the memory of such a table returns to the system when it is freed."""
 
 THREAD_SWITCH_INTERVAL_S: Final = 0.0005
 """Python's thread switch interval when signatures are verified one by one. The default is 5 ms."""
 
 GC_THRESHOLD: Final = 100_000
-"""Net number of new container objects that triggers a garbage collection. A pending transaction has
-three containers and no reference cycle, so a full mempool should not trigger one."""
+"""Net number of new container objects that triggers a garbage collection. A pending transaction
+consists of three container objects and has no reference cycle, so collecting it would free nothing.
+The threshold is high so that filling the mempool should not trigger a collection."""
 
 
 def tune_process() -> None:
     """Apply the settings that must be in place before any thread starts or the database opens."""
     lower_compaction_priority()
     _request_long_time_slices()
-    _fix_mmap_threshold()
+    _set_mmap_threshold()
     if not IS_NATIVE:
         # Without the native verifier, each verification holds the GIL. The shorter interval returns
         # the GIL to the event loop after about ten signatures instead of a hundred.
@@ -70,12 +74,13 @@ def _request_long_time_slices() -> None:
     ctypes.CDLL(None).syscall(syscall_number, 0, attributes, 0)
 
 
-def _fix_mmap_threshold() -> None:
+def _set_mmap_threshold() -> None:
     """Make glibc return large allocations to the system when they are freed.
 
-    By default, glibc raises its mmap threshold to the largest block freed so far. Nonce tables then
-    come from the heap, where small allocations fragment the gaps that they leave, so the heap grows
-    with every new table.
+    By default, glibc raises its mmap threshold to the size of the largest allocation freed so far.
+    The large tables of used nonces then come from the heap. When such a table is freed, small
+    allocations take parts of its space, so the next table does not fit there and the heap grows. A
+    fixed threshold prevents this.
     """
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:

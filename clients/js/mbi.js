@@ -114,9 +114,10 @@ const FALSE = 0xc2;
 const TRUE = 0xc3;
 const MINUS_ONE = 0xff;
 
-// The encodings of each type. An integer or a length below `fixedLimit` is added to `fixedCode` and
-// takes one byte. A larger one follows a type code, and `codes` maps its width in bytes to that
-// code.
+// Every value of these types starts with a number: the integer itself, or the length of the data. A
+// number below `fixedLimit` is encoded as the single byte `fixedCode + number`. A larger number is
+// encoded as a type code followed by 1, 2, 4 or 8 bytes. `codes` gives the type code for each
+// width.
 const INTEGER = { fixedCode: 0x00, fixedLimit: 128, codes: { 1: 0xcc, 2: 0xcd, 4: 0xce, 8: 0xcf } };
 const BINARY = { fixedCode: 0x00, fixedLimit: 0, codes: { 1: 0xc4, 2: 0xc5, 4: 0xc6 } };
 const ARRAY = { fixedCode: 0x90, fixedLimit: 16, codes: { 2: 0xdc, 4: 0xdd } };
@@ -390,8 +391,8 @@ export class Client {
    * @param {string} path The path and query, such as `/v1/blocks?limit=5`.
    * @param {*} [body] A value to send as JSON.
    * @returns {Promise<*>} The decoded JSON response.
-   * @throws {Error} If the node responds with an error. The Error carries the fields of the problem
-   *   document, including `code` and `status`.
+   * @throws {Error} If the node responds with an error. The Error carries the fields of the node's
+   *   JSON error response, including `code` and `status`.
    */
   async request(path, body) {
     const options = {};
@@ -420,7 +421,8 @@ export class Client {
    * @param {Key} key
    * @param {string} sender The address of the sending account.
    * @param {object[]} operations The operations in their JSON form, for example
-   *   `{ type: "transfer", to, asset, amount: "100" }`. Amounts are strings of minor units.
+   *   `{ type: "transfer", to, asset, amount: "100" }`. Amounts are strings that count the
+   *   asset's smallest unit: with two decimals, "100" means 1.00.
    * @param {object} [options]
    * @param {string} [options.memo] Public text.
    * @param {number} [options.validForMs] The time until the transaction expires, measured on the
@@ -445,7 +447,7 @@ export class Client {
    * Submitting the same transaction again is always safe: it is executed at most once.
    * @param {SignedTransaction} signed
    * @returns {Promise<object>} The outcome. Check its `status`: only `finalized` means success, and
-   *   `pending` means that the wait ended first.
+   *   `pending` means that the transaction was not yet final when the wait ended.
    * @throws {Error} If the node rejects the transaction.
    */
   submit(signed) {

@@ -1,8 +1,13 @@
 /**
  * @file A light client: it verifies that a block is final, and it verifies proof files.
  *
- * The rules LC1 to LC4 are defined in docs/protocol.md, section 10. When a check fails, the thrown
- * Error has a `code` property that names the failed step, as listed in section 10.4.
+ * A block is final when a quorum of validators has signed it: more than two thirds of all
+ * validators, including at least half of each chamber (government and commercial). A certificate
+ * holds these signatures. An epoch is a part of the chain with a fixed validator set, and a view is
+ * one validator's turn to propose a block.
+ *
+ * The labels LC1 to LC4 name the light client rules in docs/protocol.md, section 10. When a check
+ * fails, the thrown Error has a `code` property that names the failed step (section 10.4).
  */
 import { verifyAsync } from "./vendor/noble-ed25519.js";
 import { hex, pack, tagged, taggedHash, unhex, unpack } from "./mbi.js";
@@ -96,12 +101,13 @@ async function verifyFinality(chain, header, members, { view, parentView, signat
     "The header names a different validator set.",
   );
 
-  // Only the last block of an epoch (a boundary block) can be finalized in a later view.
+  // Only the last block of an epoch (a boundary block) can be finalized in a later view than the
+  // one in which it was first proposed.
   const code = "light_not_finalized";
   const isBoundary = header.next_validator_set_hash !== ZERO_HASH;
-  const isLaterView = header.view <= parentView && parentView < view;
+  const isFinalizedInLaterView = header.view <= parentView && parentView < view;
   check(
-    view === header.view || (isBoundary && isLaterView),
+    view === header.view || (isBoundary && isFinalizedInLaterView),
     code,
     "The certificate belongs to a different view.",
   );
@@ -224,7 +230,8 @@ export async function verifyProof(bytes, { chainId, validators, checkpoints = {}
       ? await verifyTransactionClaim(chain, header, claim)
       : await verifyStateClaim(claim);
 
-  // LC4: the certified header's history must contain this result for the block.
+  // The last header of the proof is now known to be final. Its history root, the Merkle root over
+  // all executed blocks, must contain the claimed block with these state and receipts roots (LC4).
   const leaf = await taggedHash("MBI-HIST-v1", unhex(header.hash), stateRoot, receiptsRoot);
   const root = await merkleRoot(leaf, header.height, certified.executed_height + 1, historyPath);
   check(
@@ -287,7 +294,8 @@ function readVotes(certificate, header, members) {
     "The certificate does not finalize this header.",
   );
 
-  // The bitmap has one bit per member. The signatures of the set bits are concatenated in order.
+  // The bitmap has one bit per member. The signatures of the members whose bit is set are
+  // concatenated in the order of the members.
   let offset = 0;
   const signatures = members.map((_, index) => {
     const hasSigned = (bitmap[index >> 3] >> (index % 8)) & 1;
@@ -334,7 +342,8 @@ async function verifyTransactionClaim(chain, header, claim) {
 
 /**
  * Verify that a key has a value, or is absent, in the state (protocol section 6.3).
- * Each leaf names the next larger key, so a leaf also proves that no key lies between the two.
+ * Each leaf of the state tree holds one key and names the next larger key, so a leaf also proves
+ * that no key lies between those two.
  */
 async function verifyStateClaim(claim) {
   const [tag, claimedKey, stateProof, stateRoot, receiptsRoot] = claim;

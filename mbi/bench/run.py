@@ -1,8 +1,10 @@
 """Sends the benchmark load and records when each transaction is finalized.
 
 In an *open loop*, requests follow a fixed schedule regardless of how the network responds. Latency
-is measured from the scheduled time even if the generator sends late, which avoids coordinated
-omission. In a *closed loop*, the generator keeps a fixed number of transactions in flight.
+is measured from the scheduled time, when the request is *due*, even if the load generator sends it
+late. A slow network therefore cannot hide its delays by slowing down the generator (an error known
+as coordinated omission). In a *closed loop*, the generator keeps a fixed number of transactions in
+flight.
 
 Requests go to all nodes in round-robin order. Finality is observed on the first node.
 """
@@ -38,7 +40,7 @@ DRAIN_TIMEOUT_S: Final = 30.0
 """Time without a finalized transaction after which the benchmark stops waiting for the rest."""
 PROGRESS_INTERVAL_S: Final = 5.0
 DOWNTIME_S: Final = 5.0
-"""Time before a killed validator is restarted, long enough for it to miss many views."""
+"""Time before a killed validator is restarted, long enough for it to miss many blocks."""
 
 _SUCCESS_STATUSES: Final = (HTTPStatus.OK.value, HTTPStatus.ACCEPTED.value)
 

@@ -90,7 +90,8 @@ def run(arguments: list[str]) -> int:
     Returns:
         The exit code; see :class:`mbi.errors.ExitCode`.
     """
-    # Look for --json before parsing, so that a syntax error earlier on the line is JSON too.
+    # Look for --json before parsing, so that an error in an earlier argument is also reported as
+    # JSON.
     session = Session(is_json="--json" in arguments)
     try:
         # click returns None on success, or the code of a `click.exceptions.Exit`.
@@ -108,7 +109,8 @@ def run(arguments: list[str]) -> int:
         failure = _Failure(ExitCode.FAILED, error.code, str(error))
     except OSError as error:
         failure = _os_failure(error)
-    # The original error may have been a failure to write to stdout or stderr.
+    # Printing can fail too, because the original error may have been a failed write to stdout or
+    # stderr. The exit code is returned in any case.
     with contextlib.suppress(OSError, click.exceptions.Exit):
         session.output.error(failure.detail)
         session.output.document({"error": failure._asdict()})

@@ -3,11 +3,16 @@
     python check_proof.py payment.proof genesis.json CHAIN_ID [EPOCH:HASH]...
 
 A proof file shows either the outcome of a transaction, or the value of a state key at one block
-height. The checker is a light client and works in three steps:
+height. The checker is a light client: it needs no copy of the chain. It works in three steps:
 
-1. It follows the validator set changes from the genesis validators to a finalized header.
-2. It computes the state root and receipts root that the file's claim implies for its block.
-3. It verifies that the finalized header commits to exactly these roots for that block.
+1. It follows the validator set changes from the genesis validators to a finalized header, called
+   the *certified header*. Each set is valid for one *epoch*, and signs the header that names the
+   next set.
+2. The file's *claim* is a transaction with its receipt, or a state key with its value, in one
+   block. From the claim and its Merkle paths, the checker computes that block's state root or
+   receipts root. The claim supplies the other root.
+3. It verifies that the certified header's *history root*, the Merkle root over the results of all
+   executed blocks, contains exactly these two roots for that block.
 
 The genesis file and the chain id are the only inputs that you have to trust. Obtain them from the
 network's operators, not from the sender of the proof. Optional EPOCH:HASH checkpoints also protect
@@ -34,14 +39,16 @@ SIGNATURE_BYTES = 64
 ZERO_HASH = bytes(HASH_BYTES)
 TREE_ARITY = 16
 PART_BYTES_MAX = 1024 * 1024
-"""Largest part that is decoded at once. One byte of hostile msgpack can use 70 bytes of memory."""
+"""Size limit of one part of the file, such as a header or the claim. The parts are decoded one at a
+time and limited in size, because one byte of hostile msgpack can decode to 70 bytes of memory."""
 
 FILE_PREFIX = b"\x99\x01\xc4\x20"
 """The msgpack bytes before the chain id: an array of 9 fields, version 1, then a 32-byte string."""
 DIGEST_PREFIX = b"\xc4\x20"
-"""The msgpack bytes before the closing digest, which announce a 32-byte string."""
+"""The msgpack bytes before the checksum that ends the file. They announce a 32-byte string."""
 PARTS_AFTER_CHANGES = 5
-"""The certified header, its certificate, the history path, the claim's header, and the claim."""
+"""Number of parts that follow the validator set changes: the certified header, its certificate, the
+history path, the claim's header, and the claim."""
 
 # Headers, validators, transactions and receipts are msgpack arrays. These are indexes into them.
 HEADER_VERSION = 0
@@ -228,7 +235,8 @@ def verify_set_changes(
         checkpoints: Trusted hashes of the blocks that opened epochs, by epoch number.
 
     Returns:
-        The certified header, and an ``EPOCH:HASH`` checkpoint for each epoch up to that header's.
+        The certified header, and an ``EPOCH:HASH`` checkpoint for each epoch up to and including
+        that header's epoch.
 
     Raises:
         ProofRejected: A set change or the certificate is invalid, or contradicts a checkpoint.
@@ -348,8 +356,9 @@ def _verify_state_claim(claim: Any) -> ClaimResult:
     root = merkle_root_from_path(tagged_hash("MBI-STATE-v1", leaf), index, count, path, code)
     require(root == state_root, code, "the leaf is not in the claimed state")
 
-    # Each leaf names the next larger key (empty for the last leaf), so it also proves that no key
-    # exists between the two. The leaf with the empty key is a sentinel, not a record.
+    # Each leaf holds one key and names the next larger key (empty for the last leaf), so it also
+    # proves that no key exists between those two. The leaf with the empty key is a sentinel, not a
+    # record.
     is_present = key == leaf_key and key != b""
     is_absent = leaf_key < key and (key < next_key or not next_key)
     require(is_present or is_absent, code, "the leaf proves neither presence nor absence")

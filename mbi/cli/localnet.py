@@ -247,14 +247,14 @@ def node_group() -> None:
 @_node_argument
 def node_stop(session: Session, name: str, network: LocalNetwork) -> None:
     """Stop a node gracefully (SIGTERM)."""
-    _halt_node(session, network.node(name), "stopped")
+    _stop_kill_or_pause_node(session, network.node(name), "stopped")
 
 
 @node_group.command("kill")
 @_node_argument
 def node_kill(session: Session, name: str, network: LocalNetwork) -> None:
     """Kill a node to simulate a crash (SIGKILL)."""
-    _halt_node(session, network.node(name), "killed")
+    _stop_kill_or_pause_node(session, network.node(name), "killed")
 
 
 @node_group.command("pause")
@@ -264,10 +264,10 @@ def node_pause(session: Session, name: str, network: LocalNetwork) -> None:
 
     Resume it with `mbi localnet node start`.
     """
-    _halt_node(session, network.node(name), "paused")
+    _stop_kill_or_pause_node(session, network.node(name), "paused")
 
 
-def _halt_node(
+def _stop_kill_or_pause_node(
     session: Session, node: NodeEntry, new_state: Literal["stopped", "killed", "paused"]
 ) -> None:
     process = processes.process_of(node)

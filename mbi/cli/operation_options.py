@@ -9,7 +9,8 @@ field's type also a more convenient form:
 * A list can be comma-separated.
 * A nested structure can be its field values separated by spaces, with ``-`` for an omitted field.
 
-The amount of a payment is always a decimal number such as ``100.50``, never in minor units.
+The amount of a payment is always a decimal number such as ``100.50``, never a count of *minor
+units*, the asset's smallest units, which the JSON form uses.
 """
 
 from __future__ import annotations
@@ -81,7 +82,7 @@ class FieldOption(click.Option):
         self._field = field
 
     def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
-        """Build the help text only when it is shown, because that reads the ledger's source."""
+        """Build the help text on demand, because building it parses the ledger's source code."""
         self.help = _describe_field(self._operation_type, self._field)
         return super().get_help_record(ctx)
 
@@ -227,6 +228,7 @@ def _field_docstrings(operation_type: type[Operation]) -> dict[str, str]:
     for owner in (Operation, operation_type):
         (class_node,) = ast.parse(inspect.getsource(owner)).body
         assert isinstance(class_node, ast.ClassDef)
+        # A field's docstring is a string literal that directly follows the field's annotation.
         for statement, following in pairwise(class_node.body):
             match statement, following:
                 case ast.AnnAssign(target=ast.Name(id=name)), ast.Expr(ast.Constant(str(text))):

@@ -20,7 +20,7 @@ import click
 _CONTROL_CHARACTERS: Final = re.compile(
     r"\x1b(?!\[[0-9;]*m)|[\x00-\x08\x0b-\x1a\x1c-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]"
 )
-"""Terminal control characters and bidirectional overrides, except for color sequences.
+"""Terminal control characters, except color sequences, and Unicode text direction overrides.
 
 They are replaced before printing, because an untrusted node could use them to falsify the display.
 """
@@ -30,8 +30,8 @@ _ERASE_LINE: Final = "\r\x1b[K"
 class Output:
     """Prints the output of one command.
 
-    A command calls both the text methods and the JSON methods. Only those that match the selected
-    mode write to stdout.
+    A command calls both the text methods and the JSON methods. Only the methods that match the
+    selected mode write to stdout.
     """
 
     def __init__(self, is_json: bool) -> None:

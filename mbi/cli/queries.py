@@ -36,6 +36,8 @@ class ApiCollection(NamedTuple):
     """Filter that selects this kind of record, if the route also lists another kind."""
 
 
+# A title, such as a plot of land, is an asset with an id of the form REGISTER:NAME. An enforcement
+# agency's order is stored as a settlement.
 SHARED_COLLECTIONS: Final = {
     "asset": ApiCollection("assets", lambda item: ":" not in item["id"]),
     "title": ApiCollection("assets", lambda item: ":" in item["id"]),
@@ -195,7 +197,7 @@ def _print_table(session: Session, items: list[Json], columns: Sequence[str]) ->
 def _display_value(item: Json, name: str) -> Any:
     """Return a field for display, with amounts as decimals and timestamps as UTC times.
 
-    The JSON has no type information, so this relies on the API's naming of amounts and timestamps.
+    The JSON has no type information, so amounts and timestamps are recognized by their field names.
     """
     value = item.get(name)
     if value is None:

@@ -42,7 +42,8 @@ NODES_PER_GROUP_MAX: Final = 50
 The Docker image creates a home directory for each of these nodes in advance.
 """
 SUGGESTED_PORT_OFFSET: Final = 2000
-"""Distance from a taken port to the suggested alternative. It exceeds the largest network."""
+"""Distance from a port that is in use to the alternative that the error message suggests. It is
+larger than the range of ports that the largest network uses."""
 NETWORK_FILE: Final = "network.json"
 
 
@@ -240,8 +241,9 @@ def chamber_size_advice(government: int, commercial: int) -> str | None:
     """Return advice for production use if a chamber has an even size, or None otherwise.
 
     A quorum includes at least half of each chamber. If a chamber's size is odd, that is a strict
-    majority, so any two quorums share one of its members. While that chamber is honest, the other
-    chamber cannot finalize two conflicting blocks, even if all of its validators are malicious.
+    majority, so any two quorums share a member of that chamber. As long as that chamber's
+    validators are honest, the other chamber cannot finalize two conflicting blocks, even if all of
+    its validators are malicious.
     """
     sizes = {"government": government, "commercial": commercial}
     even = [f"{name} has {size}" for name, size in sizes.items() if size and size % 2 == 0]

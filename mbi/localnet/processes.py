@@ -5,8 +5,8 @@ found again through the pid file in its home directory, and it counts as *crashe
 exists but the process does not.
 
 Each node runs in its own process session. Ctrl-C therefore reaches only the command, which then
-stops its children in an orderly way. A child also exits when its parent dies, so a killed command
-leaves no orphans.
+stops its children in an orderly way. A node that runs as a child also exits when the command dies,
+so a killed command leaves no nodes behind.
 """
 
 from __future__ import annotations
@@ -90,7 +90,8 @@ def start_node(
     while process.poll() is None and process_of(node) is None:
         time.sleep(0.001)
     if not exit_with_parent:
-        # The node is meant to outlive this command. This stops Popen from warning about that.
+        # The node is meant to outlive this command. Setting a return code stops Popen from warning
+        # that the process is still running.
         process.returncode = 0
     return process
 
