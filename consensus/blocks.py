@@ -1,10 +1,10 @@
 """The tree of unfinalized blocks, rooted at the highest finalized block.
 
-A block is validated only after its parent. The result is its *verdict*: VALID, INVALID, or NOT_YET
-if validation must be tried again later. A VALID block therefore always has a path of VALID
-ancestors down to the root, and checking one block is enough to know that its whole path is valid.
-The tree holds only headers. The block bodies are held by the *driver*, the node's code that runs
-the consensus engine and performs its I/O.
+The result of validating a block is its *verdict*: VALID, INVALID, or NOT_YET if validation must be
+tried again later. A block is validated only after its parent. A VALID block therefore always has a
+path of VALID ancestors down to the root, and checking one block is enough to know that its whole
+path is valid. The tree holds only headers. The block bodies are held by the *driver*, the node's
+code that runs the consensus engine and performs its I/O.
 
 An epoch starts from its *base block* and ends with a *boundary block*, which names the next
 validator set and is the base block of the next epoch. A block is *certified* in a view if it has a

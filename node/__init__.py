@@ -4,7 +4,7 @@ The ``ledger`` and ``consensus`` packages do no I/O. This package supplies their
 threads and configuration. A transaction passes through these subpackages in order:
 
 1. ``node.http`` receives it from a client.
-2. ``node.admission`` validates it and adds it to the mempool of pending transactions (``node.core``).
+2. ``node.admission`` validates it and adds it to the pending transactions (``node.core.mempool``).
 3. ``node.gossip`` sends it to the other nodes.
 4. ``node.blocks`` puts it into a block, runs consensus on the block, and executes the block.
 

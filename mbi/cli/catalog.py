@@ -28,8 +28,8 @@ class RecordCommand(NamedTuple):
     """Example value of that field, for the help text."""
 
 
-# This table is not derived from the ledger's record classes: importing them would slow down `mbi
-# --help`, and some record types are internal and need no command.
+# This table is not derived from the ledger's record classes: importing them would slow down
+# `mbi --help`, and some record types are internal and need no command.
 RECORD_COMMANDS: Final = {
     "account": RecordCommand("Create accounts; show their balances and history.", "id", "alice"),
     "asset": RecordCommand("Show assets, such as currencies and securities.", "id", "issuer/MYR"),

@@ -242,8 +242,8 @@ def chamber_size_advice(government: int, commercial: int) -> str | None:
 
     A quorum includes at least half of each chamber. If a chamber's size is odd, that is a strict
     majority, so any two quorums share a member of that chamber. As long as that chamber's
-    validators are honest, the other chamber cannot finalize two conflicting blocks, even if all of
-    its validators are malicious.
+    validators are honest, two conflicting blocks cannot be finalized, even if all validators of the
+    other chamber are malicious.
     """
     sizes = {"government": government, "commercial": commercial}
     even = [f"{name} has {size}" for name, size in sizes.items() if size and size % 2 == 0]
