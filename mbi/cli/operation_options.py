@@ -58,8 +58,8 @@ OPTION_DEFAULTS: Final = {
 """Defaults for fields that the protocol requires but that may be omitted on the command line."""
 
 _THRESHOLD_FIELDS: Final = ("transfer_threshold", "admin_threshold")
-"""Their defaults apply only to a single key. With several, a default of 1 would let each key take
-over the account."""
+"""The defaults of these fields apply only to an account with a single key. With several keys, a
+default of 1 would let each key take over the account."""
 
 _DAYS: Final = re.compile(r"(\d{1,4}) ?d(?:ays?)?", re.ASCII)
 _BOOLEAN_WORDS: Final = {"yes": "true", "no": "false"}
