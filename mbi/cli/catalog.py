@@ -39,7 +39,7 @@ RECORD_COMMANDS: Final = {
         "Show titles to unique property, such as land.", "id", "gov-2/LAND:GRN-1024"
     ),
     "settlement": RecordCommand("Show settlements (atomic exchanges of assets).", "id", "5f0c..."),
-    "order": RecordCommand("Show orders issued by enforcement agencies.", "id", "5f0c..."),
+    "order": RecordCommand("Show the holds that enforcement agencies ordered.", "id", "5f0c..."),
     "anchor": RecordCommand(
         "Show document hashes recorded on the chain.", "reference", "invoice-17"
     ),

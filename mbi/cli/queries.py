@@ -205,7 +205,7 @@ def _display_value(item: Json, name: str) -> Any:
     if name in ("amount", "supply") and "decimals" in item:
         return units_text(int(value), item["decimals"])
     if name.endswith("_ms"):
-        return time_text(int(value))
+        return time_text(int(value)) if value else None  # The time 0 stands for "never".
     return value
 
 

@@ -27,7 +27,7 @@ const EVENT_SENTENCES = {
     "opened an account for",
     account(event.account),
   ],
-  keys_changed: (event) => [account(event.account), "changed its keys", ""],
+  keys_changed: (event) => [account(event.account), "got new keys", ""],
   status_changed: (event) => [
     account(event.admin),
     event.status === "active" ? "reactivated" : "suspended",
@@ -44,6 +44,11 @@ const EVENT_SENTENCES = {
     organisationLink(event.organisation),
   ],
   asset_created: (event) => [account(event.admin), "created", assetLink(event.asset)],
+  asset_changed: (event) => [
+    account(event.admin),
+    event.is_paused ? "updated and paused" : "updated",
+    assetLink(event.asset),
+  ],
   holder_authorised: (event) => [
     account(event.issuer),
     event.is_authorised ? "authorised the holder" : "withdrew the authorisation of",
@@ -73,6 +78,16 @@ const EVENT_SENTENCES = {
     account(event.agency),
     "ordered a hold on assets of",
     account(event.owner),
+  ],
+  freeze_ordered: (event) => [
+    account(event.agency),
+    event.until_ms === 0 ? "lifted the freeze of" : "froze the account of",
+    account(event.account),
+  ],
+  account_recovered: (event) => [
+    account(event.agency),
+    "ordered new keys for",
+    account(event.account),
   ],
   title_registered: (event) => [
     account(event.registrar),

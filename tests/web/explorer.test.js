@@ -218,22 +218,15 @@ test("a title in an open settlement is not shown as free, and the settlement lis
   await page.close();
 });
 
+/** Run `mbi tx op` with these arguments, and wait until the transaction is final. */
+function sendOperation(commandLine) {
+  const options = ["--wait", "--key-dir", keyDirectory, "--node", nodeUrl];
+  execFileSync(process.env.MBI, ["tx", "op", ...commandLine.split(" "), ...options], {
+    stdio: "pipe",
+  });
+}
+
 test("a court order is labelled as an order, and is shown as paid out after the payout", async () => {
-  const sendOperation = (commandLine) =>
-    execFileSync(
-      process.env.MBI,
-      [
-        "tx",
-        "op",
-        ...commandLine.split(" "),
-        "--wait",
-        "--key-dir",
-        keyDirectory,
-        "--node",
-        nodeUrl,
-      ],
-      { stdio: "pipe" },
-    );
   sendOperation(
     "order_hold --from gov-1-admin --owner bob --asset issuer/MYR --amount 50 --beneficiary gov-1-admin " +
       "--second gov-2-admin --document package.json --basis Act-613 --until 1d",
@@ -244,7 +237,37 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   const id = page.url().split("/").at(-1);
   sendOperation(`affirm_settlement --from gov-2-admin --settlement ${id}`);
   await page.getByRole("link", { name: "Orders" }).click();
-  assert.match(await waitForText(page, /paid out/), /bob MYR 50\.00 Act-613 paid out/);
+  assert.match(await waitForText(page, /paid out/), /bob Hold of MYR 50\.00 Act-613 paid out/);
+  await page.close();
+});
+
+test("freezes and recoveries are shown on the account's page and in the log of orders", async () => {
+  const agencies = "--from gov-1-admin --from gov-2-admin --second gov-2-admin";
+  const order = `${agencies} --account dave --document package.json`;
+  sendOperation(`freeze_account ${order} --basis Act-44 --until 9d`);
+  const page = await openPage(`${nodeUrl}/account/${accounts[3].address}`);
+  await page.getByLabel("Asset").selectOption({ label: "All activity" });
+  await waitForText(page, /Frozen by order of two agencies until \d.*froze the account of dave/s);
+  await assertAccessible(page);
+  sendOperation(`recover_account ${order} --from issuer --keys dave\t1`);
+  sendOperation(`freeze_account ${order} --basis Paid --until 0`);
+  const text = await waitForText(page, /lifted the freeze of dave.*ordered new keys for dave/s);
+  assert.doesNotMatch(text, /Frozen by/);
+  await page.getByRole("link", { name: "Orders" }).click();
+  assert.match(
+    await waitForText(page, /Freeze lifted/),
+    /Freeze lifted Paid.*Keys replaced.*dave Account frozen Act-44 ended or replaced/,
+  );
+  await page.close();
+});
+
+test("a paused asset says so on its page", async () => {
+  const change = "set_asset --from issuer --asset issuer/MYR --issuer issuer --policy {}";
+  sendOperation(`${change} --is-paused yes --terms package.json`);
+  const page = await openPage(`${nodeUrl}/asset/issuer/MYR`);
+  await waitForText(page, /Paused: it can only be returned.*updated and paused MYR.*Terms/s);
+  sendOperation(`${change} --is-paused no`);
+  await page.getByText("Paused: it can only").waitFor({ state: "detached" });
   await page.close();
 });
 

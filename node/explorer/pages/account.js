@@ -28,6 +28,7 @@ export default function AccountPage({ id }) {
         <h1>${data.name ?? "Account"}</h1>
         <p class="address"><${Id} value=${id} label="address" showAll /></p>
         ${isSuspended && html`<p class="state bad">Suspended by its organisation</p>`}
+        ${data.is_frozen && html`<${FreezeNotice} account=${account} />`}
       </div>
       <dl class="figures">
         <${BalanceFigure} balance=${mainBalance} height=${height} />
@@ -47,6 +48,16 @@ export default function AccountPage({ id }) {
         <//>
       </aside>
     </div>`;
+}
+
+function FreezeNotice({ account }) {
+  const agencies = account.is_freeze_joint ? "two agencies" : "an agency";
+  return html`<p class="state bad">
+    <span>
+      Frozen by <a href="/orders">order of ${agencies}</a> until${" "}
+      <${Expiry} ms=${account.frozen_until_ms} />. It can receive assets, but cannot send them.
+    </span>
+  </p>`;
 }
 
 /** Render a balance or a locked amount. Both carry the decimal places of their asset. */

@@ -27,6 +27,7 @@ import { useRefreshKey } from "../live.js";
 
 /** The first byte of the state key of every asset (protocol section 6.2). */
 const ASSET_KEY_PREFIX = "\x03";
+const PAUSE_NOTICE = "Paused: it can only be returned to its issuer";
 
 export default function AssetPage({ id }) {
   const refreshKey = useRefreshKey();
@@ -51,6 +52,7 @@ export default function AssetPage({ id }) {
 
   return html`
     ${isTitle && html`<p class="status-line ${titleStatus.tone}">${titleStatus.text}</p>`}
+    ${asset.is_paused && html`<p class="status-line bad">${PAUSE_NOTICE}</p>`}
     <h1>${isTitle ? assetCode(id) : asset.name}</h1>
     <p class="lead">${introduction} <${Account} address=${asset.issuer} parties=${parties} />.</p>
     <div class="columns">
@@ -217,7 +219,7 @@ function titleFacts(title) {
   ];
 }
 
-function assetFacts({ id, supply, decimals, policy }, isRegister) {
+function assetFacts({ id, supply, decimals, policy, terms }, isRegister) {
   return [
     ["Id", html`<${Id} value=${id} label="asset id" showAll />`],
     !isRegister && ["Total supply", formatAmount(supply, decimals)],
@@ -229,5 +231,6 @@ function assetFacts({ id, supply, decimals, policy }, isRegister) {
     ],
     policy.day_max && ["Per day", `at most ${formatAmount(policy.day_max, decimals)}`],
     policy.memo_required && ["Memo", "required"],
+    terms && ["Terms", html`<${Id} value=${terms} label="hash of the terms" />`],
   ];
 }

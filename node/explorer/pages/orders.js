@@ -1,25 +1,32 @@
-// The public log of court orders: the holds that enforcement agencies have placed on assets.
+// The public log of orders: the holds, freezes and account recoveries of enforcement agencies.
 import { html } from "../vendor/preact-htm.js";
 import { usePagedList } from "../api.js";
 import { Account, Amount, Expiry, LoadMore, Section, Table } from "../components.js";
 import { useRefreshKey } from "../live.js";
 
-const COLUMNS = ["Ordered by", "Owner", "Amount held", "Legal basis", "Expires"];
+const COLUMNS = ["Ordered by", "Account", "Order", "Legal basis", "Expiry"];
+/** The operation that emits each type of event in the log. */
+const OPERATION_TYPES = {
+  hold_ordered: "order_hold",
+  freeze_ordered: "freeze_account",
+  account_recovered: "recover_account",
+};
 /** The text that replaces the expiry date when an order has ended, by the order's outcome. */
 const OUTCOME_LABELS = { delivered: "paid out", cancelled: "lifted" };
 
 /**
- * Return the orders that a transaction placed. Each one combines the fields of its operation and
- * its event. `amount` is the amount that was locked, which is less than the ordered amount if the
- * owner did not have enough.
+ * Return the orders in a transaction. Each one combines the fields of its operation and its event,
+ * and has the event's `type`. The `amount` of a hold is the amount that was locked, which is less
+ * than the ordered amount if the owner did not have enough.
  */
 export function ordersIn(transaction) {
-  const operations = transaction.operations.filter((operation) => operation.type === "order_hold");
-  const orderEvents = transaction.events.filter((event) => event.type === "hold_ordered");
-  const lockEvents = transaction.events.filter((event) => event.type === "locked");
+  const operationTypes = Object.values(OPERATION_TYPES);
+  const operations = transaction.operations.filter(({ type }) => operationTypes.includes(type));
+  const orderEvents = transaction.events.filter(({ type }) => type in OPERATION_TYPES);
+  const lockEvents = transaction.events.filter(({ type }) => type === "locked");
   return orderEvents.map((orderEvent, index) => {
     const lockEvent = lockEvents.find((event) => event.settlement === orderEvent.settlement);
-    return { ...operations[index], ...orderEvent, amount: lockEvent?.amount ?? "0" };
+    return { ...operations[index], ...orderEvent, amount: lockEvent?.amount };
   });
 }
 
@@ -32,8 +39,9 @@ export default function OrdersPage() {
   return html`
     <h1>Court orders</h1>
     <p class="lead">
-      An enforcement agency can place a hold on assets for up to three days. A longer hold needs the
-      signature of a second agency. Every order is public and is listed here.
+      An enforcement agency can hold assets or freeze an account for up to three days. A longer
+      order needs the signature of a second agency. Replacing the keys of an account needs two
+      agencies and the account's sponsor. Every order is public and is listed here.
     </p>
     <${Section} title="All orders" note="newest first">
       <${Table} columns=${COLUMNS} rows=${rows} />
@@ -41,16 +49,37 @@ export default function OrdersPage() {
     <//>`;
 }
 
-function orderRow(order, { parties, decimals, orders }) {
+function orderRow(order, transaction) {
+  const { parties } = transaction;
   const agency = parties[order.agency].organisation_name;
-  const { outcome } = orders[order.settlement];
+  const { href, summary, expiry } = describeOrder(order, transaction);
   return {
     cells: [
-      html`<a class="row-link" href="/settlement/${order.settlement}">${agency}</a>`,
-      html`<${Account} address=${order.owner} parties=${parties} />`,
-      html`<${Amount} amount=${order.amount} asset=${order.asset} decimals=${decimals} />`,
+      html`<a class="row-link" href=${href}>${agency}</a>`,
+      html`<${Account} address=${order.owner ?? order.account} parties=${parties} />`,
+      summary,
       order.basis,
-      OUTCOME_LABELS[outcome] ?? html`<${Expiry} ms=${order.until_ms} />`,
+      expiry,
     ],
   };
+}
+
+/** Return the page with an order's details (`href`), its effect (`summary`) and its `expiry`. */
+function describeOrder(order, { id, decimals, orders, frozen_until_ms: frozenUntilMs }) {
+  const expiry = html`<${Expiry} ms=${order.until_ms} />`;
+  if (order.type === "hold_ordered") {
+    const { amount, asset, settlement } = order;
+    return {
+      href: `/settlement/${settlement}`,
+      summary: html`<span>
+        Hold of <${Amount} amount=${amount} asset=${asset} decimals=${decimals} />
+      </span>`,
+      expiry: OUTCOME_LABELS[orders[settlement].outcome] ?? expiry,
+    };
+  }
+  const href = `/tx/${id}`;
+  if (order.type === "account_recovered") return { href, summary: "Keys replaced", expiry: "" };
+  if (order.until_ms === 0) return { href, summary: "Freeze lifted", expiry: "" };
+  const isLatest = frozenUntilMs[order.account] === order.until_ms;
+  return { href, summary: "Account frozen", expiry: isLatest ? expiry : "ended or replaced" };
 }

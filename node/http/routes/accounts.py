@@ -19,6 +19,7 @@ from ledger.errors import InvariantViolation
 from ledger.instruments.settlements import Settlement
 from ledger.records import Account, Holding
 from ledger.values import AMOUNT_MAX, Address, Amount, Digest, Height, TimeMs, format_address
+from node.core.clock import now_ms
 from node.http.problems import InvalidCursor, NotFound, TooLongAgo
 from node.http.routes.transactions import cursor_location
 from node.http.routing import (
@@ -90,6 +91,8 @@ class AccountDetail(ResponseModel):
     height: Height
     """The height of the block after which the account had this state."""
     account: Account
+    is_frozen: bool
+    """Whether a freeze is in force by this node's clock. It ends at `account.frozen_until_ms`."""
     balances: tuple[Balance, ...]
     """The first 100 balances. `/v1/accounts/{address}/balances` lists all of them."""
     locked: tuple[LockedAmount, ...]
@@ -114,6 +117,7 @@ async def account(node: Node, address: Address) -> AccountDetail:
         organisation_name=organisation_name(node, record.organisation),
         height=node.progress.height,
         account=record,
+        is_frozen=record.is_frozen(now_ms()),
         balances=tuple(_read_balances(node, address, PageRequest(), PAGE_ITEMS_MAX)),
         locked=tuple(_read_locked_amounts(node, address)),
     )

@@ -1,4 +1,4 @@
-"""Routes that return state records as they are stored.
+"""Routes that return the records of the state.
 
 Every collection in the ledger's registry gets a list route automatically, such as ``/v1/assets``.
 This module also has the routes for single organisations, licences and anchors.
@@ -11,7 +11,7 @@ from typing import Any
 
 from ledger.instruments.anchors import Anchor
 from ledger.instruments.organisations import Licence
-from ledger.records import Account, AssetClass, EpochRecord, Organisation, Record
+from ledger.records import Account, Asset, AssetClass, EpochRecord, Organisation, Record
 from ledger.registry import COLLECTIONS
 from ledger.values import Address, format_address
 from node.http.docstrings import class_description
@@ -35,6 +35,8 @@ def read_records(node: Node, record_type: type[Record], page: PageRequest) -> Pa
     keys = list(islice(all_keys, page.limit))
     has_more = next(all_keys, None) is not None
     items: list[Any] = [node.state.record(key) for key in keys]
+    if record_type is Asset:  # A title's stored record may name an earlier registrar and policy.
+        items = [node.state.asset(asset.id) for asset in items]
     if record_type.key_only_fields:
         items = [KeyedRecord(key, record) for key, record in zip(keys, items, strict=True)]
     return Page(items, keys[-1].removeprefix(record_type.prefix) if has_more else None)

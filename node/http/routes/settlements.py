@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec.structs import asdict
 
+from ledger.instruments.freezes import AccountRecovered, FreezeOrdered
 from ledger.instruments.orders import HoldOrdered
 from ledger.instruments.settlements import Settlement
-from ledger.values import Digest, name_of
+from ledger.values import Address, Digest, TimeMs, format_address, name_of
 from node.http.problems import NotFound
-from node.http.routes.transactions import history
+from node.http.routes.transactions import read_history
 from node.http.routing import KeyedRecord, Page, PageRequest, ResponseModel, get
 from node.http.transaction_models import Party, Transaction, asset_decimals, describe_parties
 from node.node import Node
+from storage.schema import Topic
+
+ORDER_TOPICS: Final = [
+    Topic.type(name_of(event_type)) for event_type in (HoldOrdered, FreezeOrdered, AccountRecovered)
+]
+"""The topics of the events that make up the public log of orders."""
 
 
 class SettlementDetail(ResponseModel):
@@ -25,10 +34,13 @@ class SettlementDetail(ResponseModel):
 
 
 class OrderTransaction(Transaction, kw_only=True):
-    """A transaction in which an enforcement agency placed one or more court orders."""
+    """A transaction in which an enforcement agency ordered holds, freezes or recoveries."""
 
     orders: dict[str, Settlement]
-    """The current state of each order that the transaction placed, by order id."""
+    """The current state of each hold that it placed, by order id."""
+    frozen_until_ms: dict[str, TimeMs]
+    """The end of the latest freeze of each account that it froze or unfroze, by address. This
+    differs from the time in the event if the freeze has since been lifted or replaced."""
 
 
 @get("/v1/settlements/{id}")
@@ -52,17 +64,32 @@ async def settlement(node: Node, id: Digest) -> SettlementDetail:
 
 @get("/v1/orders")
 async def orders(node: Node, page: PageRequest) -> Page[OrderTransaction]:
-    """List the transactions that placed court orders, with the current state of each order."""
-    transactions = await history(node, "event", name_of(HoldOrdered), page)
+    """List the public log of orders: all holds, freezes, lifted freezes and account recoveries.
+
+    Each item is a transaction with `hold_ordered`, `freeze_ordered` or `account_recovered` events.
+    Its operations state the legal basis.
+    """
+    transactions = await read_history(node, ORDER_TOPICS, page)
     items = []
     for transaction in transactions.items:
-        placed = {
+        holds = {
             event.settlement.hex(): _require_settlement(node, event.settlement)
             for event in transaction.events
             if isinstance(event, HoldOrdered)
         }
-        items.append(OrderTransaction(**asdict(transaction), orders=placed))
+        freezes = {
+            format_address(event.account): _frozen_until_ms(node, event.account)
+            for event in transaction.events
+            if isinstance(event, FreezeOrdered)
+        }
+        items.append(OrderTransaction(**asdict(transaction), orders=holds, frozen_until_ms=freezes))
     return Page(items, transactions.last_position)
+
+
+def _frozen_until_ms(node: Node, address: Address) -> TimeMs:
+    account = node.state.account(address)
+    assert account is not None, "accounts are never removed"
+    return account.frozen_until_ms
 
 
 def _require_settlement(node: Node, settlement_id: Digest) -> Settlement:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from typing import Final, Literal
 
 from msgspec import field
@@ -152,17 +153,35 @@ async def history(
             type, such as `transferred`.
     """
     topic = Topic.type(id) if kind == "event" else Topic.object(f"{kind}:{id}")
+    return await read_history(node, [topic], page)
+
+
+async def read_history(node: Node, topics: Sequence[Topic], page: PageRequest) -> Page[Transaction]:
+    """Read one page of the transactions that involve any of several topics.
+
+    Args:
+        node: The running node.
+        topics: The topics. A transaction that involves more than one is listed once.
+        page: The requested page.
+
+    Returns:
+        The transactions in chain order, or in reverse if the page asks for the newest first.
+    """
     position = decode_position(page, 2)
     after = None if position is None else cursor_location(*position)
-    matches = node.chain.history(topic, after, page.limit, newest_first=page.newest_first)
+    found: set[Location] = set()
+    for topic in topics:
+        # Reading one extra location shows whether another page follows.
+        matches = node.chain.history(topic, after, page.limit + 1, newest_first=page.newest_first)
+        found.update(matches.locations)
+    locations = sorted(found, reverse=page.newest_first)
     items: list[Transaction] = []
-    for location in matches.locations:
+    for location in locations:
         items.append(final_transaction(node, location))
-        if location != matches.locations[-1] and is_page_full(items, page):
+        if location != locations[-1] and is_page_full(items, page):
             return Page(items, encode_position(location.height, location.index))
         await asyncio.sleep(0)  # Each transaction may require reading a different large block.
-    last = matches.next_cursor
-    return Page(items, None if last is None else encode_position(last.height, last.index))
+    return Page(items, None)
 
 
 def cursor_location(height: int, index: int) -> Location:

@@ -6,10 +6,14 @@ from typing import Any
 
 import pytest
 
+from ledger.crypto import SigningKey
+from ledger.instruments.accounts import address_of
+from ledger.operation import Operation
 from ledger.values import format_address
-from mbi.wallet import operation
+from mbi.wallet import Wallet, operation
 from node.core.clock import now_ms
 from node.http.routes import accounts
+from node.keyfiles import read_key
 from storage.relations import related_ids
 from storage.schema import Topic
 from tests.unit.node.http.conftest import Served
@@ -110,6 +114,59 @@ def test_holdings_and_locked_amounts_add_up_to_the_supply(served: Served) -> Non
     assert bytes.fromhex(settlement_id) not in list(open_settlements), (
         "ended settlements must leave the index"
     )
+
+
+def key_of(served: Served, name: str) -> SigningKey:
+    return SigningKey(read_key(served.network.accounts_directory / f"{name}.pem", None))
+
+
+def sign_as(served: Served, names: str, *operations: Operation) -> bytes:
+    """Return a transaction that the named accounts sign and the first of them sends."""
+    keys = [key_of(served, name) for name in names.split()]
+    return Wallet(served.node.chain_id, keys).sign(operations).wire
+
+
+def test_freezes_and_recoveries_are_in_the_log_of_orders(served: Served) -> None:
+    dave = format_address(address_of(key_of(served, "dave").public_key))
+    second = format_address(address_of(key_of(served, "gov-2-admin").public_key))
+    path = f"/v1/accounts/{dave}"
+    order = {
+        "account": dave,
+        "second": second,
+        "document": "00" * 32,
+        "basis": "",
+    }
+    until_ms = now_ms() + 600_000
+    freeze = operation("freeze_account", order | {"until_ms": until_ms})
+    keys = served.api.get(path)["account"]["keys"]
+    thresholds = {"transfer_threshold": 1, "admin_threshold": 1}
+    recovery = operation("recover_account", order | thresholds | {"keys": keys})
+    lift = operation("freeze_account", order | {"until_ms": 0})
+    signers = "gov-1-admin gov-2-admin issuer"
+
+    sent = [served.submit(sign_as(served, signers, freeze))["id"]]
+    assert served.api.get(path)["is_frozen"]
+    assert served.api.get("/v1/orders")["items"][0]["frozen_until_ms"] == {dave: until_ms}
+    payment = operation("transfer", {"to": served.bob, "asset": MYR, "amount": "1"})
+    rejection = served.post("/v1/transactions", {"tx": sign_as(served, "dave", payment).hex()})
+    assert rejection.document["code"] == "account_frozen"
+
+    sent.append(served.submit(sign_as(served, signers, recovery))["id"])
+    sent.append(served.submit(sign_as(served, signers, recovery, lift))["id"])
+    assert not served.api.get(path)["is_frozen"]
+    assert [entry["id"] for entry in all_items(served, "/v1/orders?")][:3] == sent[::-1]
+    assert [entry["id"] for entry in all_items(served, "/v1/orders?order=asc&")][-3:] == sent
+
+
+def test_titles_are_shown_with_the_current_settings_of_their_register(served: Served) -> None:
+    register = served.api.get("/v1/assets/gov-2/LAND")["asset"]
+    settings = {name: register[name] for name in ("issuer", "policy", "is_paused")}
+    terms = "11" * 32
+    change = operation("set_asset", settings | {"asset": register["id"], "terms": terms})
+    served.submit(sign_as(served, "gov-2-admin", change))
+    title = served.api.get("/v1/assets/gov-2/LAND:GRN-1024")["asset"]
+    assert title["terms"] == terms
+    assert title in all_items(served, "/v1/assets?")
 
 
 def test_organisation_lists_the_accounts_that_it_sponsors(served: Served) -> None:
