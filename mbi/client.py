@@ -6,7 +6,8 @@
 Answers are the API's JSON documents as they are (``/openapi.json`` on every node); errors are those
 of :mod:`mbi.errors`. Each call blocks, and opens its own connection, so a client can be shared by
 threads and never holds one open. It never waits longer than ``timeout`` seconds beyond the
-time that it asked the node to wait.
+time that it asked the node to wait. If the node rejects a request because this client is over its
+limits, the request is sent again after ``Retry-After``, up to :data:`RATE_LIMIT_RETRIES` times.
 """
 
 from __future__ import annotations
@@ -39,6 +40,11 @@ SERVER_WAIT_S: Final = 30.0
 """Longest wait that a node grants to one request."""
 LATE_S: Final = 2.0
 """Time after which the user is told why a transaction is still pending."""
+RATE_LIMIT_CODES: Final = frozenset({"rate_limited", "too_many_connections"})
+"""The errors with which a node rejects a request of any kind without processing it."""
+RATE_LIMIT_RETRIES: Final = 3
+RETRY_AFTER_S_MAX: Final = 10
+"""Longest ``Retry-After`` that is honoured. A node never asks for more with its default limits."""
 
 JSON: Final = "application/json"
 MSGPACK: Final = "application/msgpack"
@@ -202,13 +208,33 @@ class Client:
         patience_s: float = 0.0,
     ) -> Any:
         """Return the answer to one request: bytes if msgpack was asked for, else the document."""
+        headers = {"Accept": accept} | ({"Content-Type": kind} if body else {})
+        retries_left = RATE_LIMIT_RETRIES
+        while True:
+            answer, content = self._exchange(method, target, body, headers, patience_s)
+            if accept == MSGPACK and answer.status < HTTPStatus.BAD_REQUEST:
+                return content
+            try:
+                media_type = answer.headers.get_content_type()
+                return self._interpret(
+                    _describe(method, target), answer.status, media_type, content
+                )
+            except ApiProblem as problem:
+                if problem.problem_code not in RATE_LIMIT_CODES or retries_left == 0:
+                    raise
+            retries_left -= 1
+            time.sleep(_retry_after_s(answer))
+
+    def _exchange(
+        self, method: str, target: str, body: bytes, headers: dict[str, str], patience_s: float
+    ) -> tuple[http.client.HTTPResponse, bytes]:
+        """Send one request on a new connection, and return the response with its body."""
         place = urlsplit(self.url)
         patience = self._timeout + patience_s
         is_tls = place.scheme == "https"
         opened = http.client.HTTPSConnection if is_tls else http.client.HTTPConnection
         connection = opened(place.hostname or "", place.port, timeout=patience)
-        headers = {"Accept": accept} | ({"Content-Type": kind} if body else {})
-        request = f"{method} {target.partition('?')[0]}"
+        request = _describe(method, target)
         try:
             try:
                 connection.connect()
@@ -234,9 +260,7 @@ class Client:
             ) from error
         finally:
             connection.close()
-        if accept == MSGPACK and answer.status < HTTPStatus.BAD_REQUEST:
-            return content
-        return self._interpret(request, answer.status, answer.headers.get_content_type(), content)
+        return answer, content
 
     def _interpret(self, request: str, status: int, kind: str, body: bytes) -> Any:
         """Return the decoded answer, or raise the error for its HTTP status.
@@ -280,6 +304,16 @@ def parse_node_url(text: str) -> str:
     if not is_usable or parts.query or parts.fragment or parts.username is not None:
         raise UsageError(f"node URL {text!r} must look like http://127.0.0.1:26101")
     return f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
+
+
+def _describe(method: str, target: str) -> str:
+    """Name a request in an error message."""
+    return f"{method} {target.partition('?')[0]}"
+
+
+def _retry_after_s(response: http.client.HTTPResponse) -> int:
+    text = response.headers.get("Retry-After", "")
+    return min(int(text), RETRY_AFTER_S_MAX) if text.isdecimal() else 1
 
 
 def _target(path: str, query: dict[str, str | int | None]) -> str:

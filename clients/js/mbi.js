@@ -374,6 +374,11 @@ export async function sign(schema, chainId, key, transaction) {
   };
 }
 
+/** The errors with which a node rejects a request of any kind without processing it. */
+const RATE_LIMIT_CODES = ["rate_limited", "too_many_connections"];
+const RATE_LIMIT_RETRIES = 3;
+const RETRY_AFTER_S_MAX = 10;
+
 /** A client for the HTTP API of one node. */
 export class Client {
   #schema;
@@ -387,7 +392,8 @@ export class Client {
   }
 
   /**
-   * Send a GET request, or a POST request if there is a body.
+   * Send a GET request, or a POST request if there is a body. If this client is over the node's
+   * limits, the request is sent again after `Retry-After`, up to three times.
    * @param {string} path The path and query, such as `/v1/blocks?limit=5`.
    * @param {*} [body] A value to send as JSON.
    * @returns {Promise<*>} The decoded JSON response.
@@ -401,10 +407,16 @@ export class Client {
       options.headers = { "Content-Type": "application/json" };
       options.body = JSON.stringify(body);
     }
-    const response = await fetch(this.url + path, options);
-    const result = await response.json();
-    if (!response.ok) throw Object.assign(new Error(result.detail), result);
-    return result;
+    for (let retries = 0; ; retries += 1) {
+      const response = await fetch(this.url + path, options);
+      const result = await response.json();
+      if (response.ok) return result;
+      if (!RATE_LIMIT_CODES.includes(result.code) || retries === RATE_LIMIT_RETRIES) {
+        throw Object.assign(new Error(result.detail), result);
+      }
+      const seconds = Math.min(Number(response.headers.get("Retry-After") ?? 1), RETRY_AFTER_S_MAX);
+      await new Promise((resolve) => setTimeout(resolve, 1000 * seconds));
+    }
   }
 
   /**

@@ -1,6 +1,11 @@
 // Requests to the node's HTTP API, and Preact hooks that load data for a page.
 import { useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
 
+/** The errors with which a node rejects a request of any kind without processing it. */
+const RATE_LIMIT_CODES = ["rate_limited", "too_many_connections"];
+const RATE_LIMIT_RETRIES = 3;
+const RETRY_AFTER_S_MAX = 10;
+
 /** An error response. It has the fields of the problem document: `code`, `status` and `detail`. */
 export class ApiError extends Error {
   constructor(problem) {
@@ -10,18 +15,25 @@ export class ApiError extends Error {
 }
 
 /**
- * Send a request to the node and return the decoded JSON response.
+ * Send a request to the node and return the decoded JSON response. If this browser is over the
+ * node's limits, the request is sent again after `Retry-After`, up to three times.
  * @param {string} path
  * @param {RequestInit} [options]
  * @throws {ApiError} If the node is unreachable or responds with an error.
  */
 export async function request(path, options) {
-  const response = await fetch(path, options).catch(() => {
-    throw new ApiError({ code: "unreachable", status: 0, detail: "The node is not responding." });
-  });
-  const body = await response.json();
-  if (!response.ok) throw new ApiError(body);
-  return body;
+  for (let retries = 0; ; retries += 1) {
+    const response = await fetch(path, options).catch(() => {
+      throw new ApiError({ code: "unreachable", status: 0, detail: "The node is not responding." });
+    });
+    const body = await response.json();
+    if (response.ok) return body;
+    if (!RATE_LIMIT_CODES.includes(body.code) || retries === RATE_LIMIT_RETRIES) {
+      throw new ApiError(body);
+    }
+    const seconds = Math.min(Number(response.headers.get("Retry-After") ?? 1), RETRY_AFTER_S_MAX);
+    await new Promise((resolve) => setTimeout(resolve, 1000 * seconds));
+  }
 }
 
 /**

@@ -4,6 +4,8 @@ import { request } from "./api.js";
 
 /** The data is marked as stale after this long without an event from the node. */
 const STALE_AFTER_MS = 5000;
+/** Time after which a rejected event stream is requested again. */
+const REOPEN_AFTER_MS = 3000;
 /** The shortest interval between two redraws. People cannot read faster updates. */
 const REDRAW_INTERVAL_MS = 250;
 /** The shortest interval between two reloads of a page's data, however fast blocks arrive. */
@@ -87,8 +89,8 @@ function mergeBlocks(newBlocks) {
   return [...byHeight.values()].sort((a, b) => b.height - a.height).slice(0, RECENT_BLOCKS);
 }
 
-/** Load the live state, and keep it current for as long as the page is open. */
-export async function followNode() {
+/** Open the event stream, and open it again if the node rejects it. */
+function openStream() {
   const stream = new EventSource("/v1/events?topics=blocks,consensus");
   stream.addEventListener("block", (event) => {
     receive({ blocks: mergeBlocks([JSON.parse(event.data)]) });
@@ -96,6 +98,15 @@ export async function followNode() {
   stream.addEventListener("consensus", (event) => receive({ network: JSON.parse(event.data) }));
   stream.addEventListener("alive", () => receive({}));
   stream.addEventListener("lagged", () => location.reload());
+  // A browser reconnects by itself after a lost connection, but gives up after a status such as 429.
+  stream.addEventListener("error", () => {
+    if (stream.readyState === EventSource.CLOSED) setTimeout(openStream, REOPEN_AFTER_MS);
+  });
+}
+
+/** Load the live state, and keep it current for as long as the page is open. */
+export async function followNode() {
+  openStream();
 
   // This timer also causes the redraw that advances relative times such as "3 s".
   setInterval(() => update({ isStale: Date.now() - live.lastEventMs > STALE_AFTER_MS }), 1000);

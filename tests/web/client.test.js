@@ -1,6 +1,7 @@
 // Tests the JavaScript client in clients/js against the shared test vectors and a live network.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { test } from "node:test";
 import {
   Client,
@@ -40,6 +41,18 @@ test("keys and addresses match the test vectors", async () => {
   }
   const mistyped = network.accounts[0].address.replace(/.$/, (last) => (last === "q" ? "p" : "q"));
   assert.throws(() => parseAddress(mistyped), /mistyped/);
+});
+
+test("a request that is rate limited is sent again", async (context) => {
+  const codes = ["rate_limited", "too_many_connections", "sender_quota"];
+  const server = createServer((request, response) => {
+    response.writeHead(429, { "Retry-After": "0", Connection: "close" });
+    response.end(JSON.stringify({ code: codes.shift() }));
+  });
+  await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
+  context.after(() => server.close());
+  const limited = new Client(`http://127.0.0.1:${server.address().port}`);
+  await assert.rejects(limited.request("/v1/status"), { code: "sender_quota" });
 });
 
 test("newKey derives the address of the key's default account", async () => {

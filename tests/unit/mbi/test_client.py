@@ -54,6 +54,24 @@ def test_problem_document_is_raised_with_its_code(node: FakeNode) -> None:
     assert (e.value.status, e.value.problem_code) == (409, "nonce_used")
 
 
+def test_rate_limited_request_is_retried_a_few_times(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rate_limited = problem(429, "rate_limited").replace(b"\r\n", b"\r\nRetry-After: 2\r\n", 1)
+    pauses_s: list[float] = []
+    monkeypatch.setattr("mbi.client.time.sleep", pauses_s.append)
+    node.documents["/v1/status"] = rate_limited
+    with pytest.raises(ApiProblem, match="rate_limited"):
+        Client(node.url).status()
+    assert pauses_s == [2, 2, 2]
+
+    def recover(_seconds: float) -> None:
+        node.documents["/v1/status"] = node.status
+
+    monkeypatch.setattr("mbi.client.time.sleep", recover)
+    assert Client(node.url).status() == node.status
+
+
 @pytest.mark.parametrize(
     ("path", "response", "call", "error", "message"),
     [
