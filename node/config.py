@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import tomllib
 from collections.abc import Mapping
+from ipaddress import IPv6Network, ip_network
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, TypeVar
 
@@ -28,6 +29,7 @@ PORT_MAX: Final = 65535
 Port = Annotated[int, Meta(ge=0, le=PORT_MAX)]
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
 Text = Annotated[str, Meta(min_length=1, max_length=256)]
+Percent = Annotated[int, Meta(ge=1, le=100)]
 
 
 class Section(Struct, frozen=True, forbid_unknown_fields=True):
@@ -54,7 +56,7 @@ class PeerEntry(Section, frozen=True):
 
 
 class HttpConfig(Section, frozen=True):
-    """The listening address and access rules of the HTTP API."""
+    """The listening address, access rules and client limits of the HTTP API (ADR 0038)."""
 
     host: Text = "127.0.0.1"
     port: Port = 26101
@@ -64,6 +66,39 @@ class HttpConfig(Section, frozen=True):
     """The host names that the ``Host`` header may contain, besides IP addresses and localhost."""
     names: dict[str, str] = {}
     """Display names for accounts, by address. They are local to this node and not on the chain."""
+    trusted_proxies: tuple[str, ...] = ()
+    """The addresses or networks of reverse proxies whose ``X-Forwarded-For`` header is believed."""
+    trusted_clients: tuple[str, ...] = ()
+    """The addresses or networks of clients that are exempt from the CPU budgets, from
+    ``client_connections_max`` and from ``buffer_mib``."""
+    cpu_percent: Percent = 50
+    """The share of the event loop's time that all untrusted clients may use together."""
+    client_cpu_percent: Percent = 20
+    """The share of the event loop's time that one untrusted client may use."""
+    connections_max: Annotated[int, Meta(ge=2, le=10_000)] = 1000
+    """Limit on open connections. The default leaves file descriptors for the database and peers."""
+    client_connections_max: Annotated[int, Meta(ge=1, le=10_000)] = 64
+    """Limit on the connections on which one untrusted client has a request in progress."""
+    buffer_mib: Annotated[int, Meta(ge=4, le=65_536)] = 64
+    """Limit on the memory for the requests and unsent responses of untrusted clients."""
+
+    def __post_init__(self) -> None:
+        """Reject a malformed address or network."""
+        for text in self.trusted_proxies:
+            _validate_network("trusted_proxies", text)
+        for text in self.trusted_clients:
+            _validate_network("trusted_clients", text)
+
+
+def _validate_network(key: str, text: str) -> None:
+    try:
+        network = ip_network(text)
+    except ValueError as error:
+        raise ValueError(
+            f"{key}: {error}; write an address such as 192.0.2.1 or a network such as 192.0.2.0/24"
+        ) from error
+    if isinstance(network, IPv6Network) and network.network_address.ipv4_mapped is not None:
+        raise ValueError(f"{key}: {text} would never match; write it as an IPv4 address")
 
 
 class P2pConfig(Section, frozen=True):

@@ -15,6 +15,7 @@ because LevelDB's checksums would not detect a file that was copied from another
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -226,6 +227,11 @@ class ChainStore:
         """Return one receipt without decoding the block's other receipts, or None if absent."""
         encoded = _RAW_RECEIPTS.get(self._store, encode_height(height)) or []
         return _decode_receipt(encoded[index]) if 0 <= index < len(encoded) else None
+
+    def receipts_at(self, height: int, indices: Iterable[int]) -> Iterator[Receipt]:
+        """Yield the receipts at these positions of an executed block, decoding each on demand."""
+        encoded = _RAW_RECEIPTS.get(self._store, encode_height(height)) or []
+        return (_decode_receipt(encoded[index]) for index in indices)
 
     def history(
         self, topic: Topic, after: Location | None, limit: int, *, newest_first: bool

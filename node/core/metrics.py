@@ -78,7 +78,7 @@ class Metrics:
         route matched. A plain dictionary is cheaper per request than a Prometheus counter."""
         self.http_rejected = counter(
             "http_rejected",
-            "HTTP connections rejected or closed by the node, by reason",
+            "HTTP requests rejected and connections closed because of a limit, by reason",
             ["reason"],
         )
 

@@ -143,10 +143,7 @@ class Progress:
         return self.height
 
     async def wait_transaction(self, transaction_id: Digest, timeout_s: float) -> None:
-        """Wait until a transaction is executed or expires, or until the timeout passes.
-
-        The caller must limit the number of waiting requests; see :attr:`awaited_transactions`.
-        """
+        """Wait until a transaction is executed or expires, or until the timeout passes."""
         event = self._transaction_events.setdefault(transaction_id, asyncio.Event())
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):

@@ -116,8 +116,7 @@ class Verifier:
     async def verify(self, items: Sequence[SignatureItem], *, urgent: bool = False) -> list[bool]:
         """Return whether each signature is valid.
 
-        A small group is verified on the event loop. Code that many clients can trigger at once must
-        call :meth:`verify_in_thread` instead.
+        A small group is verified on the event loop. The caller must limit how often that happens.
         """
         if len(items) <= INLINE_SIGNATURES_MAX:
             with self._cpu_timers.measure("signature"):

@@ -2,15 +2,18 @@
 
 ``server.serve`` is the entry point. A request passes through these modules:
 
-1. ``connection`` limits the number of connections and closes idle or stalled ones.
-2. ``middleware`` checks the Host and Origin headers, and turns exceptions into the error responses
+1. ``connection`` bounds the number of connections and their memory. ``clients`` determines which
+   client a connection or a request belongs to.
+2. ``limits`` runs the request within the client's CPU budget, which ``budget`` keeps.
+3. ``middleware`` checks the Host and Origin headers, and turns exceptions into the error responses
    that ``problems`` defines.
-3. ``routing`` parses the parameters, calls a function in ``routes``, and serializes its result.
+4. ``routing`` parses the parameters, calls a function in ``routes``, and serializes its result.
 
 ``openapi`` and ``wire_schema`` generate machine-readable descriptions from the same functions and
 types. The docstrings of routes, response models and problems are therefore published: they are
 written for application developers.
 
-Requests run on the same event loop as consensus, so every route must bound the work that it does
-between two ``await`` points.
+Requests run on the same event loop as consensus. The budget can delay a request at any ``await``,
+but cannot interrupt it. A route must therefore bound the work that it does between two ``await``
+points, call ``asyncio.sleep(0)`` in long loops, and hold no lock while it awaits.
 """

@@ -21,22 +21,24 @@ from ledger.validators import Chamber, ValidatorSet, chamber_quorum_size, mask_o
 from node.core.clock import now_ms
 from node.core.metrics import PREFIX
 from node.home import DATA
+from node.http.connection import ConnectionTable
 from node.node import Node
 from node.readiness import LocalCheck
 
 _PROCESS_COLLECTOR = ProcessCollector(PREFIX, registry=None)
 
 
-def render_metrics(node: Node) -> bytes:
+def render_metrics(node: Node, connections: ConnectionTable) -> bytes:
     """Return all metrics of a node in the Prometheus text format, version 0.0.4."""
-    return generate_latest(NodeCollector(node))
+    return generate_latest(NodeCollector(node, connections))
 
 
 class NodeCollector(Collector):
     """Collects every metric of one node."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, connections: ConnectionTable) -> None:
         self._node = node
+        self._connections = connections
 
     def collect(self) -> Iterable[Metric]:
         """Yield the current value of each metric family."""
@@ -46,6 +48,7 @@ class NodeCollector(Collector):
         yield from self._consensus_metrics()
         yield from self._mempool_metrics()
         yield from self._p2p_metrics()
+        yield from self._http_metrics()
         yield from self._node_metrics()
 
     def _chain_metrics(self) -> Iterable[Metric]:
@@ -142,11 +145,31 @@ class NodeCollector(Collector):
             dropped += peer.traffic.dropped
         yield _counter("p2p_dropped", "Dropped messages and peers, by reason", dropped, "reason")
 
+    def _http_metrics(self) -> Iterable[Metric]:
+        table = self._connections
+        responses = self._node.metrics.http_requests
+        yield _counter("http_requests", "Completed HTTP requests", responses, "route", "status")
+        yield _counter(
+            "http_charged_seconds",
+            "Time charged to the CPU budget that untrusted clients share",
+            table.scheduler.charged_s,
+        )
+        yield _counter(
+            "http_delayed_turns",
+            "Steps of requests that had to wait for CPU budget",
+            table.scheduler.delayed_turns,
+        )
+        yield _gauge("http_connections", "Open HTTP connections", len(table))
+        yield _gauge("http_clients", "Connected and recent HTTP clients", len(table.clients))
+        yield _gauge(
+            "http_buffer_bytes",
+            "Estimated memory of the requests and responses of untrusted clients",
+            table.memory_bytes,
+        )
+
     def _node_metrics(self) -> Iterable[Metric]:
         node = self._node
-        responses = node.metrics.http_requests
         free_bytes = shutil.disk_usage(node.home.path / DATA).free
-        yield _counter("http_requests", "Completed HTTP requests", responses, "route", "status")
         yield _counter(
             "node_stage_cpu_seconds", "CPU time, by stage", node.cpu_timers.seconds, "stage"
         )

@@ -1,240 +1,290 @@
 """The layer between a TCP connection and aiohttp, which adds limits that aiohttp lacks.
 
-aiohttp accepts any number of connections, and waits forever for a client that does not read its
-response. ``HttpConnection`` limits the number of connections, and closes idle and stalled ones.
-
-It also has a fast path for "plain posts": requests to ``POST /v1/transactions`` with a msgpack
-body, no query and only a few harmless headers. These bypass aiohttp, which would spend more CPU
-time on the request than the node spends on its transaction (ADR 0022).
+aiohttp accepts any number of connections, parses whatever arrives, and waits forever for a client
+that does not read its response. ``HttpConnection`` passes input to aiohttp within the client's CPU
+budget, and counts the memory that the connection occupies. ``ConnectionTable`` bounds the number of
+connections and their memory. When either is exhausted, it closes a connection of the client that
+uses the most, so a newcomer always gets in (ADR 0038).
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
-import re
-import time
-from collections.abc import Callable
-from email.utils import formatdate
-from functools import lru_cache
-from ipaddress import IPv6Address, ip_address
+from collections.abc import Iterable
+from operator import attrgetter
+from time import perf_counter
 from typing import Final, cast
 
 from aiohttp import web
 
-from ledger.block import TRANSACTION_BYTES_MAX
-from node.http.middleware import error_response, is_allowed_host
-from node.http.problems import TooManyConnections
-from node.http.routes.submission import submit_transaction
-from node.http.routing import MSGPACK_TYPE, NODE
+from node.config import HttpConfig
+from node.core.metrics import Metrics
+from node.http.budget import Job, Scheduler
+from node.http.clients import Client, ClientTable, parse_ip_address
 
 WRITE_STALL_S: Final = 30.0
-"""A connection is closed if its send buffer stays full for this long."""
-IDLE_TIMEOUT_S: Final = 15.0
-"""Time that a client has to send the headers of a request, after connecting or after a response."""
-CONNECTIONS_MAX: Final = 1000
-"""Maximum number of connections. It leaves file descriptors for the database and the peers."""
-CONNECTIONS_PER_ADDRESS_MAX: Final = 64
-"""Maximum number of connections from one client address. An IPv6 /64 counts as one address."""
-CONNECTIONS_LOOPBACK_MAX: Final = 512
-"""The limit for the loopback address. It is higher because all local programs share it."""
-HEADER_BYTES_MAX: Final = 8190
-"""Maximum length of the request line and of each header."""
+"""A connection is closed if output stays in its send buffer for this long."""
+SMALL_INPUT_BYTES: Final = 2048
+"""The first input of a request is parsed without waiting for a turn if it is at most this long. The
+node could otherwise not recognize a health probe."""
+CONNECTION_COST_S: Final = 0.000_2
+"""Charge for accepting and closing a connection."""
+PARSED_SIZE_FACTOR: Final = 64
+"""Worst ratio between the memory of parsed headers and their size on the wire."""
+PIPELINE_BYTES_MAX: Final = 1024 * 1024
+"""Upper bound on that additional memory, because aiohttp parses at most 32 requests ahead."""
 
-POSTS: Final = "/v1/transactions"
-PLAIN_HEAD: Final = re.compile(
-    rb"POST /v1/transactions HTTP/1\.1(\r\n(?i:connection: keep-alive|content-length: [0-9]{1,5}"
-    rb"|(host|content-type|accept|accept-encoding|user-agent): [ -~]+))+"
-)
-"""Matches the head of a plain post. No allowed header can change the framing or the origin."""
-PLAIN_HEAD_BYTES_MAX: Final = 1024
-PLAIN_BODY_S: Final = 0.5
-"""Time to wait for a body that is sent after its head. A slower request is passed to aiohttp."""
-
-_SILENT_LOGGER: Final = logging.Logger("node.http.malformed", logging.CRITICAL)
-"""A logger for aiohttp, which would otherwise log a traceback for every malformed request."""
+CONNECTION: Final = web.RequestKey["HttpConnection"]("connection")
+"""The key under which a request stores its connection."""
+CONNECTION_TABLE: Final = web.AppKey["ConnectionTable"]("connection_table")
+"""The key under which the aiohttp application stores the table of connections."""
 
 
 class HttpConnection(asyncio.Protocol):
-    """One client connection.
+    """One TCP connection, whose HTTP is handled by the aiohttp protocol ``http``."""
 
-    At the first request that is not a plain post, the connection passes to aiohttp permanently.
-    The two parsers can therefore never disagree about where a request begins.
-
-    Args:
-        app: The application, which provides the node.
-        server: Creates the aiohttp handler to which the connection may pass.
-        connections: All open connections, which are counted to enforce the connection limits.
-    """
-
-    def __init__(
-        self, app: web.Application, server: web.Server, connections: set[HttpConnection]
-    ) -> None:
-        self._app = app
-        self._server = server
-        self._connections = connections
-        self._node = app[NODE]
-        self._loop = asyncio.get_running_loop()
-        self._aiohttp: web.RequestHandler | None = None
-        self._unread = b""
-        self._answering: asyncio.Task[None] | None = None
-        self._deadline = self._loop.call_later(IDLE_TIMEOUT_S, self.close)
+    def __init__(self, table: ConnectionTable, http: asyncio.Protocol) -> None:
+        self.is_busy = False
+        """Whether a request is in progress."""
+        self.responses = 0
+        """The number of requests that have ended."""
+        self.memory_bytes = 0
+        """An estimate of the memory that this connection's requests and responses occupy."""
+        self._table = table
+        self._http = http
+        self._input_bytes = 0
+        """The bytes received for requests that have not ended yet."""
+        self._request_bytes = 0
+        """The part of ``_input_bytes`` that the request in progress has, or will have."""
+        self._reserved_bytes = 0
+        self._output_bytes = 0
+        self._expects_request = True
+        """Whether no input has arrived since the connection opened or the last request ended."""
+        self._delayed_input: asyncio.Task[None] | None = None
+        self._stall_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Accept the connection, or respond with 503 and close it if a limit is reached."""
+        """Identify the client, and add the connection to the table."""
         self._transport = cast("asyncio.Transport", transport)
+        # With this limit, pause_writing reports all output that the kernel has not accepted.
+        self._transport.set_write_buffer_limits(high=0)
         # The peer name is missing if the client has already disconnected.
-        peer = transport.get_extra_info("peername") or ("::", 0)
-        self._group, is_loopback = client_group(peer[0])
-        others = [other._group for other in self._connections]
-        limit = CONNECTIONS_LOOPBACK_MAX if is_loopback else CONNECTIONS_PER_ADDRESS_MAX
-        if len(others) < CONNECTIONS_MAX and others.count(self._group) < limit:
-            self._connections.add(self)
-            return
-        self._node.metrics.http_rejected.labels("connections").inc()
-        rejection = TooManyConnections(
-            "this node has reached its connection limit, in total or for your address; reuse or "
-            "close your connections, or retry later",
-            retry_after_s=5,
-        )
-        self._send(rejection.response(Connection="close"))
-        transport.close()
+        host, *_ = transport.get_extra_info("peername") or ("::",)
+        self._peer = parse_ip_address(host)
+        clients = self._table.clients
+        self._is_from_proxy = clients.is_proxy(self._peer)
+        self._set_client(clients.proxies if self._is_from_proxy else clients.client_at(self._peer))
+        self._http.connection_made(transport)
+        self._charge_client_only(CONNECTION_COST_S)
+        self._table.add(self)
 
     def data_received(self, data: bytes) -> None:
-        """Handle a plain post once it is complete, and pass anything else to aiohttp."""
-        if self._aiohttp is not None:
-            self._aiohttp.data_received(data)
-            return
-        is_first = not self._unread
-        self._unread += data
-        if self._answering is not None:
+        """Pass input to aiohttp, or stop reading until the client gets a turn."""
+        self._input_bytes += len(data)
+        is_small_request = self._expects_request and len(data) <= SMALL_INPUT_BYTES
+        self._expects_request = False
+        if is_small_request:
+            self._charge_client_only(self._parse(data))
+        elif self._delayed_input is None and self._table.scheduler.try_turn(self._input_job):
+            self._table.scheduler.charge(self._input_job, self._parse(data))
+        else:
             self._transport.pause_reading()
-            return
-        head, end, body = self._unread.partition(b"\r\n\r\n")
-        is_short = end and len(head) <= PLAIN_HEAD_BYTES_MAX
-        length = plain_length(head, self._node.home.config.http.allowed_hosts) if is_short else None
-        if length is None or len(body) > length:
-            self._hand_over()
-        elif len(body) == length:
-            self._deadline.cancel()
-            self._unread = b""
-            self._answering = self._loop.create_task(self._answer(body))
-        elif is_first:
-            self._set_deadline(PLAIN_BODY_S, self._hand_over)
+            self._delayed_input = asyncio.create_task(self._parse_later(data, self._delayed_input))
+        self._update_memory()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Release the connection's slot and cancel its running request."""
-        self._deadline.cancel()
-        self._connections.discard(self)
-        if self._answering is not None:
-            self._answering.cancel()
-        if self._aiohttp is not None:
-            self._aiohttp.connection_lost(exc)
+        """End all work for this connection. aiohttp cancels the request in progress."""
+        self._table.remove(self)
+        self.job.is_abandoned = True
+        for pending in (self._delayed_input, self._stall_timer):
+            if pending is not None:
+                pending.cancel()
+        self._delayed_input = None
+        self._http.connection_lost(exc)
 
     def pause_writing(self) -> None:
-        """Start the stall timeout, because the send buffer is full."""
-        if (
-            self._aiohttp is None
-        ):  # The client has left hundreds of responses to plain posts unread.
-            self._close_stalled()
-        else:
-            self._aiohttp.pause_writing()
-            self._set_deadline(WRITE_STALL_S, self._close_stalled)
+        """Count the buffered output, and start the stall timeout."""
+        self._http.pause_writing()
+        loop = asyncio.get_running_loop()
+        self._stall_timer = loop.call_later(WRITE_STALL_S, self._table.evict, self, "write_stall")
+        self._output_bytes = self._transport.get_write_buffer_size()
+        # The transport is in the middle of a write, so it must not be closed from this call.
+        loop.call_soon(self._update_memory)
 
     def resume_writing(self) -> None:
-        """Cancel the stall timeout."""
-        if self._aiohttp is not None:
-            self._deadline.cancel()
-            self._aiohttp.resume_writing()
+        """Cancel the stall timeout, because the send buffer is empty."""
+        if self._stall_timer is not None:
+            self._stall_timer.cancel()
+        self._output_bytes = 0
+        self._update_memory()
+        self._http.resume_writing()
 
     def close(self) -> None:
         """Close the connection immediately, discarding any buffered output."""
         self._transport.abort()
 
-    async def finish(self, timeout_s: float) -> None:
-        """At shutdown, let a running plain post finish. aiohttp finishes its own connections."""
-        if self._answering is not None:
-            await asyncio.wait([self._answering], timeout=timeout_s)
-        if self._aiohttp is None:
-            self.close()
+    def begin_request(self, request: web.BaseRequest) -> None:
+        """Start to account for a request. Behind a proxy, this determines ``client``."""
+        self.is_busy = True
+        self._request_bytes = _size_on_wire(request)
+        if self._is_from_proxy:
+            forwarded_for = request.headers.getall("X-Forwarded-For", ())
+            self._move_to(self._table.clients.forwarded_client(self._peer, forwarded_for))
+        self._update_memory()
 
-    async def _answer(self, wire: bytes) -> None:
-        try:
-            response: web.Response = await submit_transaction(self._node, wire)
-        except Exception as error:
-            response = error_response(self._app, error)
-        self._node.metrics.http_requests[POSTS, str(response.status)] += 1
-        self._answering = None
-        if self._transport.is_closing():
+    def reserve(self, size_bytes: int) -> None:
+        """Count memory that the request in progress needs until it ends."""
+        self._reserved_bytes += size_bytes
+        self._update_memory()
+
+    def end_request(self) -> None:
+        """Release the memory of the request that was in progress."""
+        self.is_busy = False
+        self.responses += 1
+        self._input_bytes = max(0, self._input_bytes - self._request_bytes)
+        self._reserved_bytes = 0
+        self._expects_request = self._input_bytes == 0 and self._delayed_input is None
+        if self._is_from_proxy:
+            self._move_to(self._table.clients.proxies)
+        self._update_memory()
+
+    def _set_client(self, client: Client) -> None:
+        self.client = client
+        """The client that is responsible for the connection at the moment."""
+        self.job = Job(client.budget)
+        """The job that runs the requests."""
+        self._input_job = Job(client.budget)
+
+    def _move_to(self, client: Client) -> None:
+        if self._table.remove(self):
+            self._set_client(client)
+            self._table.add(self)
+
+    def _parse(self, data: bytes) -> float:
+        """Pass input to aiohttp, and return the seconds that this took."""
+        started_s = perf_counter()
+        self._http.data_received(data)
+        return perf_counter() - started_s
+
+    async def _parse_later(self, data: bytes, earlier: asyncio.Task[None] | None) -> None:
+        if earlier is not None:
+            await earlier  # aiohttp has resumed reading while earlier input was still waiting.
+        job = self._input_job
+        await self._table.scheduler.wait_turn(job)
+        if self._delayed_input is asyncio.current_task():
+            self._delayed_input = None
+            if not self._transport.is_closing():
+                self._transport.resume_reading()
+        self._table.scheduler.charge(job, self._parse(data))
+
+    def _charge_client_only(self, seconds: float) -> None:
+        """Charge work that cannot wait. It must not use up the budget that all clients share."""
+        if self.client.budget is not None:
+            self.client.budget.charge(seconds, perf_counter())
+
+    def _update_memory(self) -> None:
+        if self.client.is_trusted:
+            self._table.set_memory(self, 0)
             return
-        self._send(response)
-        self._set_deadline(IDLE_TIMEOUT_S, self.close)
-        if self._unread and not self._transport.is_closing():
-            self._transport.resume_reading()
-            self._hand_over()
-
-    def _hand_over(self) -> None:
-        self._deadline.cancel()
-        self._aiohttp = web.RequestHandler(
-            self._server,
-            loop=self._loop,
-            access_log=None,  # type: ignore[arg-type]
-            auto_decompress=False,
-            keepalive_timeout=IDLE_TIMEOUT_S,
-            logger=_SILENT_LOGGER,
-            max_field_size=HEADER_BYTES_MAX,
-            max_line_size=HEADER_BYTES_MAX,
-        )
-        self._aiohttp.connection_made(self._transport)
-        self._aiohttp.data_received(self._unread)
-        self._unread = b""
-
-    def _send(self, response: web.Response) -> None:
-        body = cast("bytes", response.body)
-        headers = "\r\n".join(map(": ".join, response.headers.items()))
-        head = (
-            f"HTTP/1.1 {response.status} {response.reason}\r\n{headers}\r\n"
-            f"Content-Length: {len(body)}\r\nDate: {_date(int(time.time()))}\r\n\r\n"
-        )
-        self._transport.write(head.encode() + body)
-
-    def _set_deadline(self, seconds: float, then: Callable[[], None]) -> None:
-        self._deadline.cancel()
-        self._deadline = self._loop.call_later(seconds, then)
-
-    def _close_stalled(self) -> None:
-        self._node.metrics.http_rejected.labels("write_stall").inc()
-        self.close()
+        size_bytes = self._input_bytes + self._reserved_bytes + self._output_bytes
+        if self.is_busy:
+            pipelined_bytes = max(0, self._input_bytes - self._request_bytes)
+            size_bytes += min(PARSED_SIZE_FACTOR * pipelined_bytes, PIPELINE_BYTES_MAX)
+        self._table.set_memory(self, size_bytes)
 
 
-@lru_cache(1024)
-def plain_length(head: bytes, allowed_hosts: tuple[str, ...]) -> int | None:
-    """Return the length of the body if this is the head of a plain post, otherwise None."""
-    if not PLAIN_HEAD.fullmatch(head):
-        return None
-    lines = head.decode().lower().split("\r\n")[1:]
-    headers = dict(line.split(": ", 1) for line in lines)
-    length = int(headers.get("content-length", 0))
-    is_plain = (
-        len(headers) == len(lines)
-        and headers.get("content-type") == MSGPACK_TYPE
-        and is_allowed_host(headers.get("host", ""), allowed_hosts)
-        and 0 < length <= TRANSACTION_BYTES_MAX
-    )
-    return length if is_plain else None
+def _size_on_wire(request: web.BaseRequest) -> int:
+    """Return the size of a request with its body, assuming the usual amount of white space."""
+    size_bytes = len(request.method) + len(request.raw_path) + len("  HTTP/1.1\r\n\r\n")
+    for name, value in request.raw_headers:
+        size_bytes += len(name) + len(value) + len(": \r\n")
+    return size_bytes + (request.content_length or 0)
 
 
-@lru_cache(1)
-def _date(second: int) -> str:
-    return formatdate(second, usegmt=True)
+class ConnectionTable:
+    """All open connections, with the clients and the scheduler that they share."""
+
+    def __init__(self, config: HttpConfig, metrics: Metrics) -> None:
+        self.config = config
+        self.clients = ClientTable(config)
+        self.scheduler = Scheduler(config.cpu_percent / 100)
+        self.memory_bytes = 0
+        """The sum of ``memory_bytes`` over all connections."""
+        self._metrics = metrics
+        self._count = 0
+        self._by_client: dict[Client, dict[HttpConnection, None]] = {}
+        """The connections of each client that has any, oldest first."""
+
+    def __len__(self) -> int:
+        return self._count
+
+    def add(self, connection: HttpConnection) -> None:
+        """Add a connection, and close another one if that exceeds a limit."""
+        client = connection.client
+        connections = self._by_client.setdefault(client, {})
+        connections[connection] = None
+        self._count += 1
+        # The connections above the client's limit can still carry a probe or receive an error.
+        is_client_full = len(connections) > 2 * self.config.client_connections_max
+        if client.budget is not None and is_client_full:
+            self._evict_oldest(client, spare=connection)
+        elif self._count > self.config.connections_max:
+            largest = self._client_with_most_connections(spare=connection)
+            self._evict_oldest(largest, spare=connection)
+
+    def remove(self, connection: HttpConnection) -> bool:
+        """Remove a connection, and return whether it was in the table."""
+        if not self._contains(connection):
+            return False
+        self.set_memory(connection, 0)
+        connections = self._by_client[connection.client]
+        del connections[connection]
+        if not connections:
+            del self._by_client[connection.client]
+        self._count -= 1
+        return True
+
+    def set_memory(self, connection: HttpConnection, size_bytes: int) -> None:
+        """Record a connection's memory, and close connections while the total is too high."""
+        growth_bytes = size_bytes - connection.memory_bytes
+        if not growth_bytes or not self._contains(connection):
+            return
+        connection.memory_bytes = size_bytes
+        self.memory_bytes += growth_bytes
+        while growth_bytes > 0 and self.memory_bytes > self.config.buffer_mib * 1024 * 1024:
+            connections = max(self._by_client.values(), key=_total_memory_bytes)
+            self.evict(max(connections, key=attrgetter("memory_bytes")), "memory")
+
+    def evict(self, connection: HttpConnection, reason: str) -> None:
+        """Close a connection, and count it in ``mbi_http_rejected_total`` under a reason."""
+        self._metrics.http_rejected.labels(reason).inc()
+        self.remove(connection)
+        connection.close()
+
+    def close_all(self) -> None:
+        """Close every connection. The server calls this at shutdown."""
+        for connections in list(self._by_client.values()):
+            for connection in list(connections):
+                connection.close()
+
+    def _contains(self, connection: HttpConnection) -> bool:
+        return connection in self._by_client.get(connection.client, ())
+
+    def _client_with_most_connections(self, spare: HttpConnection) -> Client:
+        """Return the client that has to give up a connection. On a tie, it is the oldest client."""
+
+        def evictable_count(client: Client) -> int:
+            connections = self._by_client[client]
+            is_protected = client.is_trusted and 2 * len(connections) <= self._count
+            return 0 if is_protected else len(connections) - (spare in connections)
+
+        return max(self._by_client, key=evictable_count)
+
+    def _evict_oldest(self, client: Client, spare: HttpConnection) -> None:
+        """Close the client's oldest idle connection, or its oldest one if all are busy."""
+        others = [other for other in self._by_client[client] if other is not spare]
+        self.evict(min(others, key=attrgetter("is_busy")), "connections")
 
 
-@lru_cache(1024)
-def client_group(host: str) -> tuple[str, bool]:
-    """Return the key by which an address's connections are counted, and whether it is local."""
-    address = ip_address(host)
-    if isinstance(address, IPv6Address):
-        if address.ipv4_mapped is None:
-            return (f"{int(address) >> 64:x}/64", address.is_loopback)
-        address = address.ipv4_mapped
-    return str(address), address.is_loopback
+def _total_memory_bytes(connections: Iterable[HttpConnection]) -> int:
+    return sum(connection.memory_bytes for connection in connections)

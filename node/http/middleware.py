@@ -40,14 +40,14 @@ async def handle_request(
     except ConnectionError:
         raise  # The client has disconnected, so no response can be sent.
     except Exception as error:
-        response = error_response(request.app, error)
+        response = _error_response(request.app, error)
     resource = request.match_info.route.resource
     route = "none" if resource is None else resource.canonical
     node.metrics.http_requests[route, str(response.status)] += 1
     return response
 
 
-def error_response(app: web.Application, error: Exception) -> web.Response:
+def _error_response(app: web.Application, error: Exception) -> web.Response:
     """Return the problem document for an exception that a route has raised.
 
     An unexpected exception is logged. If it shows that the node's state or database is corrupt, it
@@ -77,7 +77,7 @@ def error_response(app: web.Application, error: Exception) -> web.Response:
 def _validate_headers(request: web.Request, config: HttpConfig) -> None:
     """Raise a Problem for a request from another website, or for a compressed body."""
     host = request.headers.get("Host", "")
-    if host and not is_allowed_host(host, config.allowed_hosts):
+    if host and not _is_allowed_host(host, config.allowed_hosts):
         raise problems.ForbiddenOrigin(
             f"the host name {host[:ECHOED_CHARACTERS_MAX]!a} is not allowed; use the node's IP "
             "address, or add the name to http.allowed_hosts"
@@ -97,7 +97,7 @@ def _validate_headers(request: web.Request, config: HttpConfig) -> None:
 
 
 @lru_cache(256)
-def is_allowed_host(host: str, allowed_names: tuple[str, ...]) -> bool:
+def _is_allowed_host(host: str, allowed_names: tuple[str, ...]) -> bool:
     """Return whether a Host header is an IP address, ``localhost``, or one of the allowed names.
 
     This prevents DNS rebinding. A malicious website can point its own domain name at this machine,

@@ -290,6 +290,26 @@ class NonceReserved(Problem):
     status = 429
 
 
+class RateLimited(Problem):
+    """This client has used up its share of the node's CPU time.
+
+    The request was not processed. Send it again after the number of seconds in the Retry-After
+    header. The operator can exempt your address with the http.trusted_clients setting.
+    """
+
+    status = 429
+
+
+class TooManyConnections(Problem):
+    """This client has too many requests in progress.
+
+    The request was not processed. Send fewer requests at the same time, and close the event streams
+    that you no longer need.
+    """
+
+    status = 429
+
+
 class MempoolFull(Problem):
     """The node cannot accept more transactions now.
 
@@ -300,28 +320,10 @@ class MempoolFull(Problem):
     status = 503
 
 
-class TooManyStreams(Problem):
-    """Too many event streams.
-
-    Close the streams that you no longer need, or use another node.
-    """
-
-    status = 503
-
-
 class NotReady(Problem):
     """The node is not ready.
 
     The checks field of the response shows the cause. Retry later, or use another node.
-    """
-
-    status = 503
-
-
-class TooManyConnections(Problem):
-    """Too many connections.
-
-    Reuse connections with HTTP keep-alive, and close the connections that you no longer need.
     """
 
     status = 503

@@ -21,6 +21,9 @@ from node.http.routing import JSON_TYPE, MSGPACK_TYPE
 BODY_BYTES_MAX: Final = 1024 * 1024
 BODY_TIMEOUT_S: Final = 15.0
 """Time allowed for a body to arrive. It is enough for the largest body at 70 KB/s."""
+JSON_SEPARATORS_MAX: Final = 4096
+"""Limit on the commas and opening brackets in a JSON body, which bounds the number of its values.
+The largest batch has 2,000. Parsing half a million tiny values would block the event loop."""
 
 
 async def read_body(request: web.Request) -> bytes:
@@ -51,13 +54,21 @@ async def read_json(request: web.Request) -> Any:
     """Return the request body as JSON values. The caller must validate their shape.
 
     Raises:
-        Problem: The media type is wrong, the JSON is invalid, or :func:`read_body` failed.
+        Problem: The media type is wrong, the JSON is invalid or has too many values, or
+            :func:`read_body` failed.
     """
     if request.content_type != JSON_TYPE:
         raise UnsupportedMediaType(
             f"set Content-Type to {JSON_TYPE}; transactions can also be sent as {MSGPACK_TYPE}"
         )
+    body = await read_body(request)
+    separators = body.count(b",") + body.count(b"[") + body.count(b"{")
+    if separators > JSON_SEPARATORS_MAX:
+        raise InvalidBody(
+            f"the JSON has {separators} commas and opening brackets, but the limit is "
+            f"{JSON_SEPARATORS_MAX}; a batch can contain at most 1,000 transactions"
+        )
     try:
-        return load_json(await read_body(request), BODY_BYTES_MAX)
+        return load_json(body, BODY_BYTES_MAX)
     except LedgerError as error:
         raise InvalidBody(str(error)) from error

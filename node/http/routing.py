@@ -22,6 +22,7 @@ docstring also become its entry in the OpenAPI document (see ``node.http.openapi
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -57,6 +58,7 @@ from ledger.json_codec import (
     union_members,
 )
 from ledger.values import AMOUNT_MAX, DIGEST_BYTES, Address, Digest, Wire, parse_address
+from node.http.connection import CONNECTION
 from node.http.problems import COMMON_HEADERS, InvalidCursor, InvalidParameter
 from node.node import Node
 
@@ -223,6 +225,8 @@ PAGE_ITEMS: Final = 20
 """Default number of items on a page."""
 PAGE_ITEMS_MAX: Final = 100
 """Maximum number of items on a page. It bounds the time for which a page blocks the event loop."""
+PAGE_MEMORY_BYTES: Final = 256 * 1024
+"""Estimated memory of a page that is being built. It counts toward ``http.buffer_mib``."""
 FINGERPRINT_BYTES: Final = 8
 """Length of a cursor's fingerprint. It detects a cursor from another list, but not a forgery."""
 POSITION_NUMBER_BYTES: Final = 8
@@ -425,6 +429,8 @@ class Route:
         if node.chain.head().height > node.progress.height:
             await node.progress.wait_above(node.progress.height)
 
+        if self.is_paginated:
+            request[CONNECTION].reserve(PAGE_MEMORY_BYTES)
         result = await self.function(node, **arguments)
         if isinstance(result, web.StreamResponse):
             return result
@@ -432,11 +438,17 @@ class Route:
         if not isinstance(result, Page):
             return JsonResponse(serialize(result))
         position = result.last_position
+        latest_height = node.progress.height
+        items = []
+        for item in result.items:
+            (value,) = serialize([item])
+            items.append(msgspec.Raw(msgspec.json.encode(value)))
+            await asyncio.sleep(0)
         return JsonResponse(
             {
-                "items": serialize(result.items),
+                "items": items,
                 "next_cursor": None if position is None else _encode_cursor(request, position),
-                "latest_height": node.progress.height,
+                "latest_height": latest_height,
             }
         )
 

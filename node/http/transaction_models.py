@@ -143,7 +143,7 @@ def require_block(node: Node, height: Height) -> Block:
     return block
 
 
-def final_transactions(node: Node, height: Height, indices: Iterable[int]) -> Iterator[Transaction]:
+def final_transactions(node: Node, height: Height, indices: Sequence[int]) -> Iterator[Transaction]:
     """Yield transactions of one final block, which is read from the database only once.
 
     Args:
@@ -152,10 +152,8 @@ def final_transactions(node: Node, height: Height, indices: Iterable[int]) -> It
         indices: The positions of the transactions in the block, in the order to yield them.
     """
     block = require_block(node, height)
-    receipts = node.chain.receipts(height)
-    for index in indices:
+    for index, receipt in zip(indices, node.chain.receipts_at(height, indices), strict=True):
         decoded = decode_transaction(node.chain_id, block.transactions[index], validate_keys=False)
-        receipt = receipts[index]
         yield Transaction(
             time_ms=block.header.time_ms,
             **_final_outcome_fields(receipt, Location(height, index)),

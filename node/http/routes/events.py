@@ -2,8 +2,11 @@
 
 Every item has a position (height, transaction index, event index) that is the same on every node.
 A stream is only a position that moves forward through the stored chain. Nothing is queued for a
-client, so a slow client costs no memory, and a client that reconnects to any node can continue from
-its last position. The format is defined in section 9.2 of the HTML standard.
+client, so a slow client occupies at most one slice of output, and a client that reconnects to any
+node can continue from its last position. The format is defined in section 9.2 of the HTML standard.
+
+Blocks are encoded in slices, without a lock. A stream that replays old blocks is charged for each
+slice like any other request, so it does not delay the streams that follow the latest block.
 """
 
 from __future__ import annotations
@@ -19,14 +22,13 @@ from aiohttp import web
 from ledger.block import BLOCK_TRANSACTIONS_MAX
 from ledger.registry import event_accounts, event_objects
 from ledger.values import Height, format_address, name_of
-from node.http.problems import COMMON_HEADERS, InvalidCursor, TooManyStreams
+from node.http.problems import COMMON_HEADERS, InvalidCursor
 from node.http.routes.blocks import Block, describe_block
 from node.http.routes.consensus import Consensus, consensus
 from node.http.routing import Parser, get, serializer_for
 from node.http.transaction_models import Transaction, final_transactions
 from node.node import Node
 
-STREAMS_MAX: Final = 200
 LAG_BLOCKS_MAX: Final = 256
 """A stream that had caught up and then falls this far behind gets a ``lagged`` message and ends."""
 POLL_INTERVAL_S: Final = 1.0
@@ -35,9 +37,11 @@ HEARTBEAT_INTERVAL_S: Final = 3.0
 """An idle stream sends an ``alive`` message this often, because the explorer reports a lost
 connection after 5 s of silence. An SSE comment would not work: browsers hide it from scripts."""
 CACHE_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Size of the cache of encoded items. It holds two full blocks, or minutes of a quiet chain."""
-SLICE_BYTES: Final = 96 * 1024
-"""Amount of output that is encoded before yielding to the event loop: about sixty payments."""
+"""Memory for the cache of encoded slices. It holds a full block, or minutes of a quiet chain."""
+ITEM_OVERHEAD_BYTES: Final = 800
+"""Estimated memory of a cached item in addition to its message: mostly its set of topics."""
+SLICE_BYTES: Final = 48 * 1024
+"""Amount of output that is encoded in one step: about thirty payments."""
 
 TOPICS_MAX: Final = 16
 """Maximum number of topics per stream."""
@@ -87,6 +91,18 @@ class FeedItem(NamedTuple):
     """The encoded SSE message."""
 
 
+class FeedSlice(NamedTuple):
+    """The items of consecutive transactions of one block."""
+
+    items: list[FeedItem]
+    next_index: int
+    """The index of the first transaction that is not in this slice."""
+
+    def memory_bytes(self) -> int:
+        """Estimate the memory that the slice occupies."""
+        return sum(len(item.message) + ITEM_OVERHEAD_BYTES for item in self.items)
+
+
 def _parse_position(text: str) -> Position:
     parts = text.split("-")
     are_numbers = all(part.isdecimal() and len(part) <= POSITION_DIGITS_MAX for part in parts)
@@ -133,8 +149,6 @@ async def events(
             `Last-Event-ID` header takes precedence. The default is to start at the next block.
     """
     feed = request.app[FEED]
-    if len(feed.streams) >= STREAMS_MAX:
-        raise TooManyStreams(f"this node already has {STREAMS_MAX} open streams", retry_after_s=5)
     last_event_id = request.headers.get("Last-Event-ID")
     if last_event_id:
         try:
@@ -172,11 +186,12 @@ async def _stream_messages(
     """Yield the messages after a position. The stream ends only if the client lags too far."""
     is_block_complete = after.transaction >= BLOCK_TRANSACTIONS_MAX
     height = Height(after.height + 1 if is_block_complete else after.height)
-    needs_transactions = not topics <= {"blocks", "consensus"}
     has_caught_up = False
     last_consensus = b""
     idle_s = 0.0
     while True:
+        # Without this, a long run of blocks with no matching item would block the event loop.
+        await asyncio.sleep(0)
         if "consensus" in topics:
             current_consensus = _encode_json(serializer_for(Consensus)(await consensus(node)))
             if current_consensus != last_consensus:
@@ -197,14 +212,27 @@ async def _stream_messages(
             yield b'event: lagged\ndata: {"resume_from":"%s"}\n\n' % str(after).encode()
             return
 
-        items = await feed.items(height) if needs_transactions else [block_item(node, height)]
-        for item in items:
-            if item.position > after and not topics.isdisjoint(item.topics):
-                after = item.position
-                idle_s = 0.0
-                yield item.message
+        async for messages, last_position in _block_messages(node, feed, height, after, topics):
+            after = last_position
+            idle_s = 0.0
+            yield messages
         height = Height(height + 1)
-        # Without this, a long run of blocks with no matching item would block the event loop.
+
+
+async def _block_messages(
+    node: Node, feed: Feed, height: Height, after: Position, topics: frozenset[str]
+) -> AsyncIterator[tuple[bytes, Position]]:
+    """Yield a block's matching messages slice by slice, with the position of the last one."""
+    if "blocks" in topics and Position(height) > after:
+        yield block_item(node, height).message, Position(height)
+    if topics <= {"blocks", "consensus"}:
+        return
+    count = node.chain.require_executed(height).header.transaction_count
+    index = max(after.transaction, 0) if after.height == height else 0
+    while index < count:
+        messages, last_position, index = feed.read(Position(height, index), after, topics)
+        if messages:
+            yield messages, last_position
         await asyncio.sleep(0)
 
 
@@ -219,46 +247,64 @@ async def _wait_for_block(node: Node, height: Height) -> bool:
 
 
 class Feed:
-    """Encodes the items of a block once for all streams, and caches the most recently encoded."""
+    """Encodes each slice of a block once for all streams, and caches the most recently encoded."""
 
     def __init__(self, node: Node) -> None:
         self.streams: set[asyncio.Task[Any]] = set()
         """The tasks that serve the open streams."""
+        self.cached_bytes = 0
+        """The estimated memory of the cached slices."""
         self._node = node
-        self._cache: OrderedDict[int, list[FeedItem]] = OrderedDict()
-        self._cached_bytes = 0
-        self._lock = asyncio.Lock()
+        self._cache: OrderedDict[Position, FeedSlice] = OrderedDict()
 
-    async def items(self, height: int) -> list[FeedItem]:
-        """Return the items of a block: the block itself, then each transaction with its events."""
-        async with self._lock:
-            items = self._cache.get(height)
-            if items is None:
-                items = await self._encode_block(Height(height))
-                self._cache[height] = items
-                self._cached_bytes += _total_bytes(items)
-                while self._cached_bytes > CACHE_BYTES_MAX and len(self._cache) > 1:
-                    _, evicted = self._cache.popitem(last=False)
-                    self._cached_bytes -= _total_bytes(evicted)
-        return items
+    def read(
+        self, start: Position, after: Position, topics: frozenset[str]
+    ) -> tuple[bytes, Position, int]:
+        """Select messages from one slice. A waiting stream thus never keeps a slice in memory.
 
-    async def _encode_block(self, height: Height) -> list[FeedItem]:
-        node = self._node
-        count = node.chain.require_executed(height).header.transaction_count
-        items = [block_item(node, height)]
-        slice_bytes = 0
-        for index, transaction in enumerate(final_transactions(node, height, range(count))):
-            new_items = list(_transaction_items(Position(height, index), transaction))
-            items += new_items
-            slice_bytes += _total_bytes(new_items)
-            if slice_bytes >= SLICE_BYTES:
-                slice_bytes = 0
-                await asyncio.sleep(0)
-        return items
+        Args:
+            start: The position of the slice's first transaction, which must exist.
+            after: Items up to and including this position are left out.
+            topics: Items that have none of these topics are left out.
 
+        Returns:
+            The selected messages, the position of the last of them (or ``after`` if there are
+            none), and the index of the transaction at which the next slice starts.
+        """
+        feed_slice = self._cache.get(start)
+        if feed_slice is None:
+            feed_slice = self._encode_slice(start)
+            self._add_to_cache(start, feed_slice)
+        selected = [
+            item
+            for item in feed_slice.items
+            if item.position > after and not topics.isdisjoint(item.topics)
+        ]
+        messages = b"".join(item.message for item in selected)
+        last_position = selected[-1].position if selected else after
+        return messages, last_position, feed_slice.next_index
 
-def _total_bytes(items: list[FeedItem]) -> int:
-    return sum(len(item.message) for item in items)
+    def _encode_slice(self, start: Position) -> FeedSlice:
+        height = Height(start.height)
+        count = self._node.chain.require_executed(height).header.transaction_count
+        items: list[FeedItem] = []
+        size_bytes = 0
+        index = start.transaction
+        for transaction in final_transactions(self._node, height, range(index, count)):
+            for item in _transaction_items(Position(height, index), transaction):
+                items.append(item)
+                size_bytes += len(item.message)
+            index += 1
+            if size_bytes >= SLICE_BYTES:
+                break
+        return FeedSlice(items=items, next_index=index)
+
+    def _add_to_cache(self, start: Position, feed_slice: FeedSlice) -> None:
+        self._cache[start] = feed_slice
+        self.cached_bytes += feed_slice.memory_bytes()
+        while self.cached_bytes > CACHE_BYTES_MAX:
+            _, evicted = self._cache.popitem(last=False)
+            self.cached_bytes -= evicted.memory_bytes()
 
 
 def block_item(node: Node, height: Height) -> FeedItem:

@@ -19,9 +19,9 @@ from ledger.values import Address, Amount, AmountField, PublicKey
 from node.core.clock import now_ms
 from node.http.problems import InvalidBody, NotFound
 from node.http.request_body import read_json
-from node.http.routes.submission import rejection_problem
+from node.http.routes.submission import rejection_problem, wait_for_outcome
 from node.http.routing import RequestBody, ResponseModel, get, post
-from node.http.transaction_models import Outcome, find_outcome
+from node.http.transaction_models import Outcome
 from node.node import Node
 
 FAUCET_VALID_MS: Final = 60_000
@@ -106,10 +106,8 @@ async def faucet(node: Node, body: FaucetRequest) -> FaucetPayment:
     (result,) = await node.admission.submit([wire])
     if result.id is None or result.status == "rejected":
         raise rejection_problem(result)
-    await node.progress.wait_transaction(result.id, FAUCET_WAIT_S)
-    return FaucetPayment(
-        address=recipient, asset=asset, amount=body.amount, outcome=find_outcome(node, result.id)
-    )
+    outcome = await wait_for_outcome(node, result.id, FAUCET_WAIT_S)
+    return FaucetPayment(address=recipient, asset=asset, amount=body.amount, outcome=outcome)
 
 
 def _first_asset(node: Node, address: Address) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from pathlib import Path
 from typing import Any, Final, Literal
 
 from aiohttp import web
@@ -12,10 +14,14 @@ from node.core.clock import now_ms
 from node.core.mempool import BYTES_MAX, TRANSACTIONS_MAX
 from node.core.progress import SAMPLE_INTERVAL_MS, Sample
 from node.http.collector import render_metrics
+from node.http.connection import CONNECTION_TABLE
 from node.http.problems import COMMON_HEADERS, NotReady
-from node.http.routing import VERSION, ResponseModel, get
+from node.http.routing import JSON_TYPE, VERSION, ResponseModel, get
 from node.node import Node
 from node.readiness import Check, failure_summary
+
+GENESIS_CHUNK_BYTES: Final = 64 * 1024
+"""Amount of the genesis file that is read and sent at a time."""
 
 # --- Identity and health --------------------------------------------------------------------------
 
@@ -79,10 +85,25 @@ async def status(node: Node) -> Status:
 
 
 @get("/v1/genesis")
-async def genesis(node: Node) -> dict[str, Any]:
+async def genesis(node: Node, request: web.Request) -> dict[str, Any]:
     """Download the genesis file, which defines the network's initial state and its chain id."""
     # The file can contain a million records, so it is streamed from disk instead of serialized.
-    return web.FileResponse(node.home.path / "genesis.json", headers=COMMON_HEADERS)  # type: ignore[return-value]
+    path = node.home.path / "genesis.json"
+    response = web.StreamResponse(headers=COMMON_HEADERS)
+    response.content_type = JSON_TYPE
+    response.content_length = path.stat().st_size
+    await response.prepare(request)
+    for offset in range(0, response.content_length, GENESIS_CHUNK_BYTES):
+        await response.write(_read_chunk(path, offset))
+        await asyncio.sleep(0)
+    return response  # type: ignore[return-value]
+
+
+def _read_chunk(path: Path, offset: int) -> bytes:
+    """Read a part of a file. Keeping it open would cost one descriptor for each slow reader."""
+    with path.open("rb") as file:
+        file.seek(offset)
+        return file.read(GENESIS_CHUNK_BYTES)
 
 
 @get("/healthz")
@@ -112,10 +133,11 @@ async def readiness(node: Node) -> ReadinessReport:
 
 
 @get("/metrics", media_type="text/plain")
-async def metrics(node: Node) -> web.Response:
+async def metrics(node: Node, request: web.Request) -> web.Response:
     """Get this node's metrics in the Prometheus text format."""
     headers = {**COMMON_HEADERS, "Content-Type": CONTENT_TYPE_PLAIN_0_0_4}
-    return web.Response(body=render_metrics(node), headers=headers)
+    page = render_metrics(node, request.app[CONNECTION_TABLE])
+    return web.Response(body=page, headers=headers)
 
 
 # --- Mempool and peers ----------------------------------------------------------------------------

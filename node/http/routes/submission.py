@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from functools import cache
 from typing import Annotated, Any, Final, Literal
@@ -14,7 +15,7 @@ from ledger.errors import InvalidSignature
 from ledger.execution import AdmissionRules, simulate
 from ledger.registry import AnyEvent
 from ledger.transaction import OK_CODE, decode_transaction
-from ledger.values import Height
+from ledger.values import Digest, Height
 from node.admission.queue import SubmitResult
 from node.core.clock import now_ms
 from node.http.problems import InvalidBody, Problem
@@ -33,9 +34,6 @@ from node.node import Node
 
 BATCH_TRANSACTIONS_MAX: Final = 1000
 """Maximum number of transactions in a batch. Verifying their signatures takes about 20 ms."""
-WAITERS_MAX: Final = 1000
-"""Maximum number of transactions that requests may be waiting for. Beyond this, a request does not
-wait, and receives the same response as after a timeout."""
 WAIT_S: Final = 10.0
 """Default time for which a request waits for a block."""
 WAIT_S_MAX: Final = 30.0
@@ -55,7 +53,7 @@ class SignedTransaction(Struct):
 def _decode_json_transaction(item: object) -> bytes:
     """Return the bytes of ``"HEX"`` or ``{"tx": "HEX"}``, or empty bytes for any other value."""
     text = item.get("tx") if isinstance(item, dict) and len(item) == 1 else item
-    if isinstance(text, str) and re.fullmatch(r"(?:[0-9a-f]{2})+", text):
+    if isinstance(text, str) and len(text) % 2 == 0 and re.fullmatch("[0-9a-f]+", text):
         return bytes.fromhex(text)
     return b""
 
@@ -80,18 +78,13 @@ async def _read_batch(request: web.Request) -> list[bytes]:
     A malformed JSON item becomes empty bytes, so admission rejects that item and not the batch.
     """
     expected = f"expected a list of 1 to {BATCH_TRANSACTIONS_MAX} transactions as bytes or hex"
-    body = await read_body(request)
     if request.content_type == MSGPACK_TYPE:
         try:
-            return list(_BATCH_DECODER.decode(body))
+            return list(_BATCH_DECODER.decode(await read_body(request)))
         except msgspec.MsgspecError as error:
             raise InvalidBody(f"{expected}: {error}") from error
-    # A body can hold half a million tiny items, and parsing them would block the event loop.
-    # Counting the commas first is much cheaper.
-    if body.count(b",") >= BATCH_TRANSACTIONS_MAX:
-        raise InvalidBody(expected)
     items = await read_json(request)
-    if not isinstance(items, list) or not items:
+    if not isinstance(items, list) or not 0 < len(items) <= BATCH_TRANSACTIONS_MAX:
         raise InvalidBody(expected)
     return [_decode_json_transaction(item) for item in items]
 
@@ -129,10 +122,8 @@ async def submit_transaction(
     outcome = _to_outcome(node, result)
     if result.id is None or outcome.status == "rejected":
         raise rejection_problem(outcome)
-    should_wait = wait is not None and outcome.status == "pending"
-    if should_wait and node.progress.awaited_transactions < WAITERS_MAX:
-        await node.progress.wait_transaction(result.id, min(timeout, WAIT_S_MAX))
-        outcome = find_outcome(node, result.id)
+    if wait is not None and outcome.status == "pending":
+        outcome = await wait_for_outcome(node, result.id, min(timeout, WAIT_S_MAX))
     status = 202 if outcome.status == "pending" else 200
     location = f"/v1/transactions/{result.id.hex()}"
     return JsonResponse(serializer_for(Outcome)(outcome), status, Location=location)
@@ -170,6 +161,14 @@ async def submit_batch(node: Node, body: list[bytes]) -> JsonResponse[dict[str, 
     delays_s = [result.retry_after_s for result in results if result.retry_after_s is not None]
     headers = {"Retry-After": str(max(delays_s))} if delays_s else {}
     return JsonResponse({"items": items}, 200, **headers)
+
+
+async def wait_for_outcome(node: Node, transaction_id: Digest, timeout_s: float) -> Outcome:
+    """Return the outcome of a submitted transaction once it is known, or after a timeout."""
+    # The request may have waited for its turn since admission, and the block may have passed.
+    if node.mempool.get_by_id(transaction_id) is not None:
+        await node.progress.wait_transaction(transaction_id, timeout_s)
+    return find_outcome(node, transaction_id)
 
 
 def _to_outcome(node: Node, result: SubmitResult) -> Outcome:
@@ -226,9 +225,14 @@ async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     # signatures have shown that the transaction comes from a registered account.
     unverified = decode_transaction(node.chain_id, body, validate_keys=False)
     AdmissionRules(node.state, time_ms, node.chain.head().header.time_ms).validate(unverified)
-    if not all(await node.verifier.verify_in_thread(unverified.signature_items())):
+    await asyncio.sleep(0)
+    # The signatures of one transaction are few enough to be verified on the event loop. That
+    # charges them to the client, and leaves no work queued in a thread if the client disconnects.
+    if not all(await node.verifier.verify(unverified.signature_items())):
         raise InvalidSignature(f"transaction {unverified.id.hex()}: a signature is not valid")
+    await asyncio.sleep(0)
     transaction = decode_transaction(node.chain_id, body)
+    await asyncio.sleep(0)
     receipt, detail = simulate(node.state, transaction, time_ms)
     return Simulation(
         height=node.progress.height,

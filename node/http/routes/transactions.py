@@ -84,6 +84,7 @@ async def transactions(node: Node, page: PageRequest) -> Page[Transaction]:
         if listed >= count:
             height += step
             listed = 0
+        await asyncio.sleep(0)
     has_more = 0 <= height <= head
     return Page(items, encode_position(height, listed) if has_more else None)
 
@@ -109,8 +110,17 @@ async def transaction(node: Node, id: Digest) -> TransactionDetail:
 
 @get("/v1/mempool/transactions")
 async def pending_transactions(node: Node) -> dict[str, list[TransactionDetail]]:
-    """List the 20 oldest pending transactions on this node."""
-    return {"items": [_pending_detail(node, entry) for entry in node.mempool.oldest(PAGE_ITEMS)]}
+    """List the oldest pending transactions on this node.
+
+    The list has at most 20 transactions, and fewer if they are large. `/v1/mempool` gives the total
+    number of pending transactions.
+    """
+    items = []
+    for entry in node.mempool.oldest(PAGE_ITEMS):
+        items.append(_pending_detail(node, entry))
+        if is_page_full(items, PageRequest()):
+            break
+    return {"items": items}
 
 
 def _final_detail(node: Node, transaction_id: Digest, location: Location) -> TransactionDetail:

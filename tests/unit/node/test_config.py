@@ -47,6 +47,13 @@ def test_the_environment_overrides_the_file(tmp_path: Path) -> None:
     [
         ("colour = 1", "unknown field `colour`"),
         ("[http]\nprot = 2", "unknown field `prot` - at `http`"),
+        ("[http]\ncpu_percent = 0", ">= 1 - at `http.cpu_percent`"),
+        (
+            "[http]\ntrusted_clients = ['10.0.0.1/8']",
+            "trusted_clients: 10.0.0.1/8 has host bits set",
+        ),
+        ("[http]\ntrusted_proxies = ['proxy']", "trusted_proxies: 'proxy' does not appear"),
+        ("[http]\ntrusted_proxies = ['::ffff:10.0.0.1']", "write it as an IPv4 address"),
         ("[http]\nport = 65536", "<= 65535 - at `http.port`"),
         ("http = 5", "Expected `object`, got `int` - at `http`"),
         ('[log]\nlevel = "loud"', "'loud' - at `log.level`"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import socket
 from collections.abc import Iterator
@@ -32,6 +33,8 @@ class Served:
     """A running node, with an API client and test accounts."""
 
     node: Node
+    loop: asyncio.AbstractEventLoop
+    """The event loop on which the node runs."""
     network: LocalNetwork
     api: Api
     alice: Wallet
@@ -79,17 +82,24 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     home = network.nodes[0].home_path
     node = Node(OpenHome(home, load_config(home, {})))
     api = Api(network.nodes[0].http)
-    with closing(node), in_a_thread(node.run(), server.serve(node)), closing(api):
-        yield _wait_ready_and_pay(node, network, api)
+    with closing(node), in_a_thread(node.run(), server.serve(node)) as loop, closing(api):
+        yield _wait_ready_and_pay(node, loop, network, api)
 
 
-def _wait_ready_and_pay(node: Node, network: LocalNetwork, api: Api) -> Served:
+def _wait_ready_and_pay(
+    node: Node, loop: asyncio.AbstractEventLoop, network: LocalNetwork, api: Api
+) -> Served:
     keys = {
         account.name: SigningKey(bytes.fromhex(account.private_key)) for account in network.accounts
     }
     bob = next(account.address for account in network.accounts if account.name == "bob")
     served = Served(
-        node=node, network=network, api=api, alice=Wallet(node.chain_id, [keys["alice"]]), bob=bob
+        node=node,
+        loop=loop,
+        network=network,
+        api=api,
+        alice=Wallet(node.chain_id, [keys["alice"]]),
+        bob=bob,
     )
 
     def is_ready() -> bool:

@@ -1,4 +1,4 @@
-"""Connection handling: allowed hosts, limits, timeouts, the fast path for posts, and shutdown."""
+"""Connection handling: allowed hosts, timeouts, malformed requests and shutdown."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import logging
 import re
 import socket
 from contextlib import closing, suppress
-from http.client import HTTPResponse
 from pathlib import Path
 from unittest.mock import MagicMock
 
@@ -17,9 +16,9 @@ from msgspec.structs import replace
 
 from node.admission.queue import SubmitResult
 from node.http import server
-from node.http.connection import client_group
 from tests.cluster.cluster import free_port
 from tests.unit.node.http.conftest import Served
+from tests.unit.node.http.limited import ATTACKER, limited_server, read_response, read_until_closed
 from tests.unit.waiting import NEVER_S, wait_until
 
 GET = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n"
@@ -29,14 +28,6 @@ def rejected_connections(served: Served, reason: str) -> float:
     """Return the number of connections that the node has rejected or closed for a reason."""
     name = "mbi_http_rejected_total"
     return served.node.metrics.registry.get_sample_value(name, {"reason": reason}) or 0.0
-
-
-def accepted_connection(served: Served) -> socket.socket:
-    """Return a connection that the node has accepted, so its first timeout is already running."""
-    connection = served.connect()
-    # The node accepts connections in order, so a response on a later one proves it.
-    assert b"200 OK" in served.exchange(GET + b"Connection: close\r\n\r\n")
-    return connection
 
 
 @pytest.mark.parametrize(
@@ -79,15 +70,18 @@ def test_explorer_serves_no_file_outside_its_directory(served: Served, tmp_path:
 def test_connection_with_incomplete_headers_times_out(
     served: Served, monkeypatch: pytest.MonkeyPatch, sent: bytes
 ) -> None:
-    with accepted_connection(served) as connection:
-        monkeypatch.setattr("node.http.connection.IDLE_TIMEOUT_S", 0.2)
-        assert served.exchange(sent) == b""
-        # A complete first request does not extend the time allowed for the second.
-        connection.sendall(GET + b"\r\n")
-        assert b"200 OK" in connection.recv(65536)
-        with suppress(ConnectionError):
-            connection.sendall(sent or b"G")
+    monkeypatch.setattr(server, "IDLE_TIMEOUT_S", 0.2)
+    with limited_server(served) as limited:
+        with limited.connect(ATTACKER, sent) as connection:
             assert connection.recv(65536) == b""
+
+        # A complete first request does not extend the time allowed for the second.
+        def is_closed_after_a_response() -> bool:
+            with limited.connect(ATTACKER, GET + b"\r\n" + sent) as connection:
+                return read_until_closed(connection).count(b"200 OK") == 1
+
+        # On a loaded machine, the timeout can pass before the first request is read.
+        wait_until(is_closed_after_a_response)
 
 
 def test_connection_is_closed_if_the_client_stops_reading(
@@ -108,31 +102,6 @@ def test_connection_is_closed_if_the_client_stops_reading(
     assert responses < 100
 
 
-def test_connection_over_the_limit_receives_503(
-    served: Served, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    served.api.get("/healthz")  # The client keeps this connection open.
-    monkeypatch.setattr("node.http.connection.CONNECTIONS_LOOPBACK_MAX", 1)
-    response = served.exchange(GET + b"\r\n")
-    assert response.startswith(b"HTTP/1.1 503 ")
-    assert b"Retry-After: " in response
-    assert b'"code":"too_many_connections"' in response
-    served.api.close()
-    wait_until(lambda: b"200 OK" in served.exchange(GET + b"Connection: close\r\n\r\n"))
-
-
-def test_connections_are_counted_per_ipv4_address_or_ipv6_network() -> None:
-    """An IPv6 /64 counts as one client, and an IPv4-mapped address counts as the IPv4 address."""
-    assert (
-        client_group("2001:db8::1")
-        == client_group("2001:db8::ffff")
-        != client_group("2001:db8:0:1::1")
-    )
-    assert client_group("::ffff:192.0.2.1") == client_group("192.0.2.1")
-    assert client_group("127.0.0.1")[1]
-    assert client_group("::1")[1]
-
-
 @pytest.mark.parametrize(
     "sent",
     [
@@ -142,13 +111,15 @@ def test_connections_are_counted_per_ipv4_address_or_ipv6_network() -> None:
         GET + b"Content-Length: -1\r\n\r\n",
         GET + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\n",
         GET + b"X: " + b"x" * 20_000 + b"\r\n\r\n",
+        GET + b"X: x\r\n" * 100 + b"\r\n",
+        GET + b"Expect: miracles\r\nConnection: close\r\n\r\n",
         b"GET /" + b"x" * 20_000 + b" HTTP/1.1\r\n\r\n",
         b"GET /%00%ff HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
         b"POST /v1/status HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
         b"BREW / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
         b"GET / HTTP/1.1\r\nHost: [::1\r\nConnection: close\r\n\r\n",
     ],
-    ids=range(11),
+    ids=range(13),
 )
 def test_malformed_request_logs_no_traceback(
     served: Served, sent: bytes, caplog: pytest.LogCaptureFixture
@@ -159,49 +130,15 @@ def test_malformed_request_logs_no_traceback(
     assert [record for record in caplog.records if record.exc_info] == []
 
 
-# --- The fast path for plain posts ----------------------------------------------------------------
+# --- Posts ----------------------------------------------------------------------------------------
 
 
 def post(body: bytes, header: bytes = b"") -> bytes:
-    """Build a request that takes the fast path, unless an extra header prevents that."""
+    """Build a request that submits a transaction."""
     return (
         b"POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\n%s"
         b"Content-Type: application/msgpack\r\nContent-Length: %d\r\n\r\n%s"
     ) % (header, len(body), body)
-
-
-def read_response(connection: socket.socket) -> str:
-    """Read the next response as text, without the ids and the date, which differ every time."""
-    response = HTTPResponse(connection)
-    response.begin()
-    text = (
-        f"{response.status} {response.reason} {sorted(response.getheaders())} {response.read()!r}"
-    )
-    return re.sub(r"[0-9a-f]{16,}|\w+, [\w :]+ GMT", "", text)
-
-
-def test_fast_path_gives_the_same_responses_as_aiohttp(
-    served: Served, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    finalized_wire = bytes.fromhex(served.api.get(f"/v1/transactions/{served.payment}")["wire"])
-
-    def responses(header: bytes) -> list[str]:
-        new = served.alice.transfer("issuer/NONE", served.bob, 1).wire
-        found = []
-        with served.connect() as connection:
-            for body in (new[:-64] + bytes(64), new, finalized_wire, b"\r\n\r\n"):
-                connection.sendall(post(body, header)[:-2])
-                served.api.get("/healthz")  # Makes the node read the first part on its own.
-                connection.sendall(body[-2:])
-                found.append(read_response(connection))
-        served.submit(new)
-        return found
-
-    aiohttp_responses = responses(b"Via: a proxy\r\n")
-    assert [response[:3] for response in aiohttp_responses] == ["422", "202", "200", "400"]
-    monkeypatch.setattr("node.http.connection.PLAIN_BODY_S", NEVER_S)
-    monkeypatch.delattr("aiohttp.web.RequestHandler")  # New connections cannot use aiohttp.
-    assert responses(b"") == aiohttp_responses
 
 
 @pytest.mark.parametrize(
@@ -218,53 +155,28 @@ def test_fast_path_gives_the_same_responses_as_aiohttp(
     ],
     ids=range(8),
 )
-def test_request_after_a_plain_post_is_still_fully_validated(
+def test_post_with_unacceptable_headers_or_a_slow_body_is_rejected(
     served: Served, monkeypatch: pytest.MonkeyPatch, sent: bytes, status: str
 ) -> None:
     monkeypatch.setattr("node.http.request_body.BODY_TIMEOUT_S", 0.1)
-    with served.connect(post(b"x")) as connection:
-        assert "malformed_encoding" in read_response(connection)
-        connection.sendall(sent)
+    with served.connect(sent) as connection:
         response = read_response(connection)
-    assert response.startswith(status)
-    assert "malformed_encoding" not in response
+    assert str(response.status) == status
+    assert b"malformed_encoding" not in response.body
 
 
-def test_request_pipelined_after_a_plain_post_is_answered_in_order(
-    served: Served, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    last = GET + b"Connection: close\r\n\r\n"
-    pipelined_responses = served.exchange(post(b"x") + last)
-    monkeypatch.setattr("node.admission.control.BACKLOG_MAX", 0)  # The post must wait.
-    monkeypatch.setattr("node.admission.control.CAPACITY_WAIT_S_MAX", NEVER_S)
-    with served.connect() as connection, connection.makefile("rb") as responses:
-        for part in (b"", post(b"x"), last[:9], last[9:]):
-            connection.sendall(part)
-            served.api.get("/healthz")
-        monkeypatch.undo()
-        for both in (pipelined_responses, responses.read()):
-            assert re.findall(rb"HTTP/1.1 (\d+)", both) == [b"400", b"200"]
+def test_pipelined_requests_are_answered_in_order(served: Served) -> None:
+    responses = served.exchange(post(b"x") + GET + b"Connection: close\r\n\r\n")
+    assert re.findall(rb"HTTP/1.1 (\d+)", responses) == [b"400", b"200"]
 
 
-def test_idle_connection_is_closed_after_a_plain_post(
-    served: Served, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("node.http.connection.IDLE_TIMEOUT_S", NEVER_S)
-    with accepted_connection(served) as connection:
-        monkeypatch.setattr("node.http.connection.IDLE_TIMEOUT_S", 0.1)
-        connection.sendall(post(b"x"))
-        assert read_response(connection).startswith("400 ")
-        assert connection.recv(65536) == b""
-
-
-@pytest.mark.parametrize("header", [b"", b"Via: a proxy\r\n"])
 def test_request_is_cancelled_when_its_connection_closes(
-    served: Served, monkeypatch: pytest.MonkeyPatch, header: bytes
+    served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only connections are limited, so a client that keeps reconnecting must not pile up work."""
     waiting: list[object] = []
 
-    async def wait(wires: object) -> None:
+    async def wait(wires: object, **_options: object) -> None:
         waiting.append(wires)
         try:
             await asyncio.Event().wait()
@@ -272,16 +184,15 @@ def test_request_is_cancelled_when_its_connection_closes(
             waiting.clear()
 
     monkeypatch.setattr(served.node.admission, "submit", wait)
-    with served.connect(post(b"x", header)):
+    with served.connect(post(b"x")):
         wait_until(lambda: bool(waiting))
     wait_until(lambda: not waiting)
 
 
-@pytest.mark.parametrize("header", [b"", b"Via: a proxy\r\n"])
 async def test_running_post_is_answered_before_the_server_stops(
-    served: Served, monkeypatch: pytest.MonkeyPatch, header: bytes
+    served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def submit(wires: object) -> list[SubmitResult]:
+    async def submit(wires: object, **_options: object) -> list[SubmitResult]:
         serving.cancel()
         assert await idle_reader.read() == b"", "an idle connection must be closed without waiting"
         return [SubmitResult(None, "rejected", "mempool_full")]
@@ -302,7 +213,7 @@ async def test_running_post_is_answered_before_the_server_stops(
     with closing(idle_writer), closing(post_writer):
         idle_writer.write(GET + b"\r\n")
         await idle_reader.readuntil(b"}")
-        post_writer.write(post(b"x", header))
+        post_writer.write(post(b"x"))
         await asyncio.wait([serving])
         assert (await post_reader.read()).startswith(b"HTTP/1.1 503 ")
 

@@ -14,6 +14,7 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from node.http.routes import events
+from node.http.transaction_models import final_transactions
 from tests.unit.node.http.conftest import Served
 from tests.unit.waiting import DEADLINE_S, wait_until
 from tests.world.chain import Chain
@@ -120,14 +121,7 @@ def test_invalid_topics_or_cursor_are_rejected(served: Served, query: str, code:
     assert served.api.request("GET", f"/v1/events?{query}").document["code"] == code
 
 
-def test_number_of_streams_is_limited(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(events, "STREAMS_MAX", 0)
-    assert served.api.request("GET", "/v1/events").document["code"] == "too_many_streams"
-    with_bad_cursor = served.api.request("GET", "/v1/events", Last_Event_ID="x")
-    assert with_bad_cursor.document["code"] == "too_many_streams"
-
-
-@pytest.mark.parametrize("topics", [frozenset(), frozenset({"account:x"})])
+@pytest.mark.parametrize("topics", [frozenset({"blocks"}), frozenset({"account:x"})])
 async def test_stream_yields_to_the_event_loop_after_each_block(topics: frozenset[str]) -> None:
     """Otherwise, scanning a long chain with no matching events would block consensus."""
     chain = Chain()
@@ -135,31 +129,47 @@ async def test_stream_yields_to_the_event_loop_after_each_block(topics: frozense
     node = make_observer(chain)
     request = make_mocked_request("GET", "/v1/events")
     request.app[events.FEED] = events.Feed(node)
-    with patch.object(events, "block_item", wraps=events.block_item) as read:
+    with patch.object(events, "_block_messages", wraps=vars(events)["_block_messages"]) as read:
         reading = asyncio.ensure_future(events.events(node, request, topics, events.Position(0)))
-        await asyncio.sleep(0)
+        for _ in range(3):
+            await asyncio.sleep(0)
         reading.cancel()
-    assert read.call_count == 1
+    assert read.call_count == 2
 
 
-async def test_feed_limits_its_work_and_its_cache_by_bytes(
-    served: Served, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_feed_limits_its_work_and_its_cache_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     """With limits on item counts, large transactions could block the loop and exhaust memory."""
-    for name in ("SLICE_BYTES", "CACHE_BYTES_MAX"):
-        monkeypatch.setattr(events, name, 100)
+    monkeypatch.setattr(events, "SLICE_BYTES", 100)
     chain = Chain(make_network())
     chain.block(*(chain.anchor() for _ in range(5)))
-    feed = events.Feed(make_observer(chain, served.node.home.config))
-    encoding = asyncio.create_task(feed.items(1))
-    turns = 0
-    while not encoding.done():
-        turns += await asyncio.sleep(0, 1)
-    assert await feed.items(0) is await feed.items(0), (
-        "the most recently encoded block must be cached"
-    )
-    assert await feed.items(1) is not encoding.result(), "the earlier block must have been evicted"
-    assert turns > 5
+    feed = events.Feed(make_observer(chain))
+
+    def read(index: int) -> int:
+        """Read one slice, and return 1 if it had to be encoded, or 0 if it was cached."""
+        with patch.object(events, "final_transactions", wraps=final_transactions) as encode:
+            messages, last, next_index = feed.read(
+                events.Position(1, index), events.Position(0), frozenset({"transactions"})
+            )
+        assert messages.count(b"event: transaction") == 1
+        assert (last, next_index) == (events.Position(1, index), index + 1)
+        return encode.call_count
+
+    assert [read(0), read(0)] == [1, 0]
+    monkeypatch.setattr(events, "CACHE_BYTES_MAX", feed.cached_bytes * 5 // 2)
+    assert [read(1), read(2), read(1), read(0)] == [1, 1, 0, 1]
+
+
+def test_stream_resumes_inside_a_block_of_several_slices(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(events, "SLICE_BYTES", 100)
+    payments = [served.alice.transfer("issuer/NONE", served.bob, 1) for _ in range(4)]
+    with stream(served, "topics=transactions") as messages:
+        served.post("/v1/transactions/batch", [payment.wire.hex() for payment in payments])
+        seen = [next(messages) for _ in payments]
+    assert {event["data"]["id"] for event in seen} == {payment.id for payment in payments}
+    with stream(served, f"topics=transactions&cursor={seen[1]['id']}") as resumed:
+        assert [next(resumed), next(resumed)] == seen[2:]
 
 
 def test_stream_without_cursor_begins_with_the_next_block(served: Served) -> None:

@@ -20,6 +20,7 @@ from node.http import request_body
 from node.http.request_body import BODY_BYTES_MAX
 from node.http.routes import faucet
 from node.http.routes.submission import BATCH_TRANSACTIONS_MAX
+from node.http.routing import ROUTES
 from tests.unit.node.http.conftest import JSON, Served
 from tests.unit.waiting import DEADLINE_S, until, wait_until
 from tests.world.operations import register
@@ -148,17 +149,29 @@ def test_batch_returns_an_outcome_for_each_item_in_order(served: Served) -> None
 
 @pytest.mark.parametrize(
     "body",
-    [b"[]", b"{}", b'["00"' + b',"00"' * BATCH_TRANSACTIONS_MAX + b"]", b"[" + b"0," * 500_000],
-    ids=["empty", "not a list", "one too many", "half a million"],
+    [b"[]", b"{}", b'["00"' + b',"00"' * BATCH_TRANSACTIONS_MAX + b"]"],
+    ids=["empty", "not a list", "one too many"],
 )
-def test_invalid_batch_is_rejected_and_an_oversized_batch_is_not_parsed(
-    served: Served, body: bytes
+def test_invalid_batch_is_rejected(served: Served, body: bytes) -> None:
+    response = served.api.request("POST", "/v1/transactions/batch", body, **JSON)
+    assert response.document["code"] == "invalid_body"
+
+
+@pytest.mark.parametrize("path", [route.path for route in ROUTES if route.body is not None])
+@pytest.mark.parametrize(
+    "body",
+    [b"[" + b"{}," * 349_000 + b"{}]", b"[" + b"0," * 500_000, b"[" * 500_000, b'{"a":' * 200_000],
+    ids=["objects", "numbers", "nested lists", "nested objects"],
+)
+def test_json_with_too_many_values_is_not_parsed_on_any_route(
+    served: Served, path: str, body: bytes
 ) -> None:
     with patch.object(request_body, "load_json", wraps=load_json) as parse:
-        response = served.api.request("POST", "/v1/transactions/batch", body, **JSON)
-    assert response.document["code"] == "invalid_body"
-    has_too_many_items = body.count(b",") >= BATCH_TRANSACTIONS_MAX
-    assert parse.called is not has_too_many_items
+        response = served.api.request("POST", path, body, **JSON)
+        assert response.document["code"] == "invalid_body"
+        assert not parse.called
+        served.api.request("POST", path, b"[]", **JSON)
+        assert parse.called
 
 
 def test_faucet_registers_an_account_for_a_new_key(

@@ -1,0 +1,302 @@
+"""Shares the event loop between consensus and the HTTP clients (ADR 0038).
+
+The work for a client is done in turns. A turn runs a request from one ``await`` to the next, or
+parses one piece of its input. Its duration is charged to two token buckets, one for the client and
+one for all clients together. While either bucket is empty, the next turn waits. Only one turn runs
+at a time, so concurrent requests cannot all start before the first of them has been charged.
+
+The next turn goes to the waiting client that has used the least time recently, and within that
+client to the job that has used the least. Cheap requests therefore overtake expensive ones.
+
+A turn is measured in elapsed time and not with the CPU clock. A request that waits for the disk, or
+runs on an overloaded machine, keeps consensus off the event loop for all of that time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import types
+from collections.abc import Coroutine, Generator
+from operator import attrgetter
+from time import perf_counter
+from typing import Any, Final, Generic, TypeVar
+
+from p2p.protocol import TokenBucket
+
+TOTAL_BURST_S: Final = 0.025
+"""Time that all clients together may use at once after a quiet period."""
+CLIENT_BURST_S: Final = 1.0
+"""Time that one client may use above its rate. It covers loading dozens of explorer pages."""
+CLIENT_DEBT_S_MAX: Final = 1.0
+"""Limit on a client's debt, so that its address is usable again soon after a flood has ended."""
+TURN_OVERHEAD_S: Final = 0.000_05
+"""Charge for the part of a turn that cannot be measured, such as waking its task."""
+SLICE_S: Final = 0.002
+"""A request that calls ``asyncio.sleep(0)`` keeps its turn until the turn has lasted this long."""
+
+T = TypeVar("T")
+
+
+class Consumer:
+    """A member of a :class:`FairQueue`."""
+
+    used_s = 0.0
+    """The time that the consumer has used, on the virtual clock of its queue."""
+
+
+C = TypeVar("C", bound=Consumer)
+
+
+class FairQueue(Generic[C]):
+    """Serves the consumer that has used the least time.
+
+    This is start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996). A consumer that joins the
+    queue is moved forward to the virtual clock, so it cannot save up time while it is idle.
+    """
+
+    def __init__(self) -> None:
+        self.waiting: dict[C, None] = {}
+        """The waiting consumers, in order of arrival."""
+        self._virtual_s = 0.0
+
+    def add(self, consumer: C) -> None:
+        """Let a consumer wait. This has no effect if it is waiting already."""
+        if consumer not in self.waiting:
+            # The overhead keeps the clock moving, so a stream of newcomers cannot starve the rest.
+            consumer.used_s = max(consumer.used_s, self._virtual_s) + TURN_OVERHEAD_S
+            self.waiting[consumer] = None
+
+    def pop(self) -> C:
+        """Remove and return the consumer that is served next."""
+        consumer = min(self.waiting, key=attrgetter("used_s"))
+        del self.waiting[consumer]
+        return consumer
+
+    def on_served(self, consumer: C) -> None:
+        """Advance the virtual clock to a consumer whose turn starts."""
+        self._virtual_s = max(self._virtual_s, consumer.used_s)
+        consumer.used_s = self._virtual_s
+
+
+class ClientBudget(Consumer):
+    """The budget of one client, which may use the fraction ``share`` of the event loop's time."""
+
+    def __init__(self, share: float) -> None:
+        self.bucket = TokenBucket(share, CLIENT_BURST_S)
+        self.jobs: FairQueue[Job] = FairQueue()
+        self.unpaid_s = 0.0
+        """Time that was used outside the client's turns and has not been charged yet."""
+        self.last_turn_s = 0.0
+        """The duration of the client's latest turn, which is the estimate for its next one."""
+        self.deposits_s = 0.0
+        """The sum of ``deposit_s`` over the client's jobs."""
+        self.is_paused = False
+        """Whether the client is out of the queue until its bucket has refilled."""
+
+    def charge(self, seconds: float, now_s: float) -> None:
+        """Charge time to this client, but not to the total budget."""
+        self.used_s += seconds
+        self.bucket.take(seconds, now_s)
+        self.bucket.tokens = max(self.bucket.tokens, -CLIENT_DEBT_S_MAX)
+
+    def retry_after_s(self) -> int:
+        """Return the whole seconds after which the client has budget again, at least 1."""
+        return max(1, math.ceil(self.bucket.wait_s(perf_counter())))
+
+
+class Job(Consumer):
+    """A sequence of turns for one client, such as the requests on one connection.
+
+    A job whose ``budget`` is None belongs to a trusted client. It never waits and is not charged.
+    """
+
+    def __init__(self, budget: ClientBudget | None) -> None:
+        self.budget = budget
+        self.is_abandoned = False
+        """Whether the connection has closed. The job then needs no turn to clean up."""
+        self.granted: asyncio.Future[None] | None = None
+        """While the job waits, the future that resolves when it gets its turn."""
+        self.deposit_s = 0.0
+        """The estimate that is charged for a turn that has been granted but has not started."""
+
+    def charge_later(self, seconds: float) -> None:
+        """Record time that another task or thread has used for this job.
+
+        The client pays for it by giving up its next turns. Charging a large amount to the total
+        budget at once would stall all other clients.
+        """
+        if self.budget is not None:
+            self.budget.unpaid_s += seconds
+
+
+class Scheduler:
+    """Grants turns, so that all clients together use at most the fraction ``share`` of the time."""
+
+    def __init__(self, share: float) -> None:
+        self.charged_s = 0.0
+        """The time that was charged to the total budget since the node started."""
+        self.delayed_turns = 0
+        """The number of turns that had to wait since the node started."""
+        self._bucket = TokenBucket(share, TOTAL_BURST_S)
+        self._deposits_s = 0.0
+        self._clients: FairQueue[ClientBudget] = FairQueue()
+        self._is_dispatch_scheduled = False
+
+    def try_turn(self, job: Job) -> bool:
+        """Start a turn if the job need not wait for it, and return whether it has started."""
+        budget = job.budget
+        if budget is None:
+            return True
+        has_competition = self._clients.waiting or budget.jobs.waiting
+        if has_competition or budget.unpaid_s or not self._has_time_left(budget):
+            return False
+        self._start_turn(job, budget)
+        return True
+
+    async def wait_turn(self, job: Job) -> None:
+        """Wait until it is the job's turn. The caller must then do its work and call ``charge``."""
+        budget = job.budget
+        if budget is None:
+            return
+        self.delayed_turns += 1
+        while True:
+            job.granted = asyncio.get_running_loop().create_future()
+            budget.jobs.add(job)
+            self._enqueue(budget)
+            try:
+                await job.granted
+            finally:
+                self._set_deposit(job, budget, 0.0)
+                budget.jobs.waiting.pop(job, None)
+                if not budget.jobs.waiting:
+                    self._clients.waiting.pop(budget, None)
+            # Several turns can be granted at once, and the earlier ones may have used up the time.
+            if self._has_time_left(budget):
+                self._start_turn(job, budget)
+                return
+
+    def charge(self, job: Job, seconds: float) -> None:
+        """Charge the duration of a turn to the job's client and to the total budget."""
+        if job.budget is not None:
+            job.used_s += seconds
+            job.budget.last_turn_s = seconds
+            self._charge_client(job.budget, seconds + TURN_OVERHEAD_S)
+            self.charged_s += seconds + TURN_OVERHEAD_S
+
+    async def run(self, job: Job, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine in turns, and return its result. The first turn must have started.
+
+        This takes the place of ``await work``. It passes on everything that the coroutine awaits,
+        but waits for a turn before it lets the coroutine continue. The coroutine must therefore not
+        hold a lock that other clients need.
+        """
+        error: BaseException | None = None
+        try:
+            while True:
+                started_s = perf_counter()
+                try:
+                    awaited = work.send(None) if error is None else work.throw(error)
+                    # None comes from asyncio.sleep(0), which only offers to end the turn.
+                    while awaited is None and perf_counter() - started_s < SLICE_S:
+                        awaited = work.send(None)
+                except StopIteration as stop:
+                    result: T = stop.value
+                    return result
+                finally:
+                    self.charge(job, perf_counter() - started_s)
+                error = await _pass_to_task(awaited)
+                # A timeout arrives as a cancellation. The work that follows it needs a turn too.
+                while not job.is_abandoned and not self.try_turn(job):
+                    try:
+                        await self.wait_turn(job)
+                        break
+                    except asyncio.CancelledError as cancellation:
+                        error = cancellation
+        finally:
+            # The exception refers to this frame. The cycle would keep the request in memory.
+            error = None
+            work.close()
+
+    def _start_turn(self, job: Job, budget: ClientBudget) -> None:
+        self._clients.on_served(budget)
+        budget.jobs.on_served(job)
+
+    def _has_time_left(self, budget: ClientBudget) -> bool:
+        """Return whether neither the client nor the total is in debt, apart from deposits."""
+        now_s = perf_counter()
+        self._bucket.take(0, now_s)
+        budget.bucket.take(0, now_s)
+        total_balance_s = self._bucket.tokens + self._deposits_s
+        client_balance_s = budget.bucket.tokens + budget.deposits_s
+        return total_balance_s >= 0 and client_balance_s >= 0
+
+    def _set_deposit(self, job: Job, budget: ClientBudget, seconds: float) -> None:
+        """Charge or refund a deposit, which limits how many turns are granted at once."""
+        change_s = seconds - job.deposit_s
+        job.deposit_s = seconds
+        budget.deposits_s += change_s
+        self._deposits_s += change_s
+        self._charge_client(budget, change_s)
+
+    def _charge_client(self, budget: ClientBudget, seconds: float) -> None:
+        now_s = perf_counter()
+        budget.charge(seconds, now_s)
+        self._bucket.take(seconds, now_s)
+
+    def _enqueue(self, budget: ClientBudget) -> None:
+        """Put a client into the queue if it has waiting jobs and is not paused."""
+        if budget.is_paused or not budget.jobs.waiting:
+            return
+        self._clients.add(budget)
+        if not self._is_dispatch_scheduled:
+            self._is_dispatch_scheduled = True
+            asyncio.get_running_loop().call_soon(self._dispatch)
+
+    def _dispatch(self) -> None:
+        """Grant turns until the total budget is used up, and continue when it has refilled."""
+        while self._clients.waiting:
+            wait_s = self._bucket.wait_s(perf_counter())
+            if wait_s:
+                asyncio.get_running_loop().call_later(_timer_delay_s(wait_s), self._dispatch)
+                return
+            self._serve(self._clients.pop())
+        self._is_dispatch_scheduled = False
+
+    def _serve(self, budget: ClientBudget) -> None:
+        """Pause a client that is over its budget, collect its unpaid time, or grant it a turn."""
+        wait_s = budget.bucket.wait_s(perf_counter())
+        if wait_s:
+            budget.is_paused = True
+            asyncio.get_running_loop().call_later(_timer_delay_s(wait_s), self._resume, budget)
+        elif budget.unpaid_s:
+            payment_s = min(budget.unpaid_s, SLICE_S)
+            budget.unpaid_s -= payment_s
+            self._clients.on_served(budget)
+            self._charge_client(budget, payment_s)
+            self.charged_s += payment_s
+        else:
+            job = budget.jobs.pop()
+            self._set_deposit(job, budget, min(budget.last_turn_s, SLICE_S) + TURN_OVERHEAD_S)
+            if job.granted is not None and not job.granted.cancelled():
+                job.granted.set_result(None)
+        self._enqueue(budget)
+
+    def _resume(self, budget: ClientBudget) -> None:
+        budget.is_paused = False
+        self._enqueue(budget)
+
+
+def _timer_delay_s(seconds: float) -> float:
+    """Round up to whole milliseconds. uvloop would round a short delay down to zero, and spin."""
+    return math.ceil(seconds * 1000) / 1000
+
+
+@types.coroutine
+def _pass_to_task(awaited: object) -> Generator[object, None, BaseException | None]:
+    """Suspend the current task on a future, and return the exception that wakes it, if any."""
+    try:
+        yield awaited
+    except (Exception, asyncio.CancelledError) as error:
+        return error
+    return None

@@ -1,0 +1,132 @@
+"""Runs every request within the limits of its client (ADR 0038).
+
+This wraps the whole aiohttp application and is not one of its middlewares. aiohttp resolves the
+route and handles ``Expect`` before it calls a middleware, and that work must be charged too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, cast
+
+from aiohttp import web
+
+from node.core.metrics import Metrics
+from node.http.connection import CONNECTION, ConnectionTable, HttpConnection
+from node.http.problems import BadRequest, Problem, RateLimited, TooManyConnections
+
+QUEUE_WAIT_S_MAX: Final = 5.0
+"""Longest wait for a request's first turn. It stays below the usual client timeout of 10 s."""
+PROBE_PATHS: Final = frozenset({"/healthz", "/readyz"})
+"""The health probes. They are never rejected, and skip the queue on a new connection."""
+
+Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
+
+
+class RequestLimiter:
+    """The function that aiohttp calls for each request."""
+
+    def __init__(self, application: Handler, table: ConnectionTable, metrics: Metrics) -> None:
+        """Wrap an application.
+
+        Args:
+            application: Routes a request and returns its response.
+            table: The open connections, with their clients and the scheduler.
+            metrics: Counts the rejected requests.
+        """
+        self._application = application
+        self._table = table
+        self._scheduler = table.scheduler
+        self._metrics = metrics
+
+    async def __call__(self, request: web.BaseRequest) -> web.StreamResponse:
+        """Respond to a request, or reject it with status 429."""
+        if request.transport is None:
+            raise ConnectionResetError("the client has disconnected")
+        connection = cast("HttpConnection", request.transport.get_protocol())
+        request[CONNECTION] = connection
+        connection.begin_request(request)
+        try:
+            if request.path in PROBE_PATHS:
+                return await self._run_probe(request, connection)
+            return await self._run_request(request, connection)
+        finally:
+            connection.end_request()
+
+    async def _run_probe(
+        self, request: web.BaseRequest, connection: HttpConnection
+    ) -> web.StreamResponse:
+        # The event loop accepts new connections one at a time, which bounds the work of their
+        # first probes. Further probes on a connection have no such bound, so they take turns.
+        if connection.responses == 0 and not request.body_exists:
+            return await self._respond(request)
+        if not self._scheduler.try_turn(connection.job):
+            await self._scheduler.wait_turn(connection.job)
+        return await self._scheduler.run(connection.job, self._respond(request))
+
+    async def _run_request(
+        self, request: web.BaseRequest, connection: HttpConnection
+    ) -> web.StreamResponse:
+        client = connection.client
+        limit = self._table.config.client_connections_max
+        if client.requests >= limit and not client.is_trusted:
+            problem = TooManyConnections(
+                f"{client.name} already has {limit} requests or event streams in progress; wait "
+                "for one of them to end",
+                retry_after_s=1,
+            )
+            # A rejection takes a turn as well. A client could otherwise cause them at any rate.
+            await self._start_first_turn(connection)
+            return await self._scheduler.run(connection.job, self._reject(request, problem))
+
+        client.requests += 1
+        try:
+            if await self._start_first_turn(connection):
+                return await self._scheduler.run(connection.job, self._respond(request))
+        finally:
+            client.requests -= 1
+        assert client.budget is not None, "a client without a budget never waits"
+        rate_limited = RateLimited(
+            f"{client.name} has used up its share of this node's CPU time; the request was not "
+            "processed, so retry it later",
+            retry_after_s=client.budget.retry_after_s(),
+        )
+        return await self._reject(request, rate_limited)
+
+    async def _start_first_turn(self, connection: HttpConnection) -> bool:
+        """Wait up to ``QUEUE_WAIT_S_MAX`` for a turn, and return whether it has started."""
+        if self._scheduler.try_turn(connection.job):
+            return True
+        try:
+            async with asyncio.timeout(QUEUE_WAIT_S_MAX):
+                await self._scheduler.wait_turn(connection.job)
+        except TimeoutError:
+            return False
+        return True
+
+    async def _respond(self, request: web.BaseRequest) -> web.StreamResponse:
+        try:
+            response = await self._application(request)
+        except web.HTTPException as error:  # aiohttp has rejected the Expect header.
+            response = BadRequest(error.reason).response()
+        return await _send(request, response)
+
+    async def _reject(self, request: web.BaseRequest, problem: Problem) -> web.StreamResponse:
+        response = problem.response()
+        self._metrics.http_rejected.labels(problem.code).inc()
+        self._metrics.http_requests["none", str(response.status)] += 1
+        return await _send(request, response)
+
+
+async def _send(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
+    """Send a response now. If aiohttp sent it later, no client would be charged for that."""
+    # The connection's memory accounting cannot tell the rest of a body from the next request.
+    if not request.content.is_eof() or "Transfer-Encoding" in request.headers:
+        response.force_close()
+    try:
+        await response.prepare(request)
+        await response.write_eof()
+    except ConnectionError:
+        pass  # The client has disconnected, which aiohttp notices when it gets the response.
+    return response

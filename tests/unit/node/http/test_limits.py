@@ -1,0 +1,264 @@
+"""Attacks on the HTTP server over real sockets: floods, full tables, slow readers and proxies."""
+
+from __future__ import annotations
+
+import select
+import socket
+from time import perf_counter
+from unittest.mock import patch
+
+import pytest
+
+from node.http import budget, limits
+from node.http.routes import events, submission
+from tests.unit.node.http.conftest import Served
+from tests.unit.node.http.limited import (
+    ATTACKER,
+    HONEST,
+    PROXY,
+    TRUSTED,
+    LimitedServer,
+    limited_server,
+    read_response,
+    read_until_closed,
+    request_bytes,
+)
+from tests.unit.waiting import NEVER_S, wait_until
+
+LONG_POLL_PATH = "/v1/blocks/99999999/ids?timeout=30"
+LONG_POLL = request_bytes(LONG_POLL_PATH)
+MIB = 1024 * 1024
+
+
+def exhaust_budget(limited: LimitedServer, address: str) -> budget.ClientBudget:
+    """Give a client the largest debt. At 1% of the CPU time, it takes 100 s to repay."""
+    assert limited.table.config.client_cpu_percent == 1
+    client_budget = limited.client(address).budget
+    assert client_budget is not None
+    client_budget.charge(NEVER_S, perf_counter())
+    return client_budget
+
+
+def readable(connections: list[socket.socket]) -> list[socket.socket]:
+    """Return the connections that have a response or have been closed."""
+    return select.select(connections, [], [], 0)[0]
+
+
+# --- CPU budgets ----------------------------------------------------------------------------------
+
+
+def test_flood_of_reads_is_held_back_while_other_clients_are_served(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "QUEUE_WAIT_S_MAX", NEVER_S)
+    monkeypatch.setattr(budget, "CLIENT_BURST_S", 0.02)
+    monkeypatch.setattr(budget, "TURN_OVERHEAD_S", 0.004)
+    with limited_server(served, client_cpu_percent=1) as limited:
+        read = request_bytes("/v1/transactions?limit=100")
+        flood = [limited.connect(ATTACKER, read) for _ in range(60)]
+        attacker = limited.client(ATTACKER)
+        wait_until(lambda: attacker.requests + len(readable(flood)) >= len(flood))
+        assert limited.request(HONEST, "/v1/status").status == 200
+        assert limited.request(TRUSTED, "/v1/transactions?limit=100").status == 200
+        assert len(readable(flood)) < len(flood) // 2
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["/", "/explorer/app.js", "/metrics", "/openapi.json", "/v1/events", "/v1/genesis", "/unknown"],
+)
+def test_client_over_its_budget_receives_429(
+    served: Served, monkeypatch: pytest.MonkeyPatch, path: str
+) -> None:
+    monkeypatch.setattr(limits, "QUEUE_WAIT_S_MAX", 0.01)
+    with limited_server(served, client_cpu_percent=1) as limited:
+        exhaust_budget(limited, ATTACKER)
+        response = limited.request(ATTACKER, path)
+        assert (response.status, response.document["code"]) == (429, "rate_limited")
+        assert limited.request(ATTACKER, path, Expect="miracles").status == 429
+        assert limited.request(ATTACKER, "/healthz").status == 200
+        assert limited.request(ATTACKER, "/readyz").status == 200
+
+
+def test_malformed_requests_are_charged(served: Served) -> None:
+    with limited_server(served) as limited:
+        response = read_until_closed(limited.connect(ATTACKER, b"\x00" * 4096))
+        assert b" 400 " in response
+        assert limited.table.scheduler.charged_s > 0
+
+
+def test_trusted_client_is_never_charged_or_limited(served: Served) -> None:
+    with limited_server(served, client_connections_max=1) as limited:
+        polls = [limited.connect(TRUSTED, LONG_POLL) for _ in range(5)]
+        wait_until(lambda: limited.client(TRUSTED).requests == len(polls))
+        assert limited.request(TRUSTED, "/v1/transactions").status == 200
+        assert limited.table.scheduler.charged_s == 0
+        assert not readable(polls)
+
+
+def test_simulations_of_a_client_that_has_left_are_not_run(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "QUEUE_WAIT_S_MAX", NEVER_S)
+    wire = served.alice.transfer("issuer/MYR", served.bob, 1).wire
+    with (
+        limited_server(served, client_cpu_percent=1) as limited,
+        patch.object(submission, "simulate", wraps=vars(submission)["simulate"]) as simulate,
+    ):
+        attacker_budget = exhaust_budget(limited, ATTACKER)
+        post = request_bytes("/v1/transactions/simulate", wire)
+        posts = [limited.connect(ATTACKER, post) for _ in range(30)]
+        wait_until(lambda: len(attacker_budget.jobs.waiting) == len(posts))
+        for connection in posts:
+            connection.close()
+        wait_until(lambda: not attacker_budget.jobs.waiting)
+        assert limited.request(TRUSTED, "/v1/transactions/simulate", wire).status == 200
+        assert simulate.call_count == 1
+
+
+def test_replaying_streams_do_not_delay_a_live_stream(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "QUEUE_WAIT_S_MAX", NEVER_S)
+    monkeypatch.setattr(events, "POLL_INTERVAL_S", NEVER_S)
+    with limited_server(served, client_cpu_percent=1) as limited:
+        # Every block that a replay reads costs the attacker its whole budget.
+        attacker_budget = limited.client(ATTACKER).budget
+        assert attacker_budget is not None
+        encode_block = events.block_item
+        replayed = []
+
+        def expensive_block_item(*arguments: object) -> events.FeedItem:
+            replayed.append(arguments)
+            attacker_budget.charge(NEVER_S, perf_counter())
+            return encode_block(*arguments)  # type: ignore[arg-type]
+
+        monkeypatch.setattr(events, "block_item", expensive_block_item)
+        monkeypatch.setattr(budget, "SLICE_S", 0.0)
+        replay = request_bytes("/v1/events?topics=blocks,events&cursor=0")
+        replays = [limited.connect(ATTACKER, replay) for _ in range(20)]
+        wait_until(lambda: len(attacker_budget.jobs.waiting) == len(replays) and bool(replayed))
+
+        live = limited.connect(HONEST, request_bytes("/v1/events?topics=transactions"))
+        with live.makefile("rb") as lines:
+            assert b"200 OK" in lines.readline()
+            payment_id = served.pay(1)["id"].encode()
+            assert any(payment_id in line for line in lines)
+        assert len(replayed) == 1
+
+
+# --- Connections and memory -----------------------------------------------------------------------
+
+
+def test_requests_above_the_limit_of_a_client_receive_429(served: Served) -> None:
+    with limited_server(served, client_connections_max=3) as limited:
+        polls = [limited.connect(ATTACKER, LONG_POLL) for _ in range(3)]
+        wait_until(lambda: limited.client(ATTACKER).requests == 3)
+        assert limited.request(ATTACKER, "/v1/status").document["code"] == "too_many_connections"
+        assert limited.request(ATTACKER, "/healthz").status == 200
+        assert limited.request(HONEST, "/v1/status").status == 200
+        polls[0].close()
+        wait_until(lambda: limited.request(ATTACKER, "/v1/status").status == 200)
+
+
+def test_client_with_too_many_idle_connections_loses_the_oldest(served: Served) -> None:
+    with limited_server(served, client_connections_max=2) as limited:
+        poll = limited.connect(ATTACKER, LONG_POLL)
+        wait_until(lambda: limited.client(ATTACKER).requests == 1)
+        slow = [limited.connect(ATTACKER, b"GET / HT") for _ in range(6)]
+        wait_until(lambda: len(readable(slow)) == 3)
+        assert readable([poll, *slow]) == slow[:3]
+
+
+def test_full_table_evicts_from_the_client_with_the_most_connections(served: Served) -> None:
+    with limited_server(served, connections_max=12) as limited:
+        others = [limited.connect(source, LONG_POLL) for source in [HONEST] + 5 * [TRUSTED]]
+        flood = [limited.connect(f"127.0.1.{1 + n % 2}", LONG_POLL * 30) for n in range(20)]
+        wait_until(lambda: len(readable(flood)) == 14)
+        assert len(limited.table) == 12
+        assert limited.request("127.0.0.9", "/healthz").status == 200
+        assert not readable(others)
+
+
+def test_table_full_of_single_connections_still_admits_a_newcomer(served: Served) -> None:
+    with limited_server(served, connections_max=4) as limited:
+        flood = [limited.connect(f"127.0.1.{n}", LONG_POLL) for n in range(1, 5)]
+        wait_until(lambda: len(limited.table) == 4)
+        assert limited.request(HONEST, "/v1/status").status == 200
+        wait_until(lambda: readable(flood) == flood[:1])
+
+
+@pytest.mark.parametrize(
+    ("sent", "connections"),
+    [
+        (request_bytes("/v1/transactions/batch", bytes(MIB))[:-1], 8),
+        (LONG_POLL[:-2] + b"X: %s\r\n" % (b"x" * 8000) * 60, 12),
+        (request_bytes(LONG_POLL_PATH, None, **{f"X{n}": "x" for n in range(60)}) * 30, 8),
+        (request_bytes("/openapi.json") * 200, 8),
+    ],
+    ids=["unfinished bodies", "huge headers", "pipelined headers", "unread responses"],
+)
+def test_memory_is_bounded_and_taken_from_the_client_that_uses_the_most(
+    served: Served, sent: bytes, connections: int
+) -> None:
+    with limited_server(served, buffer_mib=4, cpu_percent=100, client_cpu_percent=100) as limited:
+        evicted_before = limited.rejected("memory")
+        upload = request_bytes("/v1/transactions", bytes(10_000))
+        honest = limited.connect(HONEST, upload[:-1])
+        for _ in range(connections):
+            limited.connect(ATTACKER, sent)
+        wait_until(lambda: limited.rejected("memory") > evicted_before)
+        wait_until(lambda: limited.table.memory_bytes <= 4 * MIB)
+        honest.sendall(upload[-1:])
+        assert read_response(honest).document["code"] == "malformed_encoding"
+
+
+def test_memory_is_released_after_each_request(served: Served) -> None:
+    with limited_server(served) as limited:
+        connection = limited.connect(HONEST)
+        for sent in (request_bytes("/v1/blocks"), request_bytes("/v1/transactions", bytes(9000))):
+            connection.sendall(sent)
+            read_response(connection)
+            wait_until(lambda: limited.table.memory_bytes == 0)
+        assert len(limited.table) == 1
+
+
+# --- Proxies --------------------------------------------------------------------------------------
+
+
+def test_clients_behind_a_trusted_proxy_have_their_own_limits(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "CLIENT_BURST_S", NEVER_S / 2)
+    settings = {"trusted_proxies": (PROXY,), "client_connections_max": 2, "client_cpu_percent": 1}
+    with limited_server(served, **settings) as limited:
+
+        def error_code(forwarded_for: str) -> object:
+            response = limited.request(PROXY, "/v1/status", X_Forwarded_For=forwarded_for)
+            return response.document.get("code")
+
+        addresses = [f"192.0.2.{n}" for n in (1, 1, 2, 3, 4, 5)]
+        polls = [
+            limited.connect(PROXY, request_bytes(LONG_POLL_PATH, X_Forwarded_For=address))
+            for address in addresses
+        ]
+        wait_until(lambda: sum(limited.client(each).requests for each in set(addresses)) == 6)
+        assert error_code("192.0.2.1") == "too_many_connections"
+        assert error_code(f"{TRUSTED}, 192.0.2.1") == "too_many_connections"
+        assert error_code("192.0.2.2") is None
+        assert not readable(polls)
+
+        monkeypatch.setattr(limits, "QUEUE_WAIT_S_MAX", 0.01)
+        exhaust_budget(limited, "192.0.2.2")
+        assert error_code("192.0.2.2") == "rate_limited"
+        monkeypatch.setattr(limits, "QUEUE_WAIT_S_MAX", NEVER_S)
+        assert error_code("192.0.2.3") is None
+
+
+def test_forwarded_address_from_an_untrusted_client_is_ignored(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "QUEUE_WAIT_S_MAX", 0.01)
+    with limited_server(served, trusted_proxies=(PROXY,), client_cpu_percent=1) as limited:
+        exhaust_budget(limited, ATTACKER)
+        assert limited.request(ATTACKER, "/v1/status", X_Forwarded_For=TRUSTED).status == 429
