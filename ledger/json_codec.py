@@ -41,6 +41,7 @@ from ledger.errors import InvalidAddress, InvalidField, TooLarge
 from ledger.operation import Operation
 from ledger.records import Record
 from ledger.registry import AnyOperation
+from ledger.text import validate_text_fields
 from ledger.transaction import DecodedTransaction
 from ledger.values import (
     ADDRESS_BYTES,
@@ -166,9 +167,10 @@ def operation_from_json(value: object, path: str = "$") -> Operation:
 
     Raises:
         InvalidField: The type or a field is unknown, missing or invalid.
-        LedgerError: The operation's ``validate`` method rejects it.
+        LedgerError: A text is invalid, or the operation's ``validate`` method rejects it.
     """
     operation: Operation = codec_for(AnyOperation).read(value, path)
+    validate_text_fields(operation)
     operation.validate()
     return operation
 

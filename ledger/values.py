@@ -16,7 +16,6 @@ See protocol sections 1 and 3.1.
 from __future__ import annotations
 
 import re
-import unicodedata
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Annotated, Final, Generic, NewType, TypeVar
@@ -27,7 +26,6 @@ from msgspec import Meta
 from ledger.errors import (
     InvalidAddress,
     InvalidName,
-    InvalidText,
     MalformedEncoding,
     NonCanonicalEncoding,
     TooLarge,
@@ -87,18 +85,23 @@ UINT64_MAX: Final = 2**64 - 1
 
 ORGANISATION_PATTERN: Final = r"[a-z][a-z0-9-]{1,31}"
 ASSET_CODE_PATTERN: Final = r"[A-Z][A-Z0-9.]{0,11}"
-REFERENCE_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9./-]{0,63}"
-"""The reference of a title or an anchor. ASCII only, to rule out Unicode look-alikes."""
+REFERENCE_BYTES_MAX: Final = 64
+ANCHOR_REFERENCE_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9./-]{0,63}"
+"""The reference of an anchor. It is an idempotency key, so it is compared byte for byte."""
+TITLE_REFERENCE_PATTERN: Final = r"[A-Z0-9]( ?[A-Z0-9.()/-])*"
+"""The reference of a title. Lower case, extra spaces and Unicode look-alikes are excluded, so that
+they cannot be used to register the same thing twice."""
 
 TITLE_SEPARATOR: Final = ":"
 """The character between the register's asset id and the reference in the id of a title."""
 
-ASSET_ID_BYTES_MAX: Final = 32 + 1 + 12 + 1 + 64
+ASSET_ID_BYTES_MAX: Final = 32 + 1 + 12 + 1 + REFERENCE_BYTES_MAX
 """The length of the longest asset id, ``ORGANISATION/CODE:REFERENCE``."""
 
 MEMO_BYTES_MAX: Final = 256
-NAME_BYTES_MAX: Final = 128
-"""The limit on display names of organisations, assets, validators and networks."""
+NAME_BYTES_MAX: Final = 512
+"""The limit on display names of organisations, assets, validators and networks. A letter takes two
+bytes in Jawi, and three bytes in Chinese or Tamil."""
 
 TIME_TEXT_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999, which is the last time that RFC 3339 can express."""
@@ -106,34 +109,6 @@ UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 _ORGANISATION_ID = re.compile(ORGANISATION_PATTERN)
 _ASSET_ID = re.compile(f"({ORGANISATION_PATTERN})/({ASSET_CODE_PATTERN})")
-_FORBIDDEN_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp", "Zs"})
-"""Unicode categories of control, formatting, surrogate, private, unassigned and space codes."""
-
-
-def validate_text(text: str, bytes_max: int) -> None:
-    """Raise InvalidText unless free text is safe to display and fits in ``bytes_max`` UTF-8 bytes.
-
-    Invisible characters and text that is not normalized are rejected, because they can hide content
-    or make different texts look the same. Character categories come from Unicode 3.2, so that the
-    result does not depend on the Python version (protocol section 1.4).
-    """
-    if text.isascii():
-        if len(text) > bytes_max:
-            raise InvalidText(f"expected at most {bytes_max} bytes of text, got {len(text)}")
-        if not text.isprintable():
-            raise InvalidText("expected text without control characters")
-        return
-    if len(text) > bytes_max:  # Bounds the loop below. The exact check in bytes follows it.
-        raise InvalidText(f"expected at most {bytes_max} bytes of text, got {len(text)} characters")
-    for character in text:
-        category = unicodedata.ucd_3_2_0.category(character)
-        if category in _FORBIDDEN_CATEGORIES and character != " ":
-            raise InvalidText(f"character U+{ord(character):04X} is not allowed in text")
-    size = len(text.encode())
-    if size > bytes_max:
-        raise InvalidText(f"expected at most {bytes_max} bytes of text, got {size}")
-    if unicodedata.normalize("NFC", text) != text:
-        raise InvalidText("expected text in Unicode normalization form C (NFC)")
 
 
 def validate_organisation_id(text: str) -> None:
@@ -144,10 +119,25 @@ def validate_organisation_id(text: str) -> None:
         )
 
 
-def validate_reference(text: str) -> None:
-    """Raise InvalidName unless ``text`` is a well-formed reference of a title or an anchor."""
-    if re.fullmatch(REFERENCE_PATTERN, text) is None:
-        raise InvalidName(f"expected a reference matching {REFERENCE_PATTERN}, got {text!r}")
+def validate_anchor_reference(text: str) -> None:
+    """Raise InvalidName unless ``text`` is a well-formed reference of an anchor."""
+    if re.fullmatch(ANCHOR_REFERENCE_PATTERN, text) is None:
+        raise InvalidName(f"expected a reference matching {ANCHOR_REFERENCE_PATTERN}, got {text!r}")
+
+
+def validate_title_reference(text: str) -> None:
+    """Raise InvalidName unless ``text`` is the valid spelling of a title's reference."""
+    if len(text) > REFERENCE_BYTES_MAX or re.fullmatch(TITLE_REFERENCE_PATTERN, text) is None:
+        raise InvalidName(
+            f"expected a title reference of at most {REFERENCE_BYTES_MAX} upper-case letters, "
+            "digits, single inner spaces and the characters . ( ) / - that begins with a letter "
+            f"or digit, such as 'H.S.(D) 4413', got {text!r}"
+        )
+    # Browsers and proxies remove these segments from a URL, which would then name another title.
+    if not {"", ".", ".."}.isdisjoint(text.split("/")):
+        raise InvalidName(
+            f"expected a title reference without '', '.' or '..' after a slash, got {text!r}"
+        )
 
 
 def organisation_of_asset(asset: str) -> str:
@@ -187,7 +177,7 @@ AmountField = Annotated[Amount, Meta(ge=1, le=AMOUNT_MAX)]
 BalanceField = Annotated[Amount, Meta(ge=0, le=AMOUNT_MAX)]
 AssetField = Annotated[str, Meta(min_length=1, max_length=ASSET_ID_BYTES_MAX)]
 OrganisationField = Annotated[str, Meta(min_length=2, max_length=32)]
-ReferenceField = Annotated[str, Meta(min_length=1, max_length=64)]
+ReferenceField = Annotated[str, Meta(min_length=1, max_length=REFERENCE_BYTES_MAX)]
 NameField = Annotated[str, Meta(min_length=1, max_length=NAME_BYTES_MAX)]
 WeightField = Annotated[int, Meta(ge=1, le=WEIGHT_MAX)]
 TimeField = Annotated[TimeMs, Meta(ge=0, le=TIME_MS_MAX)]

@@ -32,14 +32,12 @@ from ledger.operation import Event, Operation, Requirement, admin_with_power
 from ledger.records import Account, AssetClass, KeysField, ThresholdField
 from ledger.values import (
     DAY_MS,
-    MEMO_BYTES_MAX,
     Address,
     Digest,
     TextField,
     TimeField,
     format_address,
     time_text,
-    validate_text,
 )
 
 JOINT_FREEZE_MS_MAX: Final = 366 * DAY_MS
@@ -96,9 +94,6 @@ class FreezeAccount(Operation, frozen=True, tag=23):
     until_ms: TimeField
     """The last block time at which the account is frozen. It may be up to 3 days ahead, or 366 days
     with a second agency. With a second agency, 0 lifts the freeze."""
-
-    def validate(self) -> None:
-        validate_text(self.basis, MEMO_BYTES_MAX)
 
     def requires(self, context: ExecutionContext) -> Requirement:
         return admin_with_power(AssetClass.ENFORCEMENT)
@@ -162,7 +157,6 @@ class RecoverAccount(Operation, frozen=True, tag=24):
     it must not contain personal data."""
 
     def validate(self) -> None:
-        validate_text(self.basis, MEMO_BYTES_MAX)
         validate_keys(self.keys, self.transfer_threshold, self.admin_threshold)
 
     def requires(self, context: ExecutionContext) -> Requirement:

@@ -36,7 +36,6 @@ from ledger.operation import Event, Operation, Requirement, admin_with_power
 from ledger.records import Account, AssetClass, Holding, Record
 from ledger.values import (
     DAY_MS,
-    MEMO_BYTES_MAX,
     Address,
     AmountField,
     AssetField,
@@ -46,7 +45,6 @@ from ledger.values import (
     TimeMs,
     format_address,
     time_text,
-    validate_text,
 )
 
 SINGLE_AGENCY_HOLD_MS_MAX: Final = 3 * DAY_MS
@@ -108,7 +106,6 @@ class OrderHold(Operation, frozen=True, tag=20):
     days if both agencies sign."""
 
     def validate(self) -> None:
-        validate_text(self.basis, MEMO_BYTES_MAX)
         if self.owner in (self.beneficiary, self.second):
             raise InvalidOperation("the owner cannot be the beneficiary or the second agency")
 

@@ -8,6 +8,7 @@ field's type also a more convenient form:
 * A time can be a number of days from now, such as ``30d``.
 * A list can be comma-separated.
 * A nested structure can be its field values separated by spaces, with ``-`` for an omitted field.
+  The id of a title may itself contain spaces.
 
 The amount of a payment is always a decimal number such as ``100.50``, never a count of *minor
 units*, the asset's smallest units, which the JSON form uses.
@@ -39,7 +40,7 @@ from ledger.instruments.orders import OrderHold
 from ledger.instruments.settlements import Leg
 from ledger.json_codec import codec_for
 from ledger.operation import Operation
-from ledger.values import DAY_MS, Address, Amount, Digest, PublicKey, TimeMs, Wire
+from ledger.values import DAY_MS, TITLE_SEPARATOR, Address, Amount, Digest, PublicKey, TimeMs, Wire
 from mbi.cli.base import Session, require_asset_id
 from mbi.errors import UsageError
 from mbi.wallet import minor_units
@@ -132,8 +133,8 @@ def _parse_value(session: Session, text: str, annotation: Any, option: str) -> A
         items = (item.strip() for item in text.split(","))
         return tuple(_parse_value(session, item, item_type, option) for item in items)
     if _is_structure(value_type) and not text.startswith("{"):
-        words = [None if word == "-" else word for word in text.split()]
         names = value_type.__struct_fields__
+        words = [None if word == "-" else word for word in _split_fields(text, names)]
         if len(words) == len(names):
             return parse_fields(session, value_type, dict(zip(names, words, strict=True)))
 
@@ -147,6 +148,18 @@ def _parse_value(session: Session, text: str, annotation: Any, option: str) -> A
     except ValueError:
         json_value = text
     return codec.read(json_value, option)
+
+
+def _split_fields(text: str, names: tuple[str, ...]) -> list[str]:
+    """Split a structure's text at spaces, except for the spaces inside the id of a title."""
+    words = text.split()
+    surplus = len(words) - len(names)
+    if "asset" in names and surplus > 0:
+        start = names.index("asset")
+        end = start + surplus + 1
+        if TITLE_SEPARATOR in words[start]:
+            words[start:end] = [" ".join(words[start:end])]
+    return words
 
 
 def _expand_shorthand(session: Session, text: str, value_type: Any) -> str:

@@ -162,7 +162,8 @@ export function LoadMore({ onClick, label }) {
 
 /** A link to a proof file, with the command that verifies it. `claim` says what the file proves. */
 export function ProofSection({ href, name, claim }) {
-  const fileName = `${name}.proof`;
+  // The name appears in a shell command, so it must not contain spaces, slashes or parentheses.
+  const fileName = `${name.replace(/[^\w.-]+/g, "-")}.proof`;
   const genesis = html`<a href="/v1/genesis" download="genesis.json">genesis file</a>`;
   return html`<${Section} title="Proof">
     <p>

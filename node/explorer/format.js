@@ -28,8 +28,8 @@ export const REGISTER_CLASSES = ["land", "property", "receivable", "goods"];
 /** Return whether an asset id names a title. Title ids have the form REGISTER:REFERENCE. */
 export const isTitle = (assetId) => assetId.includes(":");
 
-/** Return the last part of an asset id: "MYR" for "issuer/MYR". */
-export const assetCode = (assetId) => assetId.split(/[/:]/).at(-1);
+/** Return "MYR" for "issuer/MYR", or the reference of a title, which may contain slashes. */
+export const assetCode = (assetId) => assetId.split(isTitle(assetId) ? ":" : "/").at(-1);
 
 /**
  * Format minor units with all decimal places: "1250" with 2 decimals becomes "12.50".

@@ -6,12 +6,11 @@ rejected before its signatures are verified. ``signatures.json`` covers invalid 
 
 from __future__ import annotations
 
-import sys
-import unicodedata
 from typing import Any
 
 from ledger.crypto import sha256
 from ledger.instruments.assets import Transfer
+from ledger.text import ALLOWED_RANGES
 from ledger.transaction import Transaction, decode_transaction
 from ledger.values import Amount, encode
 from tests.world.chain import Chain
@@ -44,6 +43,11 @@ def with_operation(*values: Any) -> bytes:
 def with_keys(keys: list[Any], transfer: int = 1, admin: int = 1) -> bytes:
     """Return a transaction that sets these keys and thresholds."""
     return with_operation(2, None, keys, transfer, admin)
+
+
+def with_title(reference: str) -> bytes:
+    """Return a transaction that registers a title with this reference."""
+    return with_operation(16, None, "land/JOHOR", reference, DOCUMENT, [(BOB, 1)])
 
 
 REJECTED: list[tuple[str, bytes, str]] = [
@@ -97,8 +101,17 @@ REJECTED: list[tuple[str, bytes, str]] = [
         with_operation(1, None, "bank", [(KEY, 1)], 1, 1, 2**32),
         "malformed_encoding",
     ),
-    ("a reference with a space", with_operation(21, None, "INV 1", DOCUMENT), "invalid_name"),
+    (
+        "an anchor reference with a space",
+        with_operation(21, None, "INV 1", DOCUMENT),
+        "invalid_name",
+    ),
     ("a reference with an umlaut", with_operation(21, None, "INVÄ", DOCUMENT), "invalid_name"),
+    ("a title reference in lower case", with_title("pn 49024"), "invalid_name"),
+    ("a title reference with two spaces", with_title("PN  49024"), "invalid_name"),
+    ("a title reference with a final space", with_title("PN 49024 "), "invalid_name"),
+    ("a title reference with a dot segment", with_title("PN/../1"), "invalid_name"),
+    ("an asset id with a line feed", with_operation(7, None, BOB, "a\nb", 5), "invalid_text"),
     (
         "a licence for enforcement",
         with_operation(14, None, "bank", 11, "", 9, None),
@@ -110,26 +123,12 @@ REJECTED: list[tuple[str, bytes, str]] = [
     ("a memo with a no-break space", with_fields(memo="a\u00a0b"), "invalid_text"),
     ("a memo that is not in NFC", with_fields(memo="e\u0301"), "invalid_text"),
     (
-        "a memo with a character added after Unicode 3.2",
-        with_fields(memo="\U0001f600"),
+        "a memo with a character added after Unicode 14.0",
+        with_fields(memo="\U0001fae8"),
         "invalid_text",
     ),
 ]
 """The cases as (description, wire bytes, error code)."""
-
-
-def excluded_characters() -> list[str]:
-    """Return the ranges of characters that free text must not contain, as hex ``first-last``."""
-    hidden = {"Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp", "Zs"}
-    ranges: list[tuple[int, int]] = []
-    for code in range(sys.maxunicode + 1):
-        if code == ord(" ") or unicodedata.ucd_3_2_0.category(chr(code)) not in hidden:
-            continue
-        if ranges and ranges[-1][1] == code - 1:
-            ranges[-1] = (ranges[-1][0], code)
-        else:
-            ranges.append((code, code))
-    return [f"{first:04x}-{last:04x}" for first, last in ranges]
 
 
 def rejections() -> dict[str, Any]:
@@ -141,5 +140,5 @@ def rejections() -> dict[str, Any]:
             for case, wire, code in REJECTED
             if code != "too_large"
         ],
-        "excluded_characters": excluded_characters(),
+        "allowed_characters": ALLOWED_RANGES.split(),
     }

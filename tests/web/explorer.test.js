@@ -107,7 +107,7 @@ test("a title page shows the owners' shares, or that the title was removed from 
     {
       type: "register_title",
       register: "issuer/LOTS",
-      reference: "2/a",
+      reference: "H.S.(D) 2/A",
       document: "d".repeat(64),
       owners: jointOwners,
     },
@@ -116,7 +116,9 @@ test("a title page shows the owners' shares, or that the title was removed from 
   assert.equal(status, "finalized");
   const page = await openPage(`${nodeUrl}/asset/issuer/LOTS:1`);
   await page.getByText("No longer in the register").waitFor();
-  await page.goto(`${nodeUrl}/title/issuer/LOTS:2/a`);
+  await page.goto(`${nodeUrl}/title/issuer/LOTS:H.S.(D) 2/A`);
+  await page.getByRole("heading", { name: "H.S.(D) 2/A" }).waitFor();
+  await page.getByText("mbi audit check H.S.-D-2-A.proof").waitFor();
   const rows = page.getByRole("row");
   await rows.filter({ hasText: /alice.*3\/5/ }).waitFor();
   await rows.filter({ hasText: /bob.*2\/5/ }).waitFor();
@@ -332,7 +334,7 @@ test("every page is accessible on a phone and on a desktop", async () => {
     [`/block/${paid.height}`]: /paid/,
     "/asset/issuer/MYR": /Holders.*paid/s,
     "/asset/gov-2/LAND": /GRN-1024/,
-    "/title/issuer/LOTS:2/a": /Owners.*created/s,
+    "/title/issuer/LOTS:H.S.(D) 2/A": /Owners.*created/s,
     "/validators": /Licences/,
     "/orders": /Act-613/,
     "/problems": /expired/,

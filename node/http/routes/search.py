@@ -10,9 +10,18 @@ import re
 from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final
+from urllib.parse import quote
 
 from ledger.records import Account, Asset, Organisation
-from ledger.values import ADDRESS_BYTES, BECH32, DIGEST_BYTES, Address, Digest, format_address
+from ledger.values import (
+    ADDRESS_BYTES,
+    BECH32,
+    DIGEST_BYTES,
+    TITLE_SEPARATOR,
+    Address,
+    Digest,
+    format_address,
+)
 from node.http.routing import ResponseModel, get
 from node.node import Node
 from storage.schema import TRANSACTION_PREFIX
@@ -60,7 +69,7 @@ async def search(node: Node, q: str) -> dict[str, list[SearchResult]]:
 
 
 def _starts_a_word(query: str, text: str) -> bool:
-    return re.search(rf"\b{re.escape(query)}", text, re.IGNORECASE) is not None
+    return re.search(rf"(?<!\w){re.escape(query)}", text, re.IGNORECASE) is not None
 
 
 def _parse_hash(query: str) -> Digest | None:
@@ -114,6 +123,9 @@ def _named_accounts(node: Node, query: str) -> Iterator[SearchResult]:
 
 
 def _assets(node: Node, query: str) -> Iterator[SearchResult]:
+    # A title's reference has only one spelling, so convert the query to it.
+    register, separator, reference = " ".join(query.split()).partition(TITLE_SEPARATOR)
+    query = register + separator + reference.upper()
     exact_match = [Asset.key(query)] if node.state.asset(query) else []
     prefix_matches = islice(node.state.keys(Asset.key(query)), RESULTS_MAX)
     first_assets = islice(node.state.keys(Asset.prefix), SCAN_ASSETS_MAX)
@@ -121,7 +133,9 @@ def _assets(node: Node, query: str) -> Iterator[SearchResult]:
         asset_id = key.removeprefix(Asset.prefix).decode()
         if _starts_a_word(query, asset_id):
             kind = "Title" if ":" in asset_id else "Asset"
-            yield SearchResult(kind=kind, name=asset_id, page=f"/asset/{asset_id}")
+            yield SearchResult(
+                kind=kind, name=asset_id, page=f"/asset/{quote(asset_id, safe='/:')}"
+            )
 
 
 def _accounts_by_address(node: Node, query: str) -> Iterator[SearchResult]:

@@ -148,7 +148,7 @@ def _pending_detail(node: Node, entry: Entry) -> TransactionDetail:
     )
 
 
-@get("/v1/history/{kind}/{id}")
+@get("/v1/history/{kind}/{id:.+}")
 async def history(
     node: Node,
     kind: Literal["asset", "organisation", "settlement", "event"],

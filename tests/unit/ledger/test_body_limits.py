@@ -22,7 +22,7 @@ from ledger.transaction import DecodedTransaction, read_expiry_and_nonce_key
 from ledger.values import TimeMs
 from tests.world.chain import Chain, make_header
 from tests.world.genesis import GENESIS_TIME_MS, make_genesis
-from tests.world.operations import pay
+from tests.world.operations import large_operation, pay
 
 NOW_MS = TimeMs((GENESIS_TIME_MS // NONCE_PERIOD_MS + 1) * NONCE_PERIOD_MS)
 """The first millisecond of a nonce period."""
@@ -64,7 +64,7 @@ def test_admission_accepts_a_transaction_of_exactly_the_largest_size() -> None:
         state = Chain(make_genesis(parameters=parameters)).state
         AdmissionRules(state, GENESIS_TIME_MS, GENESIS_TIME_MS).validate(transaction)
 
-    large = CHAIN.transaction("alice", *[pay("bob", 1, "€" * 110)] * 50)
+    large = CHAIN.transaction("alice", *[large_operation()] * 7)
     admit(large, len(large.wire))
     with pytest.raises(TooLarge):
         admit(large, len(large.wire) - 1)

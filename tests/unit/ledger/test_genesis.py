@@ -63,7 +63,7 @@ def test_changing_any_field_changes_the_chain_id(path: str, value: object) -> No
     ("path", "value", "expected"),
     [
         ("version", 2, "$.version: expected an integer from 1 to 1, got 2"),
-        ("network", "a\u202eb", "character U+202E"),
+        ("network", "a\u202eb", "network: character U+202E"),
         ("time_ms", 0, "$.time_ms: expected an integer from 1"),
         ("time_ms", 1.5, "$: expected integers only"),
         ("dev", 1, "$.dev: expected true or false"),
@@ -117,7 +117,7 @@ def test_changing_any_field_changes_the_chain_id(path: str, value: object) -> No
         ("records.accounts.0.transfer_threshold", 2, "account mbi1"),
         ("records.accounts.1.organisation", "none", "account mbi1"),
         ("records.accounts.1", FIRST_ACCOUNT, "$.records.accounts[1]: duplicate"),
-        ("records.organisations.0.name", "a\u202eb", "organisation bank: character U+202E"),
+        ("records.organisations.0.name", "a\u202eb", "organisation bank: name: character U+202E"),
         ("records.organisations.0.kind", "royal", "$.records.organisations[0].kind: expected one"),
         ("records.organisations.0.admin", REGULATOR, "organisation bank: the admin account"),
         ("records.organisations.0.weight", 0, "$.records.organisations[0].weight: expected"),

@@ -110,7 +110,7 @@ def test_an_operation_emits_its_event(
         ("self_transfer", "alice", pay("alice", 1)),
         ("account_unknown", "alice", pay("nobody", 1)),
         ("asset_unknown", "alice", pay("bob", 1, "bank/NONE")),
-        ("asset_unknown", "alice", pay("bob", 1, "../../etc\x00")),
+        ("asset_unknown", "alice", pay("bob", 1, "../../etc")),
         ("not_issuer", "alice", authorise("alice")),
         ("account_unknown", "issuer", authorise("nobody")),
         ("asset_unknown", "issuer", authorise("alice", asset="bank/NONE")),

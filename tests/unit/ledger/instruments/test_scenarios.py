@@ -477,6 +477,6 @@ def test_a_successor_network_keeps_all_ownership() -> None:
 
 
 def test_a_payment_request_must_name_an_existing_asset(chain: Chain) -> None:
-    """Otherwise any text could reach an event, and an id too long to index would stop all nodes."""
-    request = propose_settlement(chain.until(), leg("bob", "alice", "€" * 110, 1))
+    """Otherwise any text could reach an event and the index."""
+    request = propose_settlement(chain.until(), leg("bob", "alice", "x" * 110, 1))
     chain.expect_failure("asset_unknown", "alice", request)

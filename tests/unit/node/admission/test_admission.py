@@ -24,7 +24,7 @@ from tests.unit.waiting import DEADLINE_S, NEVER_S
 from tests.world.chain import Chain
 from tests.world.genesis import GENESIS_TIME_MS
 from tests.world.node import InlineVerifier, make_core, until
-from tests.world.operations import pay, register
+from tests.world.operations import large_operation, pay, register
 
 PEER = PeerId(b"p" * 32)
 PAY = pay("bob", 1)
@@ -556,7 +556,7 @@ async def test_decoding_large_submissions_yields_to_the_event_loop(harness: Harn
 async def test_decoding_large_fetched_transactions_yields_to_the_event_loop(
     harness: Harness,
 ) -> None:
-    large = [pay("bob", 1, "€" * 110)] * 100
+    large = [large_operation()] * 14
     fetching = harness.admission.decode_and_verify(
         [harness.chain.wire("alice", *large) for _ in range(3)]
     )

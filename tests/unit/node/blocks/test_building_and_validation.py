@@ -28,7 +28,7 @@ from tests.world.chain import Chain
 from tests.world.engine import Net, validators
 from tests.world.genesis import GENESIS_TIME_MS, make_genesis, make_network
 from tests.world.node import make_core
-from tests.world.operations import pay
+from tests.world.operations import large_operation, pay
 
 NOW = GENESIS_TIME_MS + 500
 
@@ -165,9 +165,7 @@ def test_a_transaction_above_a_lowered_size_limit_is_left_out() -> None:
     limits = replace(DEFAULT_PARAMETERS, transaction_bytes_max=16_384)
     harness = Harness(Chain(make_genesis(parameters=limits)))
     [small] = harness.add_pending()
-    large = harness.chain.transaction(
-        "alice", *[pay("bob", 1, "€" * 110)] * 50, until_ms=NOW + 60_000
-    )
+    large = harness.chain.transaction("alice", *[large_operation()] * 7, until_ms=NOW + 60_000)
     assert len(large.wire) > 16_384
     harness.mempool.add(large, "bank", TimeMs(NOW))
     header = harness.build_block().header

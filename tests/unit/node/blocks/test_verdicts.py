@@ -19,7 +19,7 @@ from node.blocks.validation import BlockValidator
 from tests.world.chain import Chain
 from tests.world.genesis import make_genesis
 from tests.world.node import make_core
-from tests.world.operations import pay
+from tests.world.operations import large_operation, pay
 
 
 class Voter:
@@ -125,5 +125,5 @@ def test_a_leader_includes_a_transaction_that_expires_at_the_end_of_the_window()
 
 
 def test_a_leader_includes_a_transaction_of_exactly_the_largest_size() -> None:
-    large = Chain().transaction("alice", *[pay("bob", 1, "€" * 110)] * 50)
+    large = Chain().transaction("alice", *[large_operation()] * 7)
     assert Voter(transaction_bytes_max=len(large.wire)).build(large) == large.wire_hash

@@ -42,6 +42,11 @@ class Served:
     payment: str = ""
     """The id of a finalized payment from alice to bob."""
 
+    def wallet(self, name: str) -> Wallet:
+        """Return the wallet of one of the network's test accounts."""
+        account = next(account for account in self.network.accounts if account.name == name)
+        return Wallet(self.node.chain_id, [SigningKey(bytes.fromhex(account.private_key))])
+
     def pay(self, amount: int, memo: str = "") -> Any:
         """Pay bob from alice's account, wait until the payment is final, and return the outcome."""
         return self.submit(self.alice.transfer("issuer/MYR", self.bob, amount, memo).wire)

@@ -9,10 +9,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 from unittest.mock import patch
+from urllib.parse import quote
 
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
+from mbi.client import Client
+from mbi.wallet import operation
 from node.http.routes import events
 from node.http.transaction_models import final_transactions
 from tests.unit.node.http.conftest import Served
@@ -65,6 +68,29 @@ def test_stream_resumes_after_any_message(served: Served) -> None:
             assert next(resumed) == seen[index + 1]
         with stream(served, f"{topics}&cursor=0", **{"Last-Event-ID": event["id"]}) as resumed:
             assert next(resumed) == seen[index + 1]
+
+
+def test_a_title_with_spaces_and_slashes_works_in_topics_routes_and_search(served: Served) -> None:
+    register = "issuer/PLOTS"
+    title = f"{register}:H.S.(D) 4413/M1"
+    issuer = served.wallet("issuer")
+    settings = {"name": "Plots", "asset_class": "land", "decimals": 0, "issuer": served.bob}
+    entry = {"register": register, "reference": "H.S.(D) 4413/M1", "document": "dd" * 32}
+    owners = [{"owner": served.bob, "shares": "1"}]
+    served.submit(issuer.sign([operation("create_asset", {"asset": register, **settings})]).wire)
+    registration = operation("register_title", {**entry, "owners": owners})
+    with stream(served, f"topics=asset:{quote(title)}") as messages:
+        served.submit(served.wallet("bob").sign([registration]).wire)
+        assert next(messages)["data"]["asset"] == title
+
+    client = Client(served.network.nodes[0].http)
+    assert client.get(f"/v1/assets/{title}")["asset"]["id"] == title
+    for encoded in (quote(title), quote(title, safe="")):
+        assert served.api.get(f"/v1/assets/{encoded}/holders")["items"][0]["account"] == served.bob
+        assert len(served.api.get(f"/v1/history/asset/{encoded}")["items"]) == 1
+    for query in (title, "h.s.(d)  4413", "(D) 44", f"{register}:h.s."):
+        (result,) = client.get("/v1/search", q=query)["items"]
+        assert result["page"] == f"/asset/{register}:H.S.%28D%29%204413/M1"
 
 
 def test_stream_without_cursor_delivers_new_events(served: Served) -> None:
