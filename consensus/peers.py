@@ -87,6 +87,11 @@ class PeerBook:
         return tuple(self._peers)
 
     @property
+    def validators(self) -> set[PeerId]:
+        """The connected peers that are validators."""
+        return {peer for peer, state in self._peers.items() if state.index is not None}
+
+    @property
     def connected(self) -> int:
         """The connected validators, including this node, as a bit mask."""
         mask = self._own_mask

@@ -26,6 +26,8 @@ RESEND_TRANSACTIONS: Final = 20
 which keeps the views advancing."""
 RECONNECT_TRANSACTIONS: Final = 1_000
 """Number of pending transactions that are sent to a newly connected peer."""
+RECONNECT_BYTES: Final = 256 * 1024
+"""Limit on the total size of those transactions, because a peer can reconnect at will."""
 
 
 class Gossip:
@@ -61,10 +63,16 @@ class Gossip:
 
     def on_connected(self, peer: PeerId) -> None:
         """Send the oldest pending transactions to a newly connected peer."""
-        entries = self._core.mempool.oldest(RECONNECT_TRANSACTIONS)
-        if entries:
+        wires = []
+        total_bytes = 0
+        for entry in self._core.mempool.oldest(RECONNECT_TRANSACTIONS):
+            total_bytes += len(entry.transaction.wire)
+            if total_bytes > RECONNECT_BYTES:
+                break
+            wires.append(entry.transaction.wire)
+        if wires:
             others = [other for other in self._network.connected() if other != peer]
-            self._network.gossip([entry.transaction.wire for entry in entries], exclude=others)
+            self._network.gossip(wires, exclude=others)
 
 
 def overdue_transactions(mempool: Mempool, now_ms: TimeMs) -> list[bytes]:

@@ -1,4 +1,4 @@
-"""Maintains the list of peers that may connect, and penalizes peers that send invalid data.
+"""Maintains the list of peers that may connect, and charges and penalizes those peers.
 
 A peer may connect if it is listed in the configuration, or if it is a member of the current or a
 scheduled validator set.
@@ -6,7 +6,9 @@ scheduled validator set.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Iterator, Sequence
+from contextlib import contextmanager
+from time import thread_time
 from typing import Final
 
 from consensus.ports import PeerId
@@ -36,34 +38,45 @@ class PeerManager:
 
     def configure(self, entries: Sequence[PeerEntry]) -> None:
         """Replace the configured peers. A peer that is no longer allowed is disconnected."""
-        self._configured = tuple(_peer_config(entry) for entry in entries)
+        self._configured = tuple(entries)
         self.update_peer_list()
 
     def update_peer_list(self) -> None:
         """Update the network's peer list. Call this when a validator set is scheduled or starts."""
-        configured_ids = {peer.node_id for peer in self._configured}
+        members = self._epochs.current_and_scheduled_members()
+        configured = [_peer_config(entry, members) for entry in self._configured]
+        configured_ids = {peer.node_id for peer in configured}
         # The chain records no addresses, so a validator that is not configured must dial this node.
         validators = [
-            PeerConfig(name=name, node_id=PeerId(node_key), host="", port=None)
-            for node_key, name in self._epochs.current_and_scheduled_members().items()
+            PeerConfig(name=name, node_id=PeerId(node_key), host="", port=None, is_validator=True)
+            for node_key, name in members.items()
             if node_key not in configured_ids
         ]
-        self._network.update_peers((*self._configured, *validators))
+        self._network.update_peers((*configured, *validators))
 
     def connected(self) -> list[PeerId]:
-        """Return the peers that are connected now."""
+        """Return the peers that are connected now, with the validators first."""
         return self._network.connected()
+
+    @contextmanager
+    def charging(self, peer: PeerId) -> Iterator[None]:
+        """Charge the CPU time of a ``with`` block to a peer's budget. The block must not await."""
+        started_s = thread_time()
+        yield
+        self._network.charge(peer, thread_time() - started_s)
 
     def penalize(self, peer: PeerId, reason: str) -> None:
         """Penalize a peer for sending invalid data."""
         self._network.penalize(peer, reason, PENALTY_POINTS)
 
 
-def _peer_config(entry: PeerEntry) -> PeerConfig:
+def _peer_config(entry: PeerEntry, validator_ids: Container[bytes]) -> PeerConfig:
+    node_id = PeerId(bytes.fromhex(entry.node_id))
     host, _, port = (entry.address or "").rpartition(":")
     return PeerConfig(
         name=entry.name,
-        node_id=PeerId(bytes.fromhex(entry.node_id)),
+        node_id=node_id,
         host=host,
         port=int(port) if port else None,
+        is_validator=node_id in validator_ids,
     )

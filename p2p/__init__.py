@@ -29,7 +29,9 @@ Each module imports only modules that are listed below it:
 * ``transport``: accepts and dials TCP connections and performs the TLS handshake.
 * ``channel``: connects one TLS socket to its protocol state and its send queue.
 * ``peers``: per-peer state that outlives a connection, such as penalties and pending requests.
+* ``handshakes``: limits the inbound TLS handshakes of each address.
 * ``protocol``: framing, the Hello handshake, heartbeats and rate limits, without any I/O.
+* ``budget``: the share of CPU time that each peer, and all peers together, may use.
 * ``messages``: the message types and their strict decoding.
 * ``identity``: loads the node's key and certificate and builds the TLS contexts.
 * ``errors``: the exception types and the penalty points of each protocol violation.

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from time import monotonic
+from time import monotonic, thread_time
 from typing import TYPE_CHECKING, Final, Protocol, TypeVarTuple, cast
 
 from p2p.errors import ChannelError, MessageError
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from consensus.ports import PeerId
+    from p2p.handshakes import HandshakeLimiter
     from p2p.peers import Peer
 
 WRITE_BYTES: Final = 128 * 1024
@@ -41,6 +42,16 @@ WRITE_BYTES: Final = 128 * 1024
 
 TRANSPORT_BUFFER_BYTES: Final = 128 * 1024
 """High-water mark of asyncio's write buffer. A vote cannot overtake data in that buffer."""
+
+TURN_FRAMES_MAX: Final = 8
+"""Number of one peer's frames that are processed before other callbacks of the event loop run."""
+
+CLOSING_FRAMES_MAX: Final = 64
+"""Number of buffered frames that are still processed after the socket has closed. The last of them
+may be a Goodbye with the reason."""
+
+BACKLOG_POLL_S: Final = 0.005
+"""Interval at which a channel checks whether the node has caught up with the peer's messages."""
 
 QUEUE_FULL_REASONS: Final = {
     Priority.CONSENSUS: "consensus_queue_full",
@@ -117,6 +128,7 @@ class ChannelOwner(Protocol):
     limits: Limits
     channels: set[Channel]
     """All channels with an open socket. Each channel adds and removes itself."""
+    handshake_limiter: HandshakeLimiter
 
     def run_callback(self, callback: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
         """Run an event loop callback, and stop the network if it raises an exception."""
@@ -132,6 +144,9 @@ class ChannelOwner(Protocol):
 
     def on_message(self, channel: Channel, message: Message) -> None:
         """Handle a message, or raise MessageError to reject it."""
+
+    def has_backlog(self, channel: Channel) -> bool:
+        """Return whether reading must wait until earlier messages of the peer are processed."""
 
     def on_error(self, channel: Channel, error: ChannelError) -> None:
         """Handle a rejected message."""
@@ -171,6 +186,7 @@ class Channel(asyncio.Protocol):
         self._owner = owner
         self._loop = asyncio.get_running_loop()
         self._is_flush_scheduled = False
+        self._is_reading_paused = False
         self._write_paused_since_s: float | None = None
         """Time at which asyncio's write buffer became full, or None if it has room."""
 
@@ -192,6 +208,8 @@ class Channel(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Finish the channel after its socket has closed."""
         reason = "closed by the peer" if exc is None else type(exc).__name__
+        if self._is_reading_paused and not self.is_closed:
+            self._owner.run_callback(self._process_frames, b"", CLOSING_FRAMES_MAX)
         self._owner.run_callback(self._finish, ChannelError("connection_lost", reason))
         self._owner.channels.discard(self)
         self.socket_closed.set()
@@ -206,6 +224,12 @@ class Channel(asyncio.Protocol):
         self._owner.run_callback(self._flush)
 
     # --- Methods for the owner --------------------------------------------------------------------
+
+    @property
+    def remote_host(self) -> str:
+        """The IP address of the other end, or an empty string if the socket no longer has one."""
+        address = self._transport.get_extra_info("peername")
+        return str(address[0]) if address else ""
 
     def send(self, frame: bytes, priority: Priority) -> bool:
         """Queue a frame and return whether it was accepted.
@@ -264,18 +288,32 @@ class Channel(asyncio.Protocol):
             self.close(ChannelError("hello_timeout", f"no complete Hello within {timeout_s:g} s"))
 
     def _receive(self, data: bytes) -> None:
-        """Process received bytes, and pause reading if the peer has exceeded its rate limit."""
-        now_s = monotonic()
-        self._handle_events(self.connection.receive(data, now_s))
-        pause_s = self._traffic.pause_s(now_s)
-        if pause_s > 0 and not self.is_closed:
+        """Process a few frames, and pause reading until the rest may be processed."""
+        if self._owner.has_backlog(self):
+            self._process_frames(data, frames_max=0)
+            pause_s = BACKLOG_POLL_S
+        else:
+            self._process_frames(data, TURN_FRAMES_MAX)
+            pause_s = self._traffic.pause_s(monotonic())
+        must_pause = pause_s > 0 or self.connection.has_frame
+        if must_pause and not self.is_closed and not self._is_reading_paused:
+            self._is_reading_paused = True
             self._transport.pause_reading()
             self._loop.call_later(pause_s, self._owner.run_callback, self._resume_reading)
 
+    def _process_frames(self, data: bytes, frames_max: int) -> None:
+        """Buffer received bytes, handle up to ``frames_max`` frames, and charge the peer for it."""
+        started_s = thread_time()
+        self._handle_events(self.connection.receive(data, monotonic(), frames_max))
+        self._traffic.cpu_budget.charge(thread_time() - started_s, monotonic())
+
     def _resume_reading(self) -> None:
+        """Continue with the buffered frames, and read from the socket again if none remain."""
+        self._is_reading_paused = False
         if not self.is_closed:
-            self._transport.resume_reading()
             self._receive(b"")
+        if not self.is_closed and not self._is_reading_paused:
+            self._transport.resume_reading()
 
     def _handle_events(self, events: list[ChannelEvent]) -> None:
         for event in events:

@@ -19,9 +19,12 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final, Protocol, TypeVarTuple, cast
 
 from ledger.values import PublicKey
+from p2p.budget import BudgetGroup
 from p2p.errors import ChannelError, PeerLeft, RequestError
+from p2p.handshakes import HandshakeLimiter, source_of
 from p2p.messages import (
     PROTOCOL_VERSION,
+    EvidenceMessage,
     Hello,
     Message,
     Priority,
@@ -70,6 +73,10 @@ BATCH_INTERVAL_S: Final = 0.04
 Under load it gives fewer and larger batches, which wake the peers less often and make their batch
 signature verification cheaper. On an idle network, a transaction is sent without delay."""
 
+SENT_BYTE_CPU_S: Final = 1e-8
+"""CPU time that a peer is charged for each byte that is sent to it alone. It covers encryption, and
+limits the responses to all observers together to 20 MB per second."""
+
 Arguments = TypeVarTuple("Arguments")
 
 log = logging.getLogger("p2p")
@@ -86,6 +93,9 @@ class Handler(Protocol):
 
     def on_message(self, peer: PeerId, message: Message) -> None:
         """Handle a consensus message, transaction batch, request or evidence from a peer."""
+
+    def has_backlog(self, peer: PeerId) -> bool:
+        """Return whether so many of a peer's messages are queued that reading must pause."""
 
 
 @dataclass(slots=True)
@@ -133,6 +143,11 @@ class Network:
         """Number of connections that failed before they were established, by reason and host."""
         self.channels: set[Channel] = set()
         """All channels with an open socket, including those that are not established."""
+        self.handshake_limiter = HandshakeLimiter(self.limits)
+        self._validator_group = BudgetGroup(self.limits.validator_cpu)
+        self._observer_group = BudgetGroup(self.limits.observer_cpu)
+        self._leave_error: ChannelError | None = None
+        """The reason that :meth:`leave` gives to peers, or None if this node has not left."""
         self._chain_id = chain_id
         self._host = host
         self._handler = handler
@@ -189,6 +204,18 @@ class Network:
             for channel in channels:
                 await channel.socket_closed.wait()
 
+    def leave(self, code: str, detail: str) -> None:
+        """Close all connections, and neither dial nor accept another one.
+
+        The port stays open, so that a peer that dials it gets a Goodbye with this code and detail.
+        """
+        self._leave_error = ChannelError(code, detail)
+        for peer in self._peers.values():
+            if peer.dial_task is not None:
+                peer.dial_task.cancel()
+        for channel in list(self.channels):
+            channel.close(self._leave_error)
+
     # --- Peers ------------------------------------------------------------------------------------
 
     def update_peers(self, configs: Iterable[PeerConfig]) -> None:
@@ -201,20 +228,35 @@ class Network:
             if peer.peer_id not in listed:
                 self._remove_peer(peer)
         for node_id, config in listed.items():
+            group = self._validator_group if config.is_validator else self._observer_group
             if node_id not in self._peers:
-                self._peers[node_id] = Peer(config, self.limits)
+                self._peers[node_id] = Peer(config, self.limits, group)
                 self._start_dialing(self._peers[node_id])
             elif self._peers[node_id].config != config:
                 self._peers[node_id].config = config
+                self._peers[node_id].traffic.cpu_budget.group = group
                 self._start_dialing(self._peers[node_id])
+        self._count_group_members()
 
     def peers(self) -> list[Peer]:
         """Return all listed peers, connected or not, in the order in which they were added."""
         return list(self._peers.values())
 
     def connected(self) -> list[PeerId]:
-        """Return the ids of the connected peers."""
-        return [peer.peer_id for peer in self._connected_peers()]
+        """Return the ids of the connected peers, with the validators first."""
+        peers = sorted(self._connected_peers(), key=lambda peer: not peer.config.is_validator)
+        return [peer.peer_id for peer in peers]
+
+    def charge(self, peer_id: PeerId, cpu_s: float) -> None:
+        """Charge a peer for work outside the handler's callbacks, which are charged already."""
+        peer = self._peers.get(peer_id)
+        if peer is not None:
+            peer.traffic.cpu_budget.charge(cpu_s, monotonic())
+
+    def budget_wait_s(self, peer_id: PeerId) -> float:
+        """Return the seconds until a peer's CPU budget allows more work; 0 means no wait."""
+        peer = self._peers.get(peer_id)
+        return 0.0 if peer is None else peer.traffic.cpu_budget.wait_s(monotonic())
 
     def penalize(self, peer_id: PeerId, reason: str, points: int) -> None:
         """Add penalty points to a peer, and ban it temporarily if it reaches the limit.
@@ -227,17 +269,19 @@ class Network:
         peer = self._peers.get(peer_id)
         if peer is None:
             return
-        is_banned = peer.add_penalty(reason, points)
-        if is_banned:
-            log.warning("peer banned", extra={"peer": peer.name, "reason": reason})
-            if peer.channel is not None:
-                detail = f"too many protocol violations, most recently {reason}"
-                peer.channel.close(ChannelError("misbehaved", detail))
+        was_banned = peer.banned_for_s > 0
+        if not peer.add_penalty(reason, points):
+            return
+        if not was_banned:
+            log.warning("peer_banned", extra={"peer": peer.name, "reason": reason})
+        if peer.channel is not None and not peer.config.is_validator:
+            detail = f"too many protocol violations, most recently {reason}"
+            peer.channel.close(ChannelError("misbehaved", detail))
 
     # --- Sending ----------------------------------------------------------------------------------
 
     def send(self, peer_id: PeerId, message: Message, *, priority: Priority) -> bool:
-        """Queue a message for one peer.
+        """Queue a message for one peer, and charge the peer's CPU budget for its size.
 
         Args:
             peer_id: The recipient.
@@ -254,7 +298,9 @@ class Network:
         peer = self._peers.get(peer_id)
         if peer is None or peer.channel is None:
             return False
-        return peer.channel.send(frame_message(message), priority)
+        frame = frame_message(message)
+        self.charge(peer_id, len(frame) * SENT_BYTE_CPU_S)
+        return peer.channel.send(frame, priority)
 
     def broadcast(
         self, message: Message, *, priority: Priority, exclude: Collection[PeerId] = ()
@@ -353,7 +399,8 @@ class Network:
         """Return the peer with the node id that TLS authenticated, and assign it to the channel.
 
         Raises:
-            ChannelError: The node is not the peer that was dialed, is not listed, or is banned.
+            ChannelError: The node is not the peer that was dialed, is not listed, is banned or has
+                too many connections, or this node has left the network.
         """
         if channel.peer is not None and channel.peer.peer_id != node_id:
             detail = f"another node is at {channel.address}, with the id {node_id.hex()}"
@@ -362,8 +409,14 @@ class Network:
         channel.peer = peer
         if peer is None:
             raise ChannelError("unknown_peer", f"node {node_id.hex()} is not on the peer list")
-        if peer.banned_for_s > 0:
-            raise ChannelError("peer_banned", f"banned for another {peer.banned_for_s:.0f} s")
+        if self._leave_error is not None:
+            raise ChannelError(self._leave_error.code, str(self._leave_error))
+        if peer.excluded_for_s > 0:
+            raise ChannelError("peer_banned", f"banned for another {peer.excluded_for_s:.0f} s")
+        channel_count = sum(other.peer is peer and not other.is_closed for other in self.channels)
+        if channel_count > self.limits.peer_channels_max:
+            detail = "too many connections with this node id are open at the same time"
+            raise ChannelError("duplicate_connection", detail)
         return peer
 
     def on_hello(self, channel: Channel, hello: Hello) -> None:
@@ -380,22 +433,34 @@ class Network:
         peer = cast("Peer", channel.peer)
         if peer.channel is not None:
             if peer.channel.is_inbound == channel.is_inbound:
-                raise ChannelError("duplicate_connection", "this node is already connected")
+                raise ChannelError(
+                    "duplicate_connection",
+                    f"this node id is already connected from {peer.channel.address}; if this"
+                    " persists, another process is using the same node key",
+                )
             duplicate = ChannelError(
-                "duplicate_connection", "keeping the connection dialed by the smaller node id"
+                "duplicate_connection",
+                "keeping the connection dialed by the smaller node id; if this persists, another"
+                " process is using the same node key",
             )
             dialer_id = peer.peer_id if channel.is_inbound else self.node_id
             if dialer_id != min(self.node_id, peer.peer_id):
                 raise duplicate
             peer.channel.close(duplicate)
         peer.on_connected(channel)
+        self._count_group_members()
+        if peer.config.is_validator and channel.remote_host:
+            source = source_of(channel.remote_host)
+            self.handshake_limiter.on_validator_connected(peer.peer_id, source)
         channel.handshake_done.set()
         fields = {"peer": peer.name, "inbound": channel.is_inbound, "agent": hello.agent}
-        log.info("peer connected", extra=fields)
+        log.info("peer_connected", extra=fields)
         self._handler.on_connected(peer.peer_id)
 
     def on_message(self, channel: Channel, message: Message) -> None:
         """Pass a response to its pending request, and any other message to the handler.
+
+        The gossip of a banned validator is dropped. All its other messages are still handled.
 
         Raises:
             MessageError: The message is a response that matches no request.
@@ -403,8 +468,14 @@ class Network:
         peer = cast("Peer", channel.peer)
         if isinstance(message, Response):
             peer.on_response(message)
+        elif isinstance(message, TransactionBatch | EvidenceMessage) and peer.banned_for_s > 0:
+            peer.traffic.dropped["peer_banned"] += 1
         else:
             self._handler.on_message(peer.peer_id, message)
+
+    def has_backlog(self, channel: Channel) -> bool:
+        """Return whether reading must wait until earlier messages of the peer are processed."""
+        return self._handler.has_backlog(cast("Peer", channel.peer).peer_id)
 
     def on_error(self, channel: Channel, error: ChannelError) -> None:
         """Penalize the channel's peer if the error carries penalty points."""
@@ -416,8 +487,9 @@ class Network:
         peer = channel.peer
         if peer is not None and peer.channel is channel:
             peer.on_disconnected(error)
+            self._count_group_members()
             fields = {"peer": peer.name, "reason": error.code, "detail": str(error)}
-            log.info("peer disconnected", extra=fields)
+            log.info("peer_disconnected", extra=fields)
             self._handler.on_disconnected(peer.peer_id)
         else:
             # The peer chooses the code in a Goodbye, so that code must not become a counter's key.
@@ -444,6 +516,12 @@ class Network:
             if peer.channel is not None and peer.peer_id not in exclude
         )
 
+    def _count_group_members(self) -> None:
+        peers = self._connected_peers()
+        validator_count = sum(peer.config.is_validator for peer in peers)
+        self._validator_group.connected_count = validator_count
+        self._observer_group.connected_count = len(peers) - validator_count
+
     def _send_to_all(self, peers: Iterable[Peer], message: Message, priority: Priority) -> None:
         frame = frame_message(message)
         for peer in peers:
@@ -461,11 +539,11 @@ class Network:
             if channel.peer is peer:
                 detail = f"node {peer.peer_id.hex()} was removed from the peer list"
                 channel.close(ChannelError("unknown_peer", detail))
-        log.info("peer removed", extra={"peer": peer.name})
+        log.info("peer_removed", extra={"peer": peer.name})
 
     def _start_dialing(self, peer: Peer) -> None:
         """Start or restart the peer's dial task, if the network is running."""
-        if self._tasks is None:
+        if self._tasks is None or self._leave_error is not None:
             return
         if peer.dial_task is not None:
             peer.dial_task.cancel()
@@ -496,7 +574,7 @@ class Network:
             delay_s = SystemRandom().uniform(backoff_s / 2, backoff_s)
             if peer.last_error in CONFIGURATION_ERRORS:
                 delay_s = max(delay_s, limits.backoff_rejected_s)
-            await asyncio.sleep(max(delay_s, peer.banned_for_s))
+            await asyncio.sleep(max(delay_s, peer.excluded_for_s))
             backoff_s = min(limits.backoff_max_s, backoff_s * 2)
 
     async def _send_heartbeats(self) -> None:
@@ -509,4 +587,4 @@ class Network:
                     peer.channel.heartbeat(self.height)
             if self.rejections.total() != logged_rejections:
                 logged_rejections = self.rejections.total()
-                log.warning("connections rejected", extra=self.rejections)
+                log.warning("connections_rejected", extra=self.rejections)

@@ -5,6 +5,9 @@ connection failure, and the peer's penalty points (protocol section 9.4). Protoc
 points, and points decay over time. A peer that reaches :data:`BAN_POINTS` is banned for
 :data:`BAN_S` seconds. Bans are always temporary, because only the consortium decides on membership.
 The safety of consensus does not depend on them.
+
+A banned observer is disconnected. A banned validator stays connected and only its gossip is
+ignored, because a quorum may need its votes and blocks. Its CPU budget still applies.
 """
 
 from __future__ import annotations
@@ -17,9 +20,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import msgspec
 
-from p2p.errors import ChannelError, MessageError, RequestError
+from p2p.budget import BudgetGroup, TokenBucket
+from p2p.errors import ChannelError, MessageError, PeerLeft, RequestError
 from p2p.messages import REQUEST_ID_MAX, RESPONSE_TYPES, Priority, Request, Response
-from p2p.protocol import Connection, Limits, TokenBucket, Traffic, frame_message
+from p2p.protocol import ClockOffset, Connection, Limits, Traffic, frame_message
 
 if TYPE_CHECKING:
     from consensus.ports import PeerId
@@ -47,6 +51,10 @@ LOGGED_REASONS_MAX: Final = 8
 """Maximum number of warnings per peer and outage. A reason can quote the peer's Goodbye, so without
 this limit a peer could fill the log."""
 
+DUPLICATE_WARNING_COUNT: Final = 3
+"""Number of consecutive connections that a peer must close as duplicates before a warning is
+logged. A single duplicate is normal when two nodes dial each other at the same time."""
+
 log = logging.getLogger("p2p")
 
 
@@ -61,6 +69,8 @@ class PeerConfig:
     host: str
     port: int | None
     """The peer's listening port, or None if this node must wait for the peer to connect."""
+    is_validator: bool = False
+    """Whether the peer is in the current or a scheduled validator set."""
 
 
 class PeerChannel(Protocol):
@@ -89,7 +99,14 @@ class _PendingRequest(NamedTuple):
 class Peer:
     """A node on the peer list, whether or not it is connected."""
 
-    def __init__(self, config: PeerConfig, limits: Limits) -> None:
+    def __init__(self, config: PeerConfig, limits: Limits, group: BudgetGroup) -> None:
+        """Create the state of a disconnected peer.
+
+        Args:
+            config: The peer's entry in the peer list.
+            limits: The peer's rate limits.
+            group: The peers with which it shares a CPU budget.
+        """
         self.config = config
         self.peer_id = config.node_id
         self.channel: PeerChannel | None = None
@@ -97,7 +114,7 @@ class Peer:
         self.disconnected = asyncio.Event()
         """Event that is set while the peer is disconnected."""
         self.disconnected.set()
-        self.traffic = Traffic(limits)
+        self.traffic = Traffic(limits, group)
         self.dial_task: asyncio.Task[None] | None = None
         """The task that dials this peer whenever it is disconnected."""
         self.last_error = ""
@@ -112,6 +129,8 @@ class Peer:
         self._requests_max = limits.requests_max
         self._last_request_id = 0
         self._pending_requests: dict[int, _PendingRequest] = {}
+        self._duplicate_count = 0
+        """Number of consecutive connections that the peer has closed as duplicates."""
         self._failing_since_s: float | None = None
         """Time of the first failure in the current outage."""
         self._logged_reasons: set[str] = set()
@@ -145,6 +164,11 @@ class Peer:
         return None if self.channel is None else self.channel.connection.round_trip_s
 
     @property
+    def clock_offset(self) -> ClockOffset | None:
+        """The latest offset of the peer's clock on the current connection, if there is one."""
+        return None if self.channel is None else self.channel.connection.clock_offset
+
+    @property
     def points(self) -> int:
         """The peer's current penalty points."""
         self._points_until_ban.take(0, monotonic())
@@ -154,6 +178,11 @@ class Peer:
     def banned_for_s(self) -> float:
         """Seconds until the peer's ban ends, or 0 if it is not banned."""
         return max(0.0, self._banned_until_s - monotonic())
+
+    @property
+    def excluded_for_s(self) -> float:
+        """Seconds until the peer may connect again. A ban never excludes a validator."""
+        return 0.0 if self.config.is_validator else self.banned_for_s
 
     def on_connected(self, channel: PeerChannel) -> None:
         """Make ``channel`` the peer's established connection."""
@@ -168,6 +197,12 @@ class Peer:
         self.channel = None
         self.disconnected.set()
         self.record_failure(error)
+        is_duplicate = isinstance(error, PeerLeft) and error.code == "duplicate_connection"
+        self._duplicate_count = self._duplicate_count + 1 if is_duplicate else 0
+        if self._duplicate_count == DUPLICATE_WARNING_COUNT:
+            advice = "another process is probably using this node's key; find it and stop it"
+            fields = {"peer": self.name, "reason": advice, "detail": str(error)}
+            log.warning("duplicate_node_key", extra=fields)
         for request in self._pending_requests.values():
             if not request.future.done():
                 request.future.set_result(None)
@@ -184,7 +219,7 @@ class Peer:
         is_new = self.reason not in self._logged_reasons
         if persists and is_new and len(self._logged_reasons) < LOGGED_REASONS_MAX:
             self._logged_reasons.add(self.reason)
-            log.warning("peer unreachable", extra={"peer": self.name, "reason": self.reason})
+            log.warning("peer_unreachable", extra={"peer": self.name, "reason": self.reason})
 
     def add_penalty(self, reason: str, points: int) -> bool:
         """Add penalty points for a violation, and return whether they cause a ban."""

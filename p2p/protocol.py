@@ -13,18 +13,24 @@ Each message is sent as a frame: a 4-byte big-endian length followed by the payl
 length closes the connection, because the start of the next frame is then unknown. Once the
 connection is established, an invalid payload causes only that message to be rejected.
 
-A peer that exceeds its rate limit is slowed down and loses no messages. Its frames stay in the
-buffer, and the owner of the socket stops reading for :meth:`Traffic.pause_s` seconds.
+A peer that exceeds its rate limit or its CPU budget is slowed down and loses no messages. Its
+frames stay in the buffer, and the owner of the socket stops reading for :meth:`Traffic.pause_s`
+seconds.
 """
 
 from __future__ import annotations
 
+import math
+import sys
+import time
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from consensus.ports import PeerId
 from ledger.values import encode
+from p2p.budget import BudgetGroup, CpuBudget, CpuShare, TokenBucket
 from p2p.errors import ChannelError, MessageError, PeerLeft
 from p2p.messages import (
     REQUEST_ID_MAX,
@@ -35,6 +41,7 @@ from p2p.messages import (
     Pong,
     Priority,
     Request,
+    TimedPong,
     decode_message,
     make_goodbye,
 )
@@ -68,6 +75,13 @@ QUEUE_LIMITS: Final = {
 """Capacity of each peer's send queues, 32 MiB in total. If 40 peers all stop reading, the node
 holds at most 1.3 GiB for the few seconds until it disconnects them."""
 
+VALIDATOR_CPU: Final = CpuShare(each=0.2, together=0.6)
+"""CPU budget of validators. It is several times the cost of their messages at full load."""
+
+OBSERVER_CPU: Final = CpuShare(each=0.1, together=0.2)
+"""CPU budget of observers. One observer's share is enough to send it blocks faster than it can
+verify them."""
+
 
 @dataclass(frozen=True, slots=True)
 class Limits:
@@ -82,7 +96,17 @@ class Limits:
     tls_close_s: float = 1.0
     """Timeout for the peer to acknowledge a TLS shutdown. The socket is then closed regardless."""
     handshakes_max: int = 128
-    """Maximum number of concurrent inbound TLS handshakes. A further one evicts the oldest."""
+    """Maximum number of concurrent inbound TLS handshakes. A further one evicts the oldest one of
+    the source that has the most."""
+    source_handshakes_per_s: float = 20.0
+    """Sustained rate of inbound TLS handshakes from one source. A peer that cannot connect dials
+    about once in four seconds, so this is enough for 80 peers behind one address."""
+    source_handshakes_burst: float = 128.0
+    handshakes_per_s: float = 100.0
+    """Sustained rate of inbound TLS handshakes in total, which uses a tenth of the event loop."""
+    handshakes_burst: float = 256.0
+    peer_channels_max: int = 4
+    """Maximum number of one peer's open connections, including those that have sent no Hello."""
     heartbeat_s: float = 2.0
     """Interval between Pings."""
     silent_heartbeats: int = 4
@@ -104,6 +128,8 @@ class Limits:
     connection_cost: float = 250.0
     """Number of messages that a new connection counts as, because the node then sends the peer its
     pending transactions. This allows a burst of eight connections and then four per second."""
+    validator_cpu: CpuShare = VALIDATOR_CPU
+    observer_cpu: CpuShare = OBSERVER_CPU
     requests_max: int = 32
     """Maximum number of this node's requests that are pending at one peer."""
     backoff_first_s: float = 0.1
@@ -127,7 +153,17 @@ class FrameParser:
 
     def feed(self, data: bytes) -> None:
         """Append received bytes to the buffer."""
+        # Consumed bytes are removed only here, so the buffer is moved once per read, not per frame.
+        del self._buffer[: self._offset]
+        self._offset = 0
         self._buffer += data
+
+    @property
+    def has_frame(self) -> bool:
+        """Whether a complete frame is waiting in the buffer."""
+        start = self._offset + LENGTH_BYTES
+        length = int.from_bytes(self._buffer[self._offset : start], "big")
+        return len(self._buffer) >= start + length
 
     def next_payload(self) -> bytes | None:
         """Return the next payload, or None if it has not arrived in full.
@@ -143,37 +179,7 @@ class FrameParser:
             if len(self._buffer) >= end:
                 self._offset = end
                 return bytes(memoryview(self._buffer)[start:end])
-        # Consumed bytes are removed only here, so the buffer is moved once per read, not per frame.
-        del self._buffer[: self._offset]
-        self._offset = 0
         return None
-
-
-class TokenBucket:
-    """A rate limiter that holds up to ``burst`` tokens and gains ``rate`` tokens per second.
-
-    The balance may become negative. The caller takes tokens after doing the work, and then waits
-    until the balance has recovered. An item that costs more than ``burst`` therefore still passes,
-    and the long-term rate is still enforced.
-    """
-
-    def __init__(self, rate: float, burst: float) -> None:
-        self.tokens = burst
-        """The balance at the time of the last :meth:`take`."""
-        self._rate = rate
-        self._burst = burst
-        self._updated_s = 0.0
-
-    def take(self, tokens: float, now_s: float) -> None:
-        """Refill the bucket for the time that has passed, then subtract ``tokens``."""
-        gained = max(0.0, now_s - self._updated_s) * self._rate
-        self.tokens = min(self._burst, self.tokens + gained) - tokens
-        self._updated_s = now_s
-
-    def wait_s(self, now_s: float) -> float:
-        """Return the seconds until the balance is back at zero, or 0 if it is not negative."""
-        self.take(0, now_s)
-        return max(0.0, -self.tokens / self._rate)
 
 
 class Traffic:
@@ -182,17 +188,42 @@ class Traffic:
     All of the peer's connections share this object, so reconnecting does not reset the limits.
     """
 
-    def __init__(self, limits: Limits) -> None:
+    def __init__(self, limits: Limits, group: BudgetGroup) -> None:
         self.bytes_in = 0
         self.bytes_out = 0
         self.dropped: Counter[str] = Counter()
         """Number of dropped outgoing frames and of the peer's violations, by reason."""
         self.message_bucket = TokenBucket(limits.messages_per_s, limits.messages_burst)
         self.byte_bucket = TokenBucket(limits.bytes_per_s, limits.bytes_burst)
+        self.cpu_budget = CpuBudget(group)
 
     def pause_s(self, now_s: float) -> float:
         """Return the seconds to wait before reading more from the peer; 0 means no wait."""
-        return max(self.message_bucket.wait_s(now_s), self.byte_bucket.wait_s(now_s))
+        return max(
+            self.message_bucket.wait_s(now_s),
+            self.byte_bucket.wait_s(now_s),
+            self.cpu_budget.wait_s(now_s),
+        )
+
+
+class ClockOffset(NamedTuple):
+    """The difference between a peer's wall clock and this node's (protocol section 9.6)."""
+
+    estimate_ms: int
+    """The time by which the peer's clock is ahead. It is negative if that clock is behind."""
+    error_ms: int
+    """The largest possible error of the estimate, which is half of the round-trip time."""
+
+    @property
+    def certain_ms(self) -> int:
+        """The part of the estimate that network delays cannot explain."""
+        if self.estimate_ms > 0:
+            return max(0, self.estimate_ms - self.error_ms)
+        return min(0, self.estimate_ms + self.error_ms)
+
+
+def _wall_clock_ms() -> int:
+    return time.time_ns() // 1_000_000
 
 
 ChannelEvent = bytes | Message | ChannelError
@@ -213,31 +244,50 @@ class Connection:
         peer_id: The node id in the peer's TLS certificate.
         limits: Heartbeat settings and message costs.
         traffic: The peer's rate limits.
+        wall_clock_ms: Returns the time in milliseconds since the Unix epoch.
     """
 
-    def __init__(self, own_hello: Hello, peer_id: PeerId, limits: Limits, traffic: Traffic) -> None:
+    def __init__(
+        self,
+        own_hello: Hello,
+        peer_id: PeerId,
+        limits: Limits,
+        traffic: Traffic,
+        wall_clock_ms: Callable[[], int] = _wall_clock_ms,
+    ) -> None:
         self.is_established = False
         """Whether the peer's Hello has been accepted."""
         self.round_trip_s: float | None = None
         """Round-trip time of the last Ping that the peer replied to."""
+        self.clock_offset: ClockOffset | None = None
+        """The offset of the peer's clock at its last TimedPong."""
         self.peer_height = 0
         """The height that the peer last reported. It is unverified."""
         self._own_hello = own_hello
         self._peer_id = peer_id
         self._limits = limits
         self._traffic = traffic
+        self._wall_clock_ms = wall_clock_ms
         self._parser = FrameParser(HELLO_BYTES_MAX)
         self._silent_heartbeats = 0
         self._ping_number = 0
         self._ping_sent_s: float | None = None
 
-    def receive(self, data: bytes, now_s: float) -> list[ChannelEvent]:
+    @property
+    def has_frame(self) -> bool:
+        """Whether a received frame is still waiting to be processed."""
+        return self._parser.has_frame
+
+    def receive(
+        self, data: bytes, now_s: float, frames_max: int = sys.maxsize
+    ) -> list[ChannelEvent]:
         """Process received bytes, as far as the peer's rate limit allows.
 
         Args:
             data: Bytes from the socket. After a rate-limit pause, pass ``b""`` to process the
                 frames that remained in the buffer.
             now_s: The current monotonic time.
+            frames_max: The number of frames after which the rest stays in the buffer.
 
         Returns:
             The resulting events, in order. Errors are returned as events and are never raised.
@@ -247,7 +297,9 @@ class Connection:
             self._silent_heartbeats = 0
             self._parser.feed(data)
         try:
-            while self._traffic.pause_s(now_s) == 0:
+            for _ in range(frames_max):
+                if self._traffic.pause_s(now_s) > 0:
+                    break
                 payload = self._parser.next_payload()
                 if payload is None:
                     break
@@ -268,7 +320,7 @@ class Connection:
         Returns:
             A Ping to send, or the closing events if the peer has been silent for too long.
         """
-        if self._traffic.pause_s(now_s) > 0:
+        if self._traffic.pause_s(now_s) > 0 or self.has_frame:
             # This node has stopped reading, so the silence is not the peer's fault.
             self._silent_heartbeats = 0
         if self._silent_heartbeats >= self._limits.silent_heartbeats:
@@ -306,13 +358,23 @@ class Connection:
                 raise ChannelError("hello_expected", f"expected a Hello, received {received}")
             case Ping(number=number, height=height):
                 self.peer_height = height
-                return frame_message(Pong(number))
-            case Pong(number=number):
-                if number == self._ping_number and self._ping_sent_s is not None:
-                    self.round_trip_s = now_s - self._ping_sent_s
-                    self._ping_sent_s = None
+                return frame_message(TimedPong(number, self._wall_clock_ms()))
+            case Pong() | TimedPong():
+                self._on_pong(message, now_s)
                 return None
         return message
+
+    def _on_pong(self, pong: Pong | TimedPong, now_s: float) -> None:
+        """Measure the round-trip time and the clock offset, if this replies to the last Ping."""
+        if pong.number != self._ping_number or self._ping_sent_s is None:
+            return
+        self.round_trip_s = now_s - self._ping_sent_s
+        self._ping_sent_s = None
+        if isinstance(pong, TimedPong):
+            # The peer read its clock at some moment of the round trip. Assume the middle.
+            half_trip_ms = math.ceil(self.round_trip_s * 1000 / 2)
+            estimate_ms = pong.time_ms + half_trip_ms - self._wall_clock_ms()
+            self.clock_offset = ClockOffset(estimate_ms=estimate_ms, error_ms=half_trip_ms)
 
     def _cost_of(self, message: Message) -> float:
         """Return the number of tokens that a message takes from the peer's message rate limit."""

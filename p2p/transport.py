@@ -13,10 +13,12 @@ import ssl
 import sys
 from contextlib import suppress
 from threading import Thread
+from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from p2p.channel import Channel, ChannelOwner
 from p2p.errors import ChannelError
+from p2p.handshakes import choose_eviction, source_of
 
 if TYPE_CHECKING:
     from p2p.peers import Peer
@@ -39,9 +41,8 @@ async def accept_connections(
 ) -> None:
     """Accept connections and run their TLS handshakes until the task is cancelled.
 
-    An attacker can cheaply start handshakes and leave them incomplete. Their number is therefore
-    limited, and at the limit the oldest handshake is evicted. An honest handshake completes within
-    milliseconds, so it is unlikely to be the oldest. The node processes no data from a client
+    An attacker can cheaply start handshakes and leave them incomplete. Their rate and their number
+    are therefore limited (see :mod:`p2p.handshakes`). The node processes no data from a client
     before TLS has verified the client's certificate.
 
     Args:
@@ -50,9 +51,11 @@ async def accept_connections(
         context: This node's TLS server context.
     """
     loop = asyncio.get_running_loop()
-    handshakes: dict[asyncio.Task[None], None] = {}  # An ordered set, oldest first.
+    handshakes: dict[asyncio.Task[None], str] = {}  # The source of each one, oldest first.
     async with asyncio.TaskGroup() as group:
         while True:
+            # Accepting does not yield while clients are waiting, so a flood could block the loop.
+            await asyncio.sleep(0)
             try:
                 sock, remote = await loop.sock_accept(listener)
             except OSError as error:
@@ -61,13 +64,19 @@ async def accept_connections(
                     owner.count_rejection("out_of_resources", "listener")
                     await asyncio.sleep(ACCEPT_RETRY_DELAY_S)
                 continue
-            if len(handshakes) >= owner.limits.handshakes_max:
-                oldest = next(iter(handshakes))
-                oldest.cancel()
             address = f"{remote[0]}:{remote[1]}"
+            source = source_of(remote[0])
+            if not owner.handshake_limiter.admit(source, monotonic()):
+                sock.close()
+                owner.count_rejection("tls_handshake_rate_limited", address)
+                continue
+            if len(handshakes) >= owner.limits.handshakes_max:
+                evicted = choose_eviction(handshakes)
+                del handshakes[evicted]
+                evicted.cancel()
             task = group.create_task(_accept_tls(owner, sock, address, context))
-            handshakes[task] = None
-            task.add_done_callback(handshakes.pop)
+            handshakes[task] = source
+            task.add_done_callback(lambda done: handshakes.pop(done, None))
 
 
 async def _accept_tls(

@@ -24,6 +24,15 @@ groups:
           summary: "{{ $labels.instance }} has not finalized a block for a minute"
           runbook: docs/operating.md#mbinofinality
 
+      # The node is not ready beyond this offset. The median keeps a few wrong peers from raising the alert.
+      - alert: MbiClockOffset
+        expr: abs(mbi_node_clock_offset_seconds) > 0.5
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "the clock of {{ $labels.instance }} differs from the clocks of the validators"
+          runbook: docs/operating.md#mbiclockoffset
+
       # A quorum needs more than 2/3 of all validators and half of each chamber. One of these rules has no margin left.
       - alert: MbiQuorumAtRisk
         expr: mbi_consensus_spare_validators == 0

@@ -27,7 +27,7 @@ from ledger.transaction import SENDER_SLICE, wire_hash
 from ledger.values import TimeMs
 from node.admission.queue import ClientRequest, Submission, SubmitResult, ValidationQueue
 from node.core.shared import Core
-from p2p.protocol import TokenBucket
+from p2p.budget import TokenBucket
 
 BACKLOG_MAX: Final = 4_096
 """Validation backlog, including gossip, at which local submissions are rejected. It is a quarter of

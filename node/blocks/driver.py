@@ -14,8 +14,9 @@ steps. Their order makes a crash at any point safe (``docs/protocol.md``, rules 
 from __future__ import annotations
 
 import logging
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from typing import Final, NamedTuple, Protocol
 
@@ -28,12 +29,15 @@ from ledger.validators import ValidatorSet
 from ledger.values import Digest, View
 from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BLOCKS_MAX, BlockPool, PoolBlock
-from node.core.shared import Core
+from node.core.shared import Charging, Core
 from node.home import ValidatorIdentity
 from storage.kv import Batch
 
 INBOX_MAX: Final = 8_192
 """Number of queued inputs at which peer messages are dropped. Peers retransmit them."""
+PEER_BACKLOG_MAX: Final = 16
+"""Number of one peer's queued messages at which the node stops reading from that peer. A flood thus
+waits in its sender's socket, and neither fills the inbox nor delays the votes of other peers."""
 TURN_INPUTS_MAX: Final = 64
 """Limit on the inputs of one turn. It bounds the turn's duration and the size of its write."""
 DEFERRED_STORES_MAX: Final = 64
@@ -77,6 +81,7 @@ class Driver:
         timing: ports.Timing,
         execute: Callable[[PoolBlock, Certificate | None], None],
         new_nonce: Callable[[], bytes],
+        charging: Charging = nullcontext,
     ) -> None:
         """Restore the engine and the unexecuted blocks from the database.
 
@@ -88,6 +93,7 @@ class Driver:
             timing: The engine's timeouts.
             execute: Queues a final block for execution, with its own certificate if it has one.
             new_nonce: Returns random bytes by which an engine recognizes responses to its requests.
+            charging: Charges a peer for the time that the engine spends on its messages.
 
         Raises:
             StoreCorrupt: A stored vote, certificate or block is damaged.
@@ -99,6 +105,9 @@ class Driver:
         self._timing = timing
         self._execute = execute
         self._new_nonce = new_nonce
+        self._charging = charging
+        self._backlogs: Counter[ports.PeerId] = Counter()
+        """Number of each peer's messages in the inbox."""
         self._deferred_stores: list[ports.Store] = []
         self._has_reported_work = False
         self._view = View(0)
@@ -142,10 +151,16 @@ class Driver:
 
     def post(self, event: ports.Input) -> None:
         """Queue an input. A full inbox drops peer messages, but never this node's own results."""
-        if len(self.inbox) >= INBOX_MAX and isinstance(event, ports.Received):
-            self.dropped_total += 1
-        else:
-            self.inbox.append(event)
+        if isinstance(event, ports.Received):
+            if len(self.inbox) >= INBOX_MAX:
+                self.dropped_total += 1
+                return
+            self._backlogs[event.peer] += 1
+        self.inbox.append(event)
+
+    def has_backlog(self, peer: ports.PeerId) -> bool:
+        """Return whether so many of a peer's messages are queued that reading must pause."""
+        return self._backlogs[peer] >= PEER_BACKLOG_MAX
 
     def turn(self, time_ms: int) -> list[ports.Effect]:
         """Pass queued inputs to the engine at a monotonic time, and return the engine's effects."""
@@ -153,7 +168,13 @@ class Driver:
         effects: list[ports.Effect] = []
         with self._core.cpu_timers.measure("consensus"):
             for _ in range(min(len(self.inbox), TURN_INPUTS_MAX)):
-                effects += engine.step(time_ms, self.inbox.popleft())
+                event = self.inbox.popleft()
+                if isinstance(event, ports.Received):
+                    self._backlogs[event.peer] -= 1
+                    with self._charging(event.peer):
+                        effects += engine.step(time_ms, event)
+                else:
+                    effects += engine.step(time_ms, event)
         if engine.view != self._view:
             # Blocks of earlier views may be abandoned now, so their transactions need a new block.
             self._view = engine.view

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from contextlib import AbstractContextManager
 from typing import Any
 
-from consensus.ports import Input
+from consensus.ports import Input, PeerId
 from ledger.validators import Verify
 from ledger.values import TimeMs
 from node.core.clock import CpuTimers
@@ -17,6 +18,9 @@ from node.home import Database
 
 Spawn = Callable[[object, Coroutine[Any, Any, None]], None]
 """Takes a key and a coroutine, and starts a task unless a task with that key is running."""
+
+Charging = Callable[[PeerId], AbstractContextManager[object]]
+"""Takes a peer, and returns a context manager that charges its block's CPU time to that peer."""
 
 
 class Core:

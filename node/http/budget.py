@@ -22,7 +22,7 @@ from operator import attrgetter
 from time import perf_counter
 from typing import Any, Final, Generic, TypeVar
 
-from p2p.protocol import TokenBucket
+from p2p.budget import TokenBucket
 
 TOTAL_BURST_S: Final = 0.025
 """Time that all clients together may use at once after a quiet period."""

@@ -127,7 +127,7 @@ class NodeCollector(Collector):
         peers = node.network.peers()
         behind = node.readiness.network_height() - node.progress.height
         yield _gauge("p2p_peers", "Connected peers", sum(peer.is_connected for peer in peers))
-        yield _gauge("p2p_blocks_behind", "Blocks by which this node trails its best peer", behind)
+        yield _gauge("p2p_blocks_behind", "Blocks by which this node trails the network", behind)
         yield _gauge(
             "p2p_certificate_expiry_timestamp_seconds",
             "Expiry of this node's TLS certificate, in Unix time",
@@ -137,6 +137,19 @@ class NodeCollector(Collector):
             peer.name: peer.round_trip_s for peer in peers if peer.round_trip_s is not None
         }
         yield _gauge("p2p_rtt_seconds", "Round-trip time to each peer", round_trips_s, "peer")
+        offsets_s = {
+            peer.name: peer.clock_offset.estimate_ms / 1000
+            for peer in peers
+            if peer.clock_offset is not None
+        }
+        yield _gauge(
+            "p2p_clock_offset_seconds",
+            "Time by which each peer's clock is ahead of the local clock",
+            offsets_s,
+            "peer",
+        )
+        cpu_s = {peer.name: peer.traffic.cpu_budget.used_s for peer in peers}
+        yield _counter("p2p_cpu_seconds", "CPU time charged to each peer's budget", cpu_s, "peer")
         traffic = {("in", peer.name): peer.traffic.bytes_in for peer in peers}
         traffic |= {("out", peer.name): peer.traffic.bytes_out for peer in peers}
         yield _counter("p2p_bytes", "Bytes exchanged with each peer", traffic, "direction", "peer")
@@ -174,6 +187,11 @@ class NodeCollector(Collector):
             "node_stage_cpu_seconds", "CPU time, by stage", node.cpu_timers.seconds, "stage"
         )
         yield _gauge("node_clock_timestamp_seconds", "Local clock, in Unix time", now_ms() / 1000)
+        yield _gauge(
+            "node_clock_offset_seconds",
+            "Time by which the local clock is ahead of the median of the validators' clocks",
+            node.clocks.own_offset_ms(node.validators) / 1000,
+        )
         yield _gauge("node_disk_free_bytes", "Free space on the database's disk", free_bytes)
 
 

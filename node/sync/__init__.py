@@ -2,5 +2,6 @@
 
 - ``fetches`` has the state machines that choose peers and verify their responses, without I/O.
 - ``fetcher`` runs those state machines over the network.
-- ``server`` responds to the requests of other nodes.
+- ``server`` builds the responses to the requests of other nodes.
+- ``requests`` queues those requests, and serves each peer within its CPU budget.
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Final
 
 from consensus.ports import FetchBlock, FetchChain, PeerId, RequestVerification
@@ -14,7 +14,7 @@ from ledger.transaction import DecodedTransaction
 from ledger.values import Digest
 from node.admission.pipeline import Admission
 from node.blocks.pool import PoolBlock
-from node.core.shared import Spawn
+from node.core.shared import Charging, Spawn
 from node.sync.fetches import (
     REQUEST_TIMEOUT_MS,
     BlockFetch,
@@ -44,6 +44,7 @@ class Fetcher:
         admission: Admission,
         send_request: Callable[[PeerId, Request, float], Awaitable[Response]],
         spawn: Spawn,
+        charging: Charging = nullcontext,
     ) -> None:
         """Create a fetcher.
 
@@ -53,11 +54,15 @@ class Fetcher:
             send_request: Sends a request to a peer with a timeout in seconds, and returns the
                 response or raises ``RequestError``.
             spawn: Starts a task for each request.
+            charging: Charges a peer for decoding and hashing its responses.
         """
         self._context = context
         self._admission = admission
         self._send_request = send_request
         self._spawn = spawn
+        self._charging = charging
+        self._chain_fetch: ChainFetch | None = None
+        """The latest chain fetch, which may be done."""
         self._response_processed = asyncio.Event()
         """An event that is set and then replaced after each response."""
 
@@ -90,8 +95,18 @@ class Fetcher:
         await self._run(BlockFetch(self._context, request, _monotonic_ms()))
 
     async def fetch_chain(self, request: FetchChain) -> None:
-        """Fetch final blocks from height ``request.first``, as far as peers can prove them."""
-        await self._run(ChainFetch(self._context, request, _monotonic_ms()))
+        """Fetch final blocks from height ``request.first``, as far as peers can prove them.
+
+        One chain fetch runs at a time. A request with a certified target replaces the running
+        fetch, and a request that only follows a peer's claim never does.
+        """
+        running = self._chain_fetch
+        if running is not None and not running.is_done:
+            if request.target is None:
+                return
+            running.is_done = True
+        self._chain_fetch = ChainFetch(self._context, request, _monotonic_ms())
+        await self._run(self._chain_fetch)
 
     async def _run(self, fetch: Fetch) -> None:
         while not fetch.is_done:
@@ -108,7 +123,8 @@ class Fetcher:
             response = await self._send_request(peer, request.message, REQUEST_TIMEOUT_S)
         except RequestError:
             response = None
-        fetched_blocks = fetch.on_response(peer, response, _monotonic_ms())
+        with self._charging(peer):
+            fetched_blocks = fetch.on_response(peer, response, _monotonic_ms())
         if fetched_blocks is not None:
             try:
                 blocks = [await self._verify_transactions(fetched) for fetched in fetched_blocks]

@@ -7,14 +7,16 @@ responses back, and the simulator does the same on virtual time.
 No response is trusted. The hashes of a block are recomputed, every signature is verified, and a
 chain segment is accepted only when a finalization certificate covers it. A peer that sends invalid
 data is penalized, and the next peer is asked. The height that a peer claims decides nothing.
+Blocks that no certificate covers yet are never combined with the blocks of another peer.
 """
 
 from __future__ import annotations
 
 import logging
 from abc import ABC, abstractmethod
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import ClassVar, Final, NamedTuple, Protocol
 
@@ -42,13 +44,20 @@ ROUNDS_MAX: Final = 5
 ROUND_PAUSE_MS: Final = 200
 """Pause between two rounds."""
 
+TRANSACTIONS_TIMEOUT_MS: Final = 2_500
+"""Time limit for fetching a proposal's transactions, however many peers fail to respond. If the
+block is certified, it can be fetched in full only after that."""
+
 SEGMENT_PAGES_MAX: Final = 32
 """Number of responses that are collected from one peer before a certificate must cover them. Only
 the first few blocks without one can contain transactions (rule V4), so they use little memory."""
 SEGMENT_TIMEOUT_MS: Final = 10_000
 """Time limit for all pages of one segment."""
-SLOW_SEGMENT_MS: Final = 2_000
-"""A peer that takes longer for a segment is dropped from the fetch, unless it is the last peer."""
+REJOIN_INTERVAL_MS: Final = 2_000
+"""Interval at which a running chain fetch adds all connected peers to its round again. Otherwise a
+slow peer could outlast the others, and then set the pace alone."""
+PREFERENCE_FACTOR: Final = 10
+"""A chain fetch gives a preferred peer this many times as much time as another peer."""
 BACKLOG_BLOCKS_MAX: Final = 64
 """Number of fetched but unexecuted blocks at which a chain fetch pauses."""
 BACKLOG_WAIT_MS_MAX: Final = 2_000
@@ -56,6 +65,9 @@ BACKLOG_WAIT_MS_MAX: Final = 2_000
 else, and the chain fetch ends."""
 BACKLOG_POLL_MS: Final = 20
 """Interval at which a paused chain fetch checks the executed height."""
+
+SIGNED_BYTES_MIN: Final = 96
+"""A lower bound on the size of a transaction: one public key and one signature."""
 
 log = logging.getLogger("fetch")
 
@@ -67,7 +79,7 @@ class Peers(Protocol):
     """The peers as a fetch sees them."""
 
     def connected(self) -> list[PeerId]:
-        """Return the peers that are connected now."""
+        """Return the peers that are connected now, with the validators first."""
 
     def penalize(self, peer: PeerId, reason: str) -> None:
         """Penalize a peer for sending invalid data."""
@@ -93,6 +105,17 @@ class FetchedBlock(NamedTuple):
 
     block_hash: Digest
     block: Block
+
+
+@dataclass(slots=True)
+class _Segment:
+    """The pages that one peer has sent since it was asked for a segment."""
+
+    started_ms: int
+    blocks: list[FetchedBlock] = field(default_factory=list)
+    page_count: int = 0
+    is_continued: bool = False
+    """Whether the same peer is to be asked for another page."""
 
 
 class BadResponse(Exception):
@@ -167,7 +190,8 @@ class Fetch(ABC):
         if not self._peers_to_ask:
             self._schedule_next(now_ms)
             return None
-        peer = self._peers_to_ask.popleft()
+        peer = self._choose_peer(now_ms)
+        self._peers_to_ask.remove(peer)
         self._outstanding.add(peer)
         self.wake_ms = now_ms + self.stagger_ms
         return PeerRequest(peer, self._make_request())
@@ -224,11 +248,19 @@ class Fetch(ABC):
         self.is_done = True
         self._deliver(blocks)
 
+    def _choose_peer(self, now_ms: int) -> PeerId:
+        """Return the peer to ask now, among those that are left in this round."""
+        return self._peers_to_ask[0]
+
     def _start_round(self) -> None:
         self._rounds_left -= 1
+        self._add_connected_peers()
+
+    def _add_connected_peers(self) -> None:
+        """Make every connected peer part of the round, with the preferred peers first."""
         connected = self._peers.connected()
         ordered = dict.fromkeys((*self._preferred_peers, *connected))
-        self._peers_to_ask.extend(peer for peer in ordered if peer in connected)
+        self._peers_to_ask = deque(peer for peer in ordered if peer in connected)
 
     def _schedule_next(self, now_ms: int) -> None:
         """Ask the next peer at once. At the end of a round, pause or give up."""
@@ -277,7 +309,14 @@ class TransactionFetch(Fetch):
         """The result: all the missing transactions, or none if the fetch failed."""
         self._block_hash = request.block_hash
         self._missing = dict(sorted(missing.items()))
+        self._deadline_ms = now_ms + TRANSACTIONS_TIMEOUT_MS
         self.is_done = not missing
+
+    def next_request(self, now_ms: int) -> PeerRequest | None:
+        """Return a request that is due, unless the time limit has passed."""
+        if now_ms >= self._deadline_ms:
+            self.is_done = True
+        return super().next_request(now_ms)
 
     def _make_request(self) -> Request:
         return messages.GetTransactions(
@@ -329,8 +368,11 @@ class ChainFetch(Fetch):
     """Fetches final blocks from a given height, as far as peers can prove them.
 
     The chain arrives in segments. A segment is a run of blocks from one peer, in one or more pages,
-    that ends with a finalization certificate. Peers take turns to send a segment each. A peer that
-    is slow, sends invalid data or has no more blocks is dropped from the rotation.
+    that ends with a finalization certificate. The next segment is requested from the peer that has
+    taken the least time so far, so a slow peer gets no more time than a fast one. A peer that
+    times out, sends invalid data or has no more blocks is dropped from the round.
+
+    A request without a certified target rests only on a claim. Its fetch has a single round.
     """
 
     stagger_ms = 60_000  # Longer than any segment takes, so only one peer is asked at a time.
@@ -343,15 +385,22 @@ class ChainFetch(Fetch):
             request: The first height to fetch and the peers to ask first.
             now_ms: The current time.
         """
-        super().__init__(context, request.peers, now_ms)
+        rounds = 1 if request.target is None else ROUNDS_MAX
+        super().__init__(context, request.peers, now_ms, rounds)
         self._first_height = request.first
         """The height at which the current segment starts."""
         self._required_height = request.first - BACKLOG_BLOCKS_MAX
         """The height that must be executed before the next request is sent."""
-        self._segment_started_ms = now_ms
-        self._unproven: list[FetchedBlock] = []
-        """The blocks of the current segment so far, which no certificate covers yet."""
-        self._page_count = 0
+        self._accepted_ms = now_ms
+        """The time at which the last segment was accepted."""
+        self._time_taken_ms: Counter[PeerId] = Counter()
+        """The total time for which this fetch has waited for each peer."""
+        self._asked_ms = now_ms
+        """The time at which the latest request was sent."""
+        self._rejoined_ms = now_ms
+        """The time at which all connected peers were last added to the round."""
+        self._segment = _Segment(started_ms=now_ms)
+        """The current segment. No certificate covers its blocks yet."""
         self._segment_end: tuple[Block, Certificate] | None = None
         """The last block and the certificate of the segment that the caller is verifying."""
 
@@ -359,33 +408,60 @@ class ChainFetch(Fetch):
         """Return a request that is due, unless execution is too far behind."""
         if not self._outstanding and self._core.progress.height < self._required_height:
             self.wake_ms = now_ms + BACKLOG_POLL_MS
-            self.is_done = now_ms > self._segment_started_ms + BACKLOG_WAIT_MS_MAX
+            self.is_done = now_ms > self._accepted_ms + BACKLOG_WAIT_MS_MAX
             return None
-        if not self._unproven:
-            self._segment_started_ms = now_ms
-            self._page_count = 0
         return super().next_request(now_ms)
 
+    def _choose_peer(self, now_ms: int) -> PeerId:
+        """Continue the segment with the same peer, or start an empty segment with the next one."""
+        self._asked_ms = now_ms
+        if self._segment.is_continued:
+            self._segment.is_continued = False
+            return self._peers_to_ask[0]
+        self._segment = _Segment(started_ms=now_ms)
+        return min(self._peers_to_ask, key=self._rank)
+
+    def _rank(self, peer: PeerId) -> int:
+        """Return the time that a peer has taken, with a handicap if it is not a preferred peer."""
+        taken_ms = self._time_taken_ms[peer]
+        if peer in self._preferred_peers:
+            return taken_ms
+        return (taken_ms + REQUEST_TIMEOUT_MS) * PREFERENCE_FACTOR
+
+    def on_response(
+        self, peer: PeerId, response: Response | None, now_ms: int
+    ) -> Sequence[FetchedBlock] | None:
+        """Add the wait to the peer's time, and continue as :meth:`Fetch.on_response` does.
+
+        Args:
+            peer: The peer that was asked.
+            response: Its response, or None if the request failed or timed out.
+            now_ms: The current time.
+
+        Returns:
+            The blocks whose transactions the caller must verify, or None if there are none.
+        """
+        self._time_taken_ms[peer] += now_ms - self._asked_ms
+        return super().on_response(peer, response, now_ms)
+
     def _make_request(self) -> Request:
-        first = self._first_height + len(self._unproven)
+        first = self._first_height + len(self._segment.blocks)
         return messages.GetChain(request_id=0, first=first, count=CHAIN_BLOCKS_MAX)
 
     def _process_response(
         self, peer: PeerId, response: Response, now_ms: int
     ) -> list[FetchedBlock] | None:
-        # The earlier pages are discarded unless this page continues the segment.
-        segment = self._unproven
-        self._unproven = []
+        segment = self._segment.blocks
         if not isinstance(response, messages.ChainResponse) or not response.blocks:
             return None
         for data in response.blocks:
             segment.append(_decode_and_match(self._core.chain_id, data))
             self._validate_last_link(segment)
         if response.certificate is None:
-            self._page_count += 1
-            has_time_left = now_ms < self._segment_started_ms + SEGMENT_TIMEOUT_MS
-            if self._page_count < SEGMENT_PAGES_MAX and has_time_left:
-                self._unproven = segment
+            self._segment.page_count += 1
+            has_time_left = now_ms < self._segment.started_ms + SEGMENT_TIMEOUT_MS
+            if self._segment.page_count < SEGMENT_PAGES_MAX and has_time_left:
+                self._segment.is_continued = True
                 self._peers_to_ask.appendleft(peer)  # The same peer sends the next page.
             return None
         # Blocks that were executed in the meantime need no proof. Their certificate might also
@@ -433,21 +509,22 @@ class ChainFetch(Fetch):
         assert self._segment_end is not None
         last_block, certificate = self._segment_end
         self._outstanding.discard(peer)
-        self.is_done = not self._deliver(blocks)
-        if self.is_done:
+        if not self._deliver(blocks):
+            self.is_done = True
             return
-        self._first_height = Height(last_block.header.height + 1)
+        self._first_height = Height(max(last_block.header.height, self._core.progress.height) + 1)
         if last_block.next_validators:
             # The next segment is verified with the new set, which execution of this block installs.
             self._required_height = last_block.header.height
         else:
             self._required_height = self._first_height - BACKLOG_BLOCKS_MAX
         self._rounds_left = 0  # Consensus starts a new fetch if blocks are still missing.
-        was_fast = now_ms < self._segment_started_ms + SLOW_SEGMENT_MS
-        if was_fast or not self._peers_to_ask:
-            self._peers_to_ask.append(peer)
+        self._peers_to_ask.append(peer)
+        if now_ms >= self._rejoined_ms + REJOIN_INTERVAL_MS:
+            self._rejoined_ms = now_ms
+            self._add_connected_peers()
         self.wake_ms = now_ms
-        self._segment_started_ms = now_ms
+        self._accepted_ms = now_ms
         self._core.post(ports.Received(peer, CertificateMessage((certificate,))))
 
 
@@ -469,6 +546,9 @@ def _decode_and_match(chain_id: Digest, data: bytes) -> FetchedBlock:
         raise BadResponse("the parent certificate does not match the header")
     if len(block.transactions) != header.transaction_count:
         raise BadResponse("the number of transactions does not match the header")
+    # Without this check, one page of tiny "transactions" would take half a second to hash.
+    if len(block.transactions) * SIGNED_BYTES_MIN > len(data):
+        raise BadResponse("the transactions are too short to be signed")
     wire_hashes = [wire_hash(wire) for wire in block.transactions]
     if transactions_root(wire_hashes) != header.transactions_root:
         raise BadResponse("the transactions do not match the header")

@@ -170,6 +170,8 @@ def test_validator_restored_from_a_full_backup_halts(cluster: Cluster, tmp_path:
     damaged.start()
     reason = wait_until("the node has halted", lambda: damaged.consensus()["halted"])
     assert "restored from an old copy" in reason
+    assert "halted" in damaged.why_not_ready("consensus")
+    wait_until("the node has left the network", lambda: not damaged.connected())
 
     damaged.kill()
     damaged.rejoin()

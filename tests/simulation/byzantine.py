@@ -88,12 +88,21 @@ class Liar(EngineActor):
 
 
 class FalseServer(EngineActor):
-    """Votes correctly, but corrupts or drops its responses to block and transaction requests."""
+    """Votes correctly, but corrupts or drops its responses to block and transaction requests.
+
+    It also sends pages of the chain that are well-formed but invented, and have no certificate.
+    """
 
     def filter(self, target: int, message: Message) -> Message | None:
         if not isinstance(message, BlockResponse | ChainResponse | Transactions):
             return message
         self.world.count("false response")
+        if isinstance(message, ChainResponse) and message.blocks and self.random.random() < 0.5:
+            self.world.count("false page")
+            block = _decode_block(message.blocks[0])
+            header = replace(block.header, time_ms=block.header.time_ms + 1)
+            invented = encode(replace(block, header=header))
+            return replace(message, blocks=(invented,), certificate=None)
         return distort(message, self.random) if self.random.random() < 0.8 else None
 
 

@@ -122,11 +122,7 @@ class NodeComponents:
         self.block_validator = BlockValidator(
             core, self.pool, fetch_transactions=MissingTransactions
         )
-        self.sync_server = SyncServer(
-            core,
-            self.pool,
-            send=lambda peer, response: process.send((world.peer_indexes[peer],), response),
-        )
+        self.sync_server = SyncServer(core, self.pool)
         self.final_blocks: deque[tuple[PoolBlock, Certificate | None]] = deque()
         """Finalized blocks that are queued for execution, with their certificates."""
         self.driver: Driver = Driver(

@@ -16,6 +16,7 @@ NetworkState = Literal["finalizing", "ready", "catching_up", "halted", "clock_wr
 
 _STATE_BY_FAILED_CHECK: Final[dict[str, NetworkState]] = {
     "clock": "clock_wrong",
+    "clock_offset": "clock_wrong",
     "synced": "catching_up",
 }
 """The state to report when a readiness check fails. Any other failed check means ``halted``."""
@@ -70,7 +71,8 @@ class Consensus(ResponseModel):
     state: NetworkState
     """`finalizing`: the network is producing blocks. `ready`: the network is healthy but idle.
     `catching_up`: this node is behind its peers. `clock_wrong`: this node's clock is behind the
-    latest block. `halted`: another readiness check fails, usually because there is no quorum."""
+    latest block or differs from the validators' clocks. `halted`: another readiness check fails,
+    usually because there is no quorum."""
     reason: str | None
     """An explanation of the problem, or null if the state is `finalizing` or `ready`."""
     epoch: int

@@ -52,7 +52,8 @@ class Status(ResponseModel):
     state_root: Digest
     """The Merkle root of the state after the latest block."""
     network_height: Height
-    """The greatest height that this node has reached or that a connected peer reports."""
+    """The height of the chain, as far as this node has evidence for it. It is greater than `height`
+    while the node catches up."""
     ready: bool
     """Whether all checks of `/readyz` pass."""
     reason: str | None
@@ -190,13 +191,17 @@ class Peer(ResponseModel):
     address: str
     """The peer's network address."""
     height: int | None
-    """The latest height that the peer has reported."""
+    """The latest height that the peer has reported. It is unverified."""
     round_trip_ms: float | None
     """The measured round-trip time, or null if there is no measurement."""
+    clock_offset_ms: int | None
+    """The time by which the peer's clock is ahead of this node's, or null if there is no
+    measurement. It is negative if the peer's clock is behind."""
     penalty_points: float
     """Points that the peer has received for protocol violations. Too many lead to a ban."""
     banned_seconds: float
-    """The remaining time of a ban, or 0 if the peer is not banned."""
+    """The remaining time of a ban, or 0 if the peer is not banned. A banned validator stays
+    connected, and only its gossip is ignored."""
     bytes_in: int
     """The number of bytes received from the peer."""
     bytes_out: int
@@ -215,6 +220,7 @@ async def peers(node: Node) -> dict[str, list[Peer]]:
             address=peer.address,
             height=peer.height,
             round_trip_ms=None if peer.round_trip_s is None else round(peer.round_trip_s * 1000, 3),
+            clock_offset_ms=None if peer.clock_offset is None else peer.clock_offset.estimate_ms,
             penalty_points=peer.points,
             banned_seconds=round(peer.banned_for_s, 3),
             bytes_in=peer.traffic.bytes_in,

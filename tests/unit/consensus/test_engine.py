@@ -34,6 +34,7 @@ from consensus.ports import (
     FetchChain,
     PeerConnected,
     PeerDisconnected,
+    PeerId,
     Penalize,
     Received,
     RequestProposal,
@@ -116,6 +117,53 @@ def test_a_proposal_for_a_height_that_became_final_is_nullified(
     node.feed(Verified(parent.hash, Verdict.VALID))
     assert not node.all_of(FetchBlock)
     assert (NULLIFY, 2) in node.votes_cast()
+
+
+def test_verification_stops_at_the_first_forged_certificate_of_a_message(
+    net: Net, node: DrivenReplica
+) -> None:
+    genuine = [net.nullification(view) for view in range(1, SKIPS_MAX + 1)]
+    forged = tuple(replace(each, signatures=bytes(len(each.signatures))) for each in genuine)
+    node.receive(CertificateMessage(forged), net.leader(1))
+    assert node.all_of(Penalize) == [Penalize(net.peer(net.leader(1)), "invalid_certificate")]
+    receive_certificates(node, genuine[0])
+    assert node.replica.view == 2, "the next message is verified again"
+
+
+def test_a_forged_vote_in_the_name_of_the_receiver_is_charged_to_its_sender(
+    net: Net, node: DrivenReplica
+) -> None:
+    node.receive(net.vote(NULLIFY, net.leader(4), 1, signature=bytes(64)), net.leader(1))
+    assert node.all_of(Penalize) == [Penalize(net.peer(net.leader(1)), "forged_vote")]
+
+
+def test_a_proposal_that_the_node_has_not_validated_is_never_relayed(
+    net: Net, node: DrivenReplica
+) -> None:
+    """The leader sends a second proposal, with a forged certificate, to a restarted voter."""
+    parent = notarized(node, net.block(1))
+    node.propose(net.block(2, parent))
+    assert (NOTARIZE, 2) in node.votes_cast()
+    restarted = node.restart()
+    restarted.feed(PeerConnected(net.peer(net.leader(3))))
+    forged = replace(net.notarization(parent), signatures=bytes(64 * 3))
+    restarted.propose(net.certified_by(net.block(2, parent), forged))
+    assert [each.parent_certificate for each in restarted.in_memory(Proposal)] == [forged]
+    restarted.receive(GetProposal(EPOCH, View(2)), net.leader(3))
+    assert restarted.sent(Proposal) == []
+
+
+def test_observers_cannot_displace_a_validator_that_is_in_a_later_epoch(
+    net: Net, node: DrivenReplica
+) -> None:
+    observers = [PeerId(bytes([number]) * 32) for number in range(40)]
+    claim = GetProposal(Epoch(EPOCH + 7), View(1))
+    for observer in observers:
+        node.feed(PeerConnected(observer))
+        node.feed(Received(observer, claim))
+    node.receive(claim, net.leader(1))
+    first_fetch, *_ = node.all_of(FetchChain, node.advance(2_000))
+    assert first_fetch.peers == (net.peer(net.leader(1)), *observers)
 
 
 def test_a_block_that_names_a_forged_parent_certificate_is_nullified(

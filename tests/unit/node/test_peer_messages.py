@@ -15,6 +15,7 @@ from ledger.block import transactions_root
 from ledger.validators import NULL_VALUE, Vote, VoteKind
 from ledger.values import Digest, Epoch, Signature, TimeMs, View
 from node import node as node_module
+from node.blocks.driver import PEER_BACKLOG_MAX
 from node.config import NodeConfig, P2pConfig, PeerEntry
 from node.gossip import RESEND_AFTER_MS, RESEND_TRANSACTIONS
 from node.node import Node
@@ -96,7 +97,7 @@ def test_a_new_peer_is_sent_pending_transactions_and_evidence(node: Node, networ
     node.on_connected(OBSERVER)
     network.gossip.assert_called_once_with(wires, exclude=[VALIDATOR])
     network.send.assert_called_once_with(OBSERVER, EVIDENCE, priority=Priority.CONSENSUS)
-    with patch.object(node.sync_server, "on_disconnected") as on_disconnected:
+    with patch.object(node.request_queue, "on_disconnected") as on_disconnected:
         node.on_disconnected(OBSERVER)
     on_disconnected.assert_called_once_with(OBSERVER)
     assert list(node.driver.inbox) == [PeerConnected(OBSERVER), PeerDisconnected(OBSERVER)]
@@ -106,7 +107,7 @@ def test_each_message_is_routed_to_its_component(node: Node) -> None:
     with patch.object(node.admission, "on_gossip") as on_gossip:
         node.on_message(OBSERVER, TransactionBatch((b"w" * 100,)))
     on_gossip.assert_called_once_with(OBSERVER, (b"w" * 100,))
-    with patch.object(node.sync_server, "on_request") as on_request:
+    with patch.object(node.request_queue, "on_request") as on_request:
         node.on_message(OBSERVER, GetBlock(7, CHAIN_ID))
     on_request.assert_called_once_with(OBSERVER, GetBlock(7, CHAIN_ID))
     with patch.object(node.evidence, "on_message") as on_evidence:
@@ -143,3 +144,34 @@ def test_the_peer_list_has_the_configured_peers_and_all_current_and_scheduled_va
         assert listed_names() == ["far", "gov-9"]
         node.peers.configure([PeerEntry("near", OBSERVER.hex(), "198.51.100.8:1")])
         assert listed_names() == ["near", "far by the chain", "gov-9"]
+
+
+def test_a_peer_is_paused_while_its_messages_wait_and_is_charged_for_them(
+    node: Node, network: Mock
+) -> None:
+    node.engine.start(0)
+    for _ in range(PEER_BACKLOG_MAX):
+        assert not node.has_backlog(OBSERVER)
+        node.on_message(OBSERVER, VOTE)
+    assert node.has_backlog(OBSERVER)
+    assert not node.has_backlog(VALIDATOR)
+    node.driver.turn(0)
+    assert not node.has_backlog(OBSERVER)
+    assert [item.args[0] for item in network.charge.mock_calls] == [OBSERVER] * PEER_BACKLOG_MAX
+
+
+def test_the_gossip_for_a_new_peer_is_limited_in_bytes(
+    node: Node, network: Mock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wires = add_pending(node, 5)
+    monkeypatch.setattr("node.gossip.RECONNECT_BYTES", sum(map(len, wires[:2])))
+    node.on_connected(OBSERVER)
+    network.gossip.assert_called_once_with(wires[:2], exclude=[VALIDATOR])
+
+
+def test_only_members_of_the_validator_set_are_listed_as_validators(
+    node: Node, network: Mock
+) -> None:
+    node.peers.configure([PeerEntry("a", OBSERVER.hex()), PeerEntry("b", VALIDATOR.hex())])
+    listed = network.update_peers.call_args.args[0]
+    assert [peer.name for peer in listed if not peer.is_validator] == ["a"]

@@ -34,6 +34,8 @@ FAST = Limits(
     backoff_max_s=0.1,
     backoff_rejected_s=0.2,
     silent_heartbeats=10_000,
+    source_handshakes_burst=10_000,
+    handshakes_burst=10_000,
 )
 """Limits under which no connection times out. A test of a timeout shortens only that one."""
 
@@ -45,6 +47,7 @@ class Recorder:
         self.connected: list[PeerId] = []
         self.disconnected: list[PeerId] = []
         self.messages: list[tuple[PeerId, Message]] = []
+        self.backlogged: set[PeerId] = set()
         self.respond: Callable[[PeerId, Message], None] = lambda _peer, _message: None
 
     def on_connected(self, peer: PeerId) -> None:
@@ -56,6 +59,9 @@ class Recorder:
     def on_message(self, peer: PeerId, message: Message) -> None:
         self.messages.append((peer, message))
         self.respond(peer, message)
+
+    def has_backlog(self, peer: PeerId) -> bool:
+        return peer in self.backlogged
 
 
 @dataclass

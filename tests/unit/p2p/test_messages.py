@@ -48,6 +48,7 @@ from p2p.messages import (
     Ping,
     Pong,
     Request,
+    TimedPong,
     TransactionBatch,
     Transactions,
     decode_message,
@@ -71,6 +72,7 @@ EXAMPLES: list[Message] = [
     Goodbye("wrong_genesis", "expected another"),
     Ping(1, 9),
     Pong(1),
+    TimedPong(1, 9),
     TransactionBatch((b"one", b"two")),
     GetTransactions(2, DIGEST, (0, 7)),
     Transactions(2, (b"one",)),
@@ -81,7 +83,7 @@ EXAMPLES: list[Message] = [
     ChainResponse(4, (b"one", b"two"), CERTIFICATE, 2),
     EvidenceMessage(VOTE, VOTE),
 ]
-ENCODINGS_HASH = "292a2d6b"
+ENCODINGS_HASH = "3da83a8a"
 """Prefix of the hash of all encoded examples. If it changes, the wire protocol has changed."""
 PROPOSAL = Net().proposal(Net().chain(2)[1], [CERTIFICATE])
 ODD_VALUES = [None, True, -(2**63), 2**64 - 1, 1.0, float("nan"), "é", b"", [], [[None]], {"a": 1}]
@@ -150,7 +152,7 @@ def test_encodings_are_unchanged() -> None:
 def test_tags_are_unique_and_only_consensus_uses_tags_below_32() -> None:
     tags = [kind.__struct_config__.tag for kind in get_args(Message) if issubclass(kind, Struct)]
     assert len(tags) == len(set(tags)) == len(KNOWN_TAGS)
-    p2p_types = {Hello, Goodbye, Ping, Pong, TransactionBatch, EvidenceMessage}
+    p2p_types = {Hello, Goodbye, Ping, Pong, TimedPong, TransactionBatch, EvidenceMessage}
     p2p_types |= {*RESPONSE_TYPES, *RESPONSE_TYPES.values()}
     assert all(
         (kind.__struct_config__.tag >= 32) == (kind in p2p_types) for kind in get_args(Message)
@@ -251,7 +253,7 @@ def test_every_field_received_from_a_peer_is_bounded() -> None:
     assert [path for path, kind in found if getattr(kind, "max_length", 0) is None] == []
 
 
-@pytest.mark.parametrize("tag", [0, 10, 19, 31, 44, 99, 127])
+@pytest.mark.parametrize("tag", [0, 10, 19, 31, 45, 99, 127])
 def test_an_unknown_tag_has_its_own_error_code(tag: int) -> None:
     """The peer may run a newer version, so the penalty is lower than for a malformed message."""
     assert rejection_code(msgspec.msgpack.encode([tag, 1, 2])) == "unknown_message"

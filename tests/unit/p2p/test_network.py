@@ -320,6 +320,7 @@ async def test_heartbeats_keep_an_idle_connection_open_and_measure_the_round_tri
     await until(lambda: traffic.bytes_in > before + 10 * heartbeat_bytes)
     await until(lambda: (first.peer(second.id).round_trip_s or 0) > 0)
     await until(lambda: second.peer(first.id).height == 7)
+    assert first.peer(second.id).clock_offset is not None
     assert (first.recorder.disconnected, second.recorder.disconnected) == ([], [])
 
 

@@ -11,14 +11,25 @@ from hypothesis import strategies as st
 from consensus.messages import StatusRequest
 from consensus.ports import PeerId
 from ledger.values import Digest, PublicKey
+from p2p.budget import BudgetGroup
 from p2p.errors import ChannelError, MessageError
-from p2p.messages import Goodbye, Hello, Message, Ping, Pong, TransactionBatch, decode_message
+from p2p.messages import (
+    Goodbye,
+    Hello,
+    Message,
+    Ping,
+    Pong,
+    TimedPong,
+    TransactionBatch,
+    decode_message,
+)
 from p2p.protocol import ChannelEvent, Connection, Limits, Traffic, encode_frame, frame_message
 
 GENESIS = Digest(b"\x11" * 32)
 OWN = PublicKey(b"o" * 32)
 PEER = PublicKey(b"p" * 32)
 LIMITS = Limits()
+WALL_MS = 1_800_000_000_000
 STATUS_REQUEST = StatusRequest(bytes(16))
 
 
@@ -28,11 +39,15 @@ def hello(
     return Hello(*versions, genesis, node_id, 5, "test")
 
 
+def make_traffic(limits: Limits) -> Traffic:
+    return Traffic(limits, BudgetGroup(limits.observer_cpu))
+
+
 def make_connection(
     limits: Limits = LIMITS, versions: tuple[int, int] = (1, 1), traffic: Traffic | None = None
 ) -> Connection:
     own = hello(node_id=OWN, versions=versions)
-    return Connection(own, PeerId(PEER), limits, traffic or Traffic(limits))
+    return Connection(own, PeerId(PEER), limits, traffic or make_traffic(limits), lambda: WALL_MS)
 
 
 def make_established(limits: Limits = LIMITS) -> Connection:
@@ -90,7 +105,7 @@ def test_overlapping_version_ranges_are_accepted(
 
 def test_no_message_is_processed_after_a_closing_error() -> None:
     events = make_established().receive(frames(Ping(1, 1), hello(), Ping(2, 1)), 1.0)
-    assert [type(m) for m in sent(events)] == [Pong, Goodbye]
+    assert [type(m) for m in sent(events)] == [TimedPong, Goodbye]
     assert closing_code(events) == "hello_repeated"
 
 
@@ -130,9 +145,25 @@ def test_a_round_trip_is_measured_by_the_last_ping_only() -> None:
         assert connection.round_trip_s == measured_s
 
 
+@pytest.mark.parametrize(
+    ("peer_ms", "estimate_ms", "certain_ms"),
+    [(-250, 0, 0), (-500, -250, 0), (0, 250, 0), (4750, 5000, 4750), (-5250, -5000, -4750)],
+)
+def test_the_clock_offset_is_corrected_by_the_round_trip_time(
+    peer_ms: int, estimate_ms: int, certain_ms: int
+) -> None:
+    """A delay of 500 ms in either direction is never mistaken for a wrong clock."""
+    connection = make_established()
+    connection.heartbeat(10.0, 7)
+    connection.receive(frames(TimedPong(1, WALL_MS + peer_ms)), 10.5)
+    offset = connection.clock_offset
+    assert offset is not None
+    assert (offset.estimate_ms, offset.certain_ms) == (estimate_ms, certain_ms)
+
+
 def test_the_rate_limit_delays_frames_without_dropping_them() -> None:
     limits = Limits(messages_per_s=10, messages_burst=5, connection_cost=1)
-    traffic = Traffic(limits)
+    traffic = make_traffic(limits)
     connection = make_connection(limits, traffic=traffic)
     received = connection.receive(frames(hello(), *[STATUS_REQUEST] * 20), 0.0)
     assert 4 <= len(received) <= 6
@@ -148,7 +179,7 @@ def test_the_rate_limit_delays_frames_without_dropping_them() -> None:
 
 def test_reconnecting_does_not_reset_the_rate_limit() -> None:
     limits = Limits(messages_per_s=10, messages_burst=5, connection_cost=4)
-    traffic = Traffic(limits)
+    traffic = make_traffic(limits)
     for _ in range(2):
         connection = make_connection(limits, traffic=traffic)
         assert connection.receive(frames(hello()), 0.0) == [hello()]
@@ -158,7 +189,7 @@ def test_reconnecting_does_not_reset_the_rate_limit() -> None:
 
 def test_a_message_larger_than_the_byte_burst_passes_and_causes_a_pause() -> None:
     limits = Limits(bytes_per_s=1000, bytes_burst=1000)
-    traffic = Traffic(limits)
+    traffic = make_traffic(limits)
     connection = make_connection(limits, traffic=traffic)
     batch = TransactionBatch((bytes(10_000),))
     assert connection.receive(frames(hello(), batch, batch), 0.0) == [hello(), batch]

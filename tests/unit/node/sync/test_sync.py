@@ -7,7 +7,6 @@ import dataclasses
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from itertools import count
-from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import Mock
 
@@ -28,10 +27,10 @@ from ledger.block import Block
 from ledger.transaction import wire_hash
 from ledger.values import ZERO_DIGEST, Epoch, Height, StrictDecoder, TimeMs, encode
 from node.admission.pipeline import Admission
-from node.blocks.pool import BlockPool
+from node.blocks.pool import BlockPool, PoolBlock
 from node.sync import fetcher, fetches, server
 from node.sync.fetcher import Fetcher
-from node.sync.fetches import FetchContext
+from node.sync.fetches import ChainFetch, FetchContext, TransactionFetch
 from node.sync.server import SyncServer
 from p2p.errors import RequestError
 from p2p.messages import (
@@ -46,7 +45,7 @@ from p2p.messages import (
 )
 from tests.world.chain import Chain
 from tests.world.genesis import make_network
-from tests.world.node import DEADLINE_S, InlineVerifier, make_core
+from tests.world.node import DEADLINE_S, InlineVerifier, make_core, until
 
 HONEST = PeerId(b"h" * 32)
 LIAR = PeerId(b"l" * 32)
@@ -57,8 +56,8 @@ Behaviour = Callable[[Request], Response | None]
 decode_block = StrictDecoder(Block, 2**21).decode
 
 
-def make_server(chain: Chain, send: Callable[[PeerId, Response], None] | None = None) -> SyncServer:
-    return SyncServer(make_core(chain), BlockPool(must_retain=lambda *_: True), send or Mock())
+def make_server(chain: Chain) -> SyncServer:
+    return SyncServer(make_core(chain), BlockPool(must_retain=lambda *_: True))
 
 
 @dataclass
@@ -243,20 +242,88 @@ async def test_a_peer_that_stops_responding_half_way_is_replaced(harness: Harnes
     assert await harness.sync(half) == ALL
 
 
-async def test_a_slow_peer_is_replaced_by_a_faster_one(
+@pytest.mark.parametrize("next_page", [None, ChainResponse(0, (), None, 0)])
+async def test_an_invented_page_is_never_blamed_on_the_next_peer(
+    harness: Harness, next_page: Response | None
+) -> None:
+    """The liar sends one block without a certificate, and then hangs up or has nothing more."""
+    first_block = cast("ChainResponse", harness.honest(GetChain(0, 1, 1))).blocks[0]
+    invented = encode(with_other_time(decode_block(first_block)))
+    requested_heights = []
+
+    def liar(request: Request) -> Response | None:
+        first = cast("GetChain", request).first
+        requested_heights.append(first)
+        return ChainResponse(0, (invented,), None, 6) if first == 1 else next_page
+
+    heights = await harness.sync(liar)
+    assert requested_heights[:2] == [1, 2], "the invented page was taken as the start of a segment"
+    assert heights == ALL
+    assert harness.penalties == []
+
+
+async def test_a_page_of_tiny_transactions_is_rejected_before_it_is_hashed(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A peer that feeds one block at a time does not set the pace."""
-    monkeypatch.setattr(fetches, "SLOW_SEGMENT_MS", -1)
-    request_count = 0
+    block = harness.source.steps[1].block
+    header = replace(block.header, transaction_count=4096)
+    page = (encode(replace(block, header=header, transactions=[b"x"] * 4096)),)
+    hashed = Mock(wraps=wire_hash)
+    monkeypatch.setattr(fetches, "wire_hash", hashed)
+    del harness.peers[HONEST]
+    await harness.sync(lambda _: ChainResponse(0, page, None, 6))
+    assert harness.penalties == [(LIAR, "bad_response")]
+    hashed.assert_not_called()
 
-    def one_by_one(request: Request) -> Response | None:
-        nonlocal request_count
-        request_count += 1
-        return harness.honest(replace(cast("GetChain", request), count=1))
 
-    await harness.sync(one_by_one)
-    assert request_count == 1
+def run_with_delays(harness: Harness, delays_ms: dict[PeerId, int]) -> list[PeerId]:
+    """Fetch the chain on virtual time, one block per request, and return the peers asked."""
+    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
+    fetch = ChainFetch(context, FetchChain(Height(1), None, tuple(delays_ms)), now_ms=0)
+    asked = []
+    now_ms = 0
+    while harness.heights() != ALL:
+        request = fetch.next_request(now_ms)
+        assert request is not None
+        asked.append(request.peer)
+        now_ms += delays_ms[request.peer]
+        response = harness.peers[request.peer](replace(request.message, count=1))
+        found = fetch.on_response(request.peer, response, now_ms)
+        if found is not None:
+            blocks = [PoolBlock(digest, block, []) for digest, block in found]
+            fetch.accept(request.peer, blocks, now_ms)
+    return asked
+
+
+def test_a_slow_peer_gets_no_more_time_than_a_fast_one(harness: Harness) -> None:
+    """The slow peer sends valid blocks, and stays just below the timeout."""
+    harness.peers[LIAR] = harness.honest
+    assert run_with_delays(harness, {LIAR: 1_900, HONEST: 10}) == [LIAR, *[HONEST] * 5]
+
+
+def test_a_slow_peer_cannot_keep_the_fetch_to_itself(harness: Harness) -> None:
+    """The honest peer fails once, which leaves the slow peer alone in the round."""
+    failures = [None]
+    harness.peers[HONEST] = lambda request: failures.pop() if failures else harness.honest(request)
+    harness.peers[LIAR] = harness.honest
+    asked = run_with_delays(harness, {HONEST: 10, LIAR: 1_900})
+    assert asked == [HONEST, LIAR, LIAR, *[HONEST] * 4]
+
+
+async def test_a_fetch_for_a_certified_block_replaces_one_that_follows_a_claim(
+    harness: Harness,
+) -> None:
+    harness.peers[LIAR] = lambda _: None
+    harness.unresponsive.add(LIAR)
+    claimed = asyncio.create_task(harness.fetcher.fetch_chain(FetchChain(Height(1), None, (LIAR,))))
+    await until(lambda: len(harness.tasks) == 1)
+    assert harness.heights() == [], "the fetch is waiting for the liar"
+    del harness.peers[LIAR]
+    target = harness.source.steps[4].certificate
+    async with asyncio.timeout(DEADLINE_S):
+        await harness.fetcher.fetch_chain(FetchChain(Height(1), target, (HONEST,)))
+        await claimed
+    assert harness.heights() == ALL
 
 
 async def test_pages_without_a_certificate_are_limited_and_discarded(
@@ -274,7 +341,7 @@ async def test_pages_without_a_certificate_are_limited_and_discarded(
     del harness.peers[HONEST]
     assert await harness.sync(unproven) == []
     assert list(harness.pool) == []
-    assert request_count == 2 * fetches.ROUNDS_MAX
+    assert request_count == 2
 
 
 @pytest.mark.parametrize(("ahead", "expected"), [(2, [1, 2]), (64, [1, 2, 3, 4])])
@@ -346,6 +413,21 @@ async def test_fetched_transactions_must_match_the_requested_hashes(harness: Har
     assert harness.penalties == [(LIAR, "bad_response")]
 
 
+def test_silent_peers_cannot_prolong_the_fetch_of_a_proposals_transactions(
+    harness: Harness,
+) -> None:
+    digest, block, _, _ = harness.source.steps[1]
+    harness.peers = {PeerId(bytes([number]) * 32): lambda _: None for number in range(200)}
+    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
+    request = RequestVerification(digest, block.header, None, None)
+    fetch = TransactionFetch(context, request, {0: ZERO_DIGEST}, now_ms=0)
+    asked_count = 0
+    while fetch.next_request(fetch.wake_ms) is not None:
+        asked_count += 1
+    assert fetch.is_done
+    assert 1 < asked_count <= fetches.TRANSACTIONS_TIMEOUT_MS // fetches.STAGGER_MS + 1
+
+
 # --- Serving requests -----------------------------------------------------------------------------
 
 
@@ -375,38 +457,3 @@ def test_responses_never_exceed_the_size_of_a_frame(
     monkeypatch.setattr(server, "BLOCK_BYTES_MAX", 100)
     assert respond(GetBlock(1, steps[0].digest)) == BlockResponse(1, None)
     assert respond(GetTransactions(1, steps[0].digest, (0, 1))) == Transactions(1, ())
-
-
-async def test_a_busy_peer_is_rate_limited_without_delaying_other_peers(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """The cooldown is nine times the duration of a response, and survives a reconnection."""
-    now_s, served = 0.0, []
-
-    def send(peer: PeerId, response: Response) -> None:
-        nonlocal now_s
-        served.append((peer, response.request_id))
-        now_s += 1.0
-
-    async def yield_to_server() -> None:
-        for _ in range(20):
-            await asyncio.sleep(0)
-
-    monkeypatch.setattr(server, "time", SimpleNamespace(monotonic=lambda: now_s))
-    busy_peer, quiet_peer = PeerId(b"g" * 32), PeerId(b"m" * 32)
-    sync_server = make_server(Chain(), send)
-    serving = asyncio.create_task(sync_server.run())
-    for number in range(server.QUEUED_REQUESTS_MAX + 2):
-        sync_server.on_request(busy_peer, GetBlock(number, ZERO_DIGEST))
-    await yield_to_server()
-    assert served == [(busy_peer, 2)], "the oldest requests were dropped"
-    sync_server.on_disconnected(busy_peer)
-    sync_server.on_request(busy_peer, GetBlock(50, ZERO_DIGEST))
-    sync_server.on_request(quiet_peer, GetBlock(1, ZERO_DIGEST))
-    await yield_to_server()
-    assert served[1:] == [(quiet_peer, 1)]
-    now_s = 10.0
-    sync_server.on_request(quiet_peer, GetBlock(2, ZERO_DIGEST))
-    await yield_to_server()
-    assert served[2:] == [(busy_peer, 50), (quiet_peer, 2)]
-    serving.cancel()

@@ -1,0 +1,76 @@
+"""Compares this node's wall clock with the clocks of its peers (protocol section 9.6).
+
+Every heartbeat measures the offset of a peer's clock. A peer can report any time that it likes, so
+the offsets never adjust a clock and never affect consensus. They only tell operators which clock is
+wrong, and make a node not ready if it is the one that disagrees with the validators.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from statistics import median_high, median_low
+from typing import Final
+
+from consensus.ports import PeerId
+from ledger.validators import ValidatorSet, quorum_size
+from node.blocks.validation import TIME_AHEAD_MS_MAX
+from p2p.network import Network
+
+OFFSET_MS_MAX: Final = TIME_AHEAD_MS_MAX
+"""Largest acceptable offset between two clocks. Beyond it, rule V2 delays votes."""
+
+log = logging.getLogger("node")
+
+
+class ClockComparison:
+    """Evaluates the clock offsets that the network has measured."""
+
+    def __init__(self, network: Network) -> None:
+        self._network = network
+        self._differing: set[PeerId] = set()
+        """The peers whose clock was last logged as different."""
+
+    def own_offset_ms(self, validators: ValidatorSet) -> int:
+        """Return how far this node's clock is certainly ahead of the validators' median clock.
+
+        The result is negative if the clock is behind.
+        """
+        offsets_ms = [
+            peer.clock_offset.certain_ms
+            for peer in self._network.peers()
+            if peer.clock_offset is not None and validators.index_of_node(peer.peer_id) is not None
+        ]
+        if validators.index_of_node(self._network.node_id) is not None:
+            offsets_ms.append(0)
+        return -median_offset_ms(offsets_ms, validators)
+
+    def log_changes(self) -> None:
+        """Log each peer whose clock has begun or ceased to differ. Call this every second."""
+        for peer in self._network.peers():
+            offset = peer.clock_offset
+            if offset is None:
+                continue
+            fields = {"peer": peer.name, "offset_ms": offset.estimate_ms}
+            was_different = peer.peer_id in self._differing
+            if not was_different and abs(offset.certain_ms) > OFFSET_MS_MAX:
+                self._differing.add(peer.peer_id)
+                log.warning("peer_clock_differs", extra=fields)
+            elif was_different and abs(offset.estimate_ms) + offset.error_ms <= OFFSET_MS_MAX:
+                self._differing.remove(peer.peer_id)
+                log.info("peer_clock_agrees", extra=fields)
+
+
+def median_offset_ms(offsets_ms: Sequence[int], validators: ValidatorSet) -> int:
+    """Return the median of the validators' offsets, in a way that resists false reports.
+
+    If too few validators have been measured to outvote the faulty ones, zeros take their place. Of
+    two middle values, the one closer to zero counts. A result other than zero therefore always has
+    the support of an honest validator, and of at least two validators.
+    """
+    faulty_max = validators.size - quorum_size(validators.size)
+    count_min = 2 * max(1, faulty_max) + 1
+    padded = [*offsets_ms, *[0] * (count_min - len(offsets_ms))]
+    low = median_low(padded)
+    high = median_high(padded)
+    return low if low > 0 else min(0, high)
