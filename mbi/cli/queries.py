@@ -204,8 +204,10 @@ def _display_value(item: Json, name: str) -> Any:
         return None
     if name in ("amount", "supply") and "decimals" in item:
         return units_text(int(value), item["decimals"])
+    if name == "frozen_until_ms" and value == 0:
+        return None  # The account was never frozen.
     if name.endswith("_ms"):
-        return time_text(int(value)) if value else None  # The time 0 stands for "never".
+        return time_text(int(value))
     return value
 
 
