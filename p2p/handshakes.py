@@ -1,6 +1,6 @@
 """Limits the inbound TLS handshakes, which any client can start (protocol section 9.5).
 
-A handshake costs about a millisecond of CPU time before the client has proved its identity. The
+A handshake costs several milliseconds of CPU time before the client has proved its identity. The
 limits are therefore kept per *source*, which is an IPv4 address or an IPv6 /64 network.
 """
 

@@ -98,12 +98,13 @@ class Limits:
     handshakes_max: int = 128
     """Maximum number of concurrent inbound TLS handshakes. A further one evicts the oldest one of
     the source that has the most."""
-    source_handshakes_per_s: float = 20.0
+    source_handshakes_per_s: float = 10.0
     """Sustained rate of inbound TLS handshakes from one source. A peer that cannot connect dials
-    about once in four seconds, so this is enough for 80 peers behind one address."""
+    about once in four seconds, so this is enough for 40 peers behind one address."""
     source_handshakes_burst: float = 128.0
-    handshakes_per_s: float = 100.0
-    """Sustained rate of inbound TLS handshakes in total, which uses a tenth of the event loop."""
+    handshakes_per_s: float = 20.0
+    """Sustained rate of inbound TLS handshakes in total. At 6 ms each, which was measured in a
+    virtual machine, they use an eighth of the event loop."""
     handshakes_burst: float = 256.0
     peer_channels_max: int = 4
     """Maximum number of one peer's open connections, including those that have sent no Hello."""
