@@ -87,7 +87,7 @@ class ClientBudget(Consumer):
         self.jobs: FairQueue[Job] = FairQueue()
         self.unpaid_s = 0.0
         """Time that was used outside the client's turns and has not been charged yet."""
-        self.last_turn_s = 0.0
+        self.last_turn_s = SLICE_S
         """The duration of the client's latest turn, which is the estimate for its next one."""
         self.deposits_s = 0.0
         """The sum of ``deposit_s`` over the client's jobs."""
@@ -256,11 +256,15 @@ class Scheduler:
     def _dispatch(self) -> None:
         """Grant turns until the total budget is used up, and continue when it has refilled."""
         while self._clients.waiting:
-            wait_s = self._bucket.wait_s(perf_counter())
+            started_s = perf_counter()
+            wait_s = self._bucket.wait_s(started_s)
             if wait_s:
                 asyncio.get_running_loop().call_later(_timer_delay_s(wait_s), self._dispatch)
                 return
             self._serve(self._clients.pop())
+            # With a thousand waiting clients, choosing one takes as long as a short turn.
+            now_s = perf_counter()
+            self._bucket.take(now_s - started_s, now_s)
         self._is_dispatch_scheduled = False
 
     def _serve(self, budget: ClientBudget) -> None:
