@@ -56,6 +56,8 @@ class HttpConnection(asyncio.Protocol):
         """The bytes received for requests that have not ended yet."""
         self._request_bytes = 0
         """The part of ``_input_bytes`` that the request in progress has, or will have."""
+        self._header_bytes = 0
+        """The size of the latest request's headers, which aiohttp keeps until the next one."""
         self._reserved_bytes = 0
         self._output_bytes = 0
         self._expects_request = True
@@ -126,7 +128,8 @@ class HttpConnection(asyncio.Protocol):
     def begin_request(self, request: web.BaseRequest) -> None:
         """Start to account for a request. Behind a proxy, this determines ``client``."""
         self.is_busy = True
-        self._request_bytes = _size_on_wire(request)
+        self._header_bytes = _head_size_bytes(request)
+        self._request_bytes = self._header_bytes + (request.content_length or 0)
         if self._is_from_proxy:
             forwarded_for = request.headers.getall("X-Forwarded-For", ())
             self._move_to(self._table.clients.forwarded_client(self._peer, forwarded_for))
@@ -190,15 +193,17 @@ class HttpConnection(asyncio.Protocol):
         if self.is_busy:
             pipelined_bytes = max(0, self._input_bytes - self._request_bytes)
             size_bytes += min(PARSED_SIZE_FACTOR * pipelined_bytes, PIPELINE_BYTES_MAX)
+        else:
+            size_bytes += self._header_bytes
         self._table.set_memory(self, size_bytes)
 
 
-def _size_on_wire(request: web.BaseRequest) -> int:
-    """Return the size of a request with its body, assuming the usual amount of white space."""
+def _head_size_bytes(request: web.BaseRequest) -> int:
+    """Return the size of the request line and the headers, assuming the usual white space."""
     size_bytes = len(request.method) + len(request.raw_path) + len("  HTTP/1.1\r\n\r\n")
     for name, value in request.raw_headers:
         size_bytes += len(name) + len(value) + len(": \r\n")
-    return size_bytes + (request.content_length or 0)
+    return size_bytes
 
 
 class ConnectionTable:

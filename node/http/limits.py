@@ -129,4 +129,6 @@ async def _send(request: web.BaseRequest, response: web.StreamResponse) -> web.S
         await response.write_eof()
     except ConnectionError:
         pass  # The client has disconnected, which aiohttp notices when it gets the response.
+    if isinstance(response, web.Response):
+        response.body = None  # aiohttp keeps the response for as long as the connection is idle.
     return response

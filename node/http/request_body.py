@@ -29,6 +29,9 @@ The largest batch has 2,000. Parsing half a million tiny values would block the 
 async def read_body(request: web.Request) -> bytes:
     """Return the whole request body. The declared length is checked before anything is read.
 
+    This can be called only once per request. ``request.read`` would keep a copy of the body for as
+    long as the connection stays idle afterwards.
+
     Raises:
         LengthRequired: The request has no Content-Length header.
         BodyTooLarge: The declared length is above ``BODY_BYTES_MAX``.
@@ -41,10 +44,10 @@ async def read_body(request: web.Request) -> bytes:
         raise BodyTooLarge(f"the body has {length} bytes, but the limit is {BODY_BYTES_MAX}")
     # A small body usually arrives with the headers. A timer would then cost more than the read.
     if request.content.is_eof():
-        return await request.read()
+        return await request.content.read()
     try:
         async with asyncio.timeout(BODY_TIMEOUT_S):
-            return await request.read()
+            return await request.content.read()
     except TimeoutError as error:
         detail = f"the body of {length} bytes did not arrive within {BODY_TIMEOUT_S:g} s"
         raise BodyTimeout(detail) from error

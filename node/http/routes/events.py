@@ -169,6 +169,8 @@ async def events(
     try:
         async for message in _stream_messages(node, feed, cursor, topics):
             await response.write(message)
+            # The connection counts only the write that filled the send buffer, so none may follow.
+            await request.writer.drain()
     finally:
         feed.streams.discard(task)
     return response

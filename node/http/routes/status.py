@@ -96,6 +96,7 @@ async def genesis(node: Node, request: web.Request) -> dict[str, Any]:
     await response.prepare(request)
     for offset in range(0, response.content_length, GENESIS_CHUNK_BYTES):
         await response.write(_read_chunk(path, offset))
+        await request.writer.drain()
         await asyncio.sleep(0)
     return response  # type: ignore[return-value]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import select
 import socket
+import tracemalloc
 from time import perf_counter
 from unittest.mock import patch
 
@@ -195,8 +196,15 @@ def test_table_full_of_single_connections_still_admits_a_newcomer(served: Served
         (LONG_POLL[:-2] + b"X: %s\r\n" % (b"x" * 8000) * 60, 12),
         (request_bytes(LONG_POLL_PATH, None, **{f"X{n}": "x" for n in range(60)}) * 30, 8),
         (request_bytes("/openapi.json") * 200, 8),
+        (request_bytes("/v1/status", None, **{f"X{n}": "x" * 8000 for n in range(60)}), 12),
     ],
-    ids=["unfinished bodies", "huge headers", "pipelined headers", "unread responses"],
+    ids=[
+        "unfinished bodies",
+        "huge headers",
+        "pipelined headers",
+        "unread responses",
+        "idle headers",
+    ],
 )
 def test_memory_is_bounded_and_taken_from_the_client_that_uses_the_most(
     served: Served, sent: bytes, connections: int
@@ -219,8 +227,29 @@ def test_memory_is_released_after_each_request(served: Served) -> None:
         for sent in (request_bytes("/v1/blocks"), request_bytes("/v1/transactions", bytes(9000))):
             connection.sendall(sent)
             read_response(connection)
-            wait_until(lambda: limited.table.memory_bytes == 0)
+            wait_until(lambda: limited.table.memory_bytes < 200)
         assert len(limited.table) == 1
+
+
+def test_idle_connections_keep_neither_their_last_body_nor_their_last_response(
+    served: Served,
+) -> None:
+    upload = request_bytes("/v1/transactions", bytes(MIB // 8))
+    download = request_bytes("/openapi.json")
+    with limited_server(served) as limited:
+        assert len(limited.request(TRUSTED, "/openapi.json").body) > MIB // 10
+        tracemalloc.start()
+        try:
+            statuses = [
+                read_response(limited.connect(TRUSTED, sent)).status
+                for sent in [upload, download] * 20
+            ]
+            retained_bytes, _peak_bytes = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+        assert statuses == [400, 200] * 20
+        assert len(limited.table) >= len(statuses)
+        assert retained_bytes < 2 * MIB
 
 
 # --- Proxies --------------------------------------------------------------------------------------
