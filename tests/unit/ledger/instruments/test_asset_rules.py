@@ -12,7 +12,7 @@ from ledger.records import Asset, AssetClass, AssetPolicy
 from ledger.values import Amount
 from tests.world.chain import Chain
 from tests.world.genesis import MYR, address, make_economy, make_genesis
-from tests.world.operations import create, grant, leg, mint, pay, propose_settlement
+from tests.world.operations import affirm, create, grant, leg, mint, pay, propose_settlement
 
 TRIAL = "bank/TRIAL"
 SANDBOX = Sandbox(asset=TRIAL, supply_max=Amount(100), holders_max=2)
@@ -114,3 +114,19 @@ def test_a_new_asset_has_the_given_properties_and_no_supply(chain: Chain) -> Non
         policy=RESTRICTED,
         supply=Amount(0),
     )
+
+
+def test_an_issuer_needs_no_authorisation_to_deliver_its_locked_units(chain: Chain) -> None:
+    start_sandbox(chain)
+    chain.expect_ok("issuer", authorise("alice"), mint("issuer", 5, TRIAL))
+    sale = propose_settlement(chain.until(), leg("issuer", "alice", TRIAL, 5), witnesses=("carol",))
+    chain.expect_ok("carol", affirm(chain.propose("issuer", sale)))
+    assert chain.balance("alice", TRIAL) == 5
+
+
+def test_a_sandbox_for_another_asset_does_not_stop_settlements_of_an_open_asset(
+    chain: Chain,
+) -> None:
+    start_sandbox(chain)
+    sale = propose_settlement(chain.until(), leg("alice", "bob", MYR, 5), witnesses=("carol",))
+    chain.expect_ok("carol", affirm(chain.propose("alice", sale)))

@@ -1,4 +1,4 @@
-"""Edge cases of the holds that agencies order: duration, repetition and confirmation."""
+"""Edge cases of the orders of agencies: holds, freezes and recoveries."""
 
 from __future__ import annotations
 
@@ -8,14 +8,27 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.errors import InvalidText
+from ledger.instruments.freezes import FreezeOrdered
 from ledger.instruments.governance import SetOrganisation
 from ledger.instruments.orders import HoldOrdered, OrderHold
-from ledger.instruments.settlements import Locked, settlement_id
+from ledger.instruments.settlements import Locked, Settlement, Witnessed, settlement_id
 from ledger.records import AssetClass
 from ledger.values import DAY_MS, Amount, TimeMs
 from tests.world.chain import Chain
 from tests.world.genesis import MYR, THB, address, make_economy
-from tests.world.operations import DOCUMENT, LOT, affirm, charge, register, title
+from tests.world.operations import (
+    DOCUMENT,
+    LOT,
+    affirm,
+    cancel,
+    charge,
+    freeze,
+    leg,
+    propose_settlement,
+    recover,
+    register,
+    title,
+)
 
 
 @pytest.fixture
@@ -104,3 +117,52 @@ def test_a_confirmed_hold_delivers_a_title_without_the_consent_of_its_chargee(ch
     chain.expect_ok("alice", charge("bank", "alice"))
     chain.expect_ok("court", place(chain, order(chain.until(), asset=LOT)))
     assert chain.balance("bob", LOT) == 1
+
+
+def test_a_confirmation_names_the_second_agency_and_clears_the_agencies(chain: Chain) -> None:
+    confirmation = place(chain, order(chain.until()))
+    confirmed, *_ = chain.send("court", confirmation).events
+    assert confirmed == Witnessed(confirmation.settlement, address("court"), has_agreed=True)
+    assert chain.state.record(Settlement.key(confirmation.settlement)).agencies == ()
+
+
+def test_an_agency_can_cancel_a_settlement_in_which_one_of_the_givers_is_frozen(
+    chain: Chain,
+) -> None:
+    legs = [leg("alice", "bob", MYR, 1), leg("bob", "alice", THB, 1)]
+    settlement = chain.propose("alice", propose_settlement(chain.until(), *legs))
+    chain.expect_failure("not_party", "police", cancel(settlement))
+    chain.expect_ok("police+court", freeze("alice", chain.until(), "court"))
+    chain.expect_ok("police", cancel(settlement))
+
+
+def test_the_event_of_a_joint_freeze_names_both_agencies(chain: Chain) -> None:
+    until_ms = chain.until()
+    assert chain.send("police+court", freeze("alice", until_ms, "court")).events == (
+        FreezeOrdered(address("alice"), address("police"), address("court"), DOCUMENT, until_ms),
+    )
+
+
+def test_the_first_freeze_of_an_account_has_no_waiting_period_at_any_block_time(
+    chain: Chain,
+) -> None:
+    chain.expect_ok("police", freeze("alice", 1), time_ms=1)
+    chain.expect_failure("second_agency_missing", "police", freeze("alice", 2), time_ms=2)
+
+
+def test_a_missing_power_is_reported_before_any_other_reason_not_to_recover(chain: Chain) -> None:
+    chain.expect_failure("power_missing", "bank+court", recover("mallory", "heir"))
+
+
+def test_granting_powers_leaves_an_admin_account_that_is_not_frozen_unchanged(chain: Chain) -> None:
+    before = chain.state.account(address("bank"))
+    change = SetOrganisation("bank", 1, (AssetClass.ENFORCEMENT,), address("bank"))
+    chain.expect_ok("alice", chain.sign_change(change))
+    assert chain.state.account(address("bank")) == before
+
+
+def test_a_freeze_by_one_agency_is_recorded_as_not_joint(chain: Chain) -> None:
+    chain.expect_ok("police", freeze("alice", chain.until()))
+    account = chain.state.account(address("alice"))
+    assert account is not None
+    assert account.is_freeze_joint is False

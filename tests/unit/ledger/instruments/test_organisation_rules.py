@@ -201,3 +201,10 @@ def test_a_new_account_must_be_able_to_reach_its_thresholds(chain: Chain) -> Non
 
 def test_revoking_a_licence_needs_the_power_of_its_class(chain: Chain) -> None:
     chain.expect_failure("power_missing", "police", RevokeLicence(None, "bank", AssetClass.E_MONEY))
+
+
+def test_only_the_sponsor_can_reactivate_an_account(chain: Chain) -> None:
+    chain.expect_ok("bank", SetStatus(None, address("alice"), AccountStatus.SUSPENDED))
+    reactivation = SetStatus(None, address("alice"), AccountStatus.ACTIVE)
+    chain.expect_failure("not_organisation_admin", "bob", reactivation)
+    chain.expect_ok("bank", reactivation)

@@ -5,13 +5,15 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from ledger.context import ExecutionContext
 from ledger.errors import InvalidName, InvalidOperation
+from ledger.genesis import asset_records
 from ledger.instruments.accounts import SetStatus
 from ledger.instruments.assets import Burn
 from ledger.instruments.organisations import RevokeLicence
 from ledger.instruments.titles import TitleDischarged, TitleEncumbered
-from ledger.records import AccountStatus, AssetClass
-from ledger.values import AMOUNT_MAX, Amount, Digest, TimeMs
+from ledger.records import AccountStatus, Asset, AssetClass, AssetPolicy
+from ledger.values import AMOUNT_MAX, Amount, Digest, Height, TimeMs
 from tests.world.chain import Chain
 from tests.world.genesis import LAND, MYR, address, make_economy
 from tests.world.operations import (
@@ -22,6 +24,7 @@ from tests.world.operations import (
     charge,
     discharge,
     pay,
+    set_asset,
     title,
 )
 
@@ -71,6 +74,17 @@ def test_the_first_owners_must_be_registered_and_active(chain: Chain) -> None:
     chain.expect_failure("account_unknown", "land", title("A", alice=1, mallory=1))
     chain.expect_ok("bank", SetStatus(None, address("carol"), AccountStatus.SUSPENDED))
     chain.expect_failure("account_suspended", "land", title("A", carol=1))
+
+
+def test_a_register_from_genesis_may_restrict_the_first_owners_of_its_titles() -> None:
+    genesis = make_economy()
+    register = genesis.records[Asset.key(LAND)]
+    assert isinstance(register, Asset)
+    restricted = replace(register, policy=AssetPolicy(holder_authorisation=True))
+    records = {**genesis.records, **asset_records(restricted, {address("alice"): 0})}
+    chain = Chain(replace(genesis, records=records))
+    chain.expect_failure("holder_not_authorised", "land", title(bob=1))
+    chain.expect_ok("land", title(alice=1))
 
 
 def test_a_registrar_without_a_licence_cannot_register_titles_or_caveats(chain: Chain) -> None:
@@ -186,3 +200,19 @@ def test_retiring_an_encumbered_title_needs_consent(chain: Chain, owner: str | N
     chain.expect_ok("land", caveat("carol", chain.until(), owner))
     chain.expect_failure("consent_missing", "land", Burn(None, LOT, Amount(3)))
     chain.expect_ok("land+carol", Burn(None, LOT, Amount(3)))
+
+
+# --- Settings that a title takes from its register ---
+
+
+def test_a_title_has_the_current_terms_of_its_register(chain: Chain) -> None:
+    chain.expect_ok("land", replace(set_asset(LAND, "land"), terms=DOCUMENT))
+    record = chain.state.asset(LOT)
+    assert record is not None
+    assert record.terms == DOCUMENT
+
+
+def test_a_title_without_its_register_counts_as_unknown(chain: Chain) -> None:
+    records = {Asset.key(LOT): chain.state.asset(LOT)}
+    context = ExecutionContext(records.get, chain.chain_id, Height(1), chain.next_time_ms)
+    assert context.asset(LOT) is None

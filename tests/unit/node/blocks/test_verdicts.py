@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 from unittest.mock import AsyncMock
 
+import pytest
 from msgspec.structs import replace
 
 from consensus.ports import RequestProposal, RequestVerification, Verdict
@@ -31,7 +32,8 @@ class Voter:
         self.now_ms = self.chain.next_time_ms
         self.pool = BlockPool(must_retain=lambda *_: True)
         self.fetch = AsyncMock(return_value={})
-        self.validate = BlockValidator(self.core, self.pool, self.fetch).validate
+        self.validator = BlockValidator(self.core, self.pool, self.fetch)
+        self.validate = self.validator.validate
 
     def payment(self, **options: Any) -> DecodedTransaction:
         return self.chain.transaction("alice", pay("bob", 1), **options)
@@ -55,6 +57,15 @@ async def test_a_block_more_than_500_ms_ahead_of_the_clock_gets_no_vote_yet() ->
     voter = Voter()
     assert await voter.validate(voter.request(time_ms=voter.now_ms + 500)) is Verdict.VALID
     assert await voter.validate(voter.request(time_ms=voter.now_ms + 501)) is Verdict.NOT_YET
+
+
+@pytest.mark.parametrize(("ahead_ms", "wait_ms"), [(500, 0), (501, 2), (2_500, 2_001), (2_501, 0)])
+def test_a_voter_waits_for_its_clock_only_if_the_block_is_due_within_two_seconds(
+    ahead_ms: int, wait_ms: int
+) -> None:
+    voter = Voter()
+    header = voter.request(time_ms=voter.now_ms + ahead_ms).header
+    assert voter.validator.clock_wait_ms(header) == wait_ms
 
 
 async def test_a_block_with_wrong_roots_is_invalid_without_fetching_its_transactions() -> None:
