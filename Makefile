@@ -146,6 +146,10 @@ model: setup ## model-check the voting rules exhaustively
 twins: setup ## run Twins scenarios (one key in two engines), for example SCENARIOS=0..100000 JOBS=2
 	$(BIN)/python -m tests.twins --scenarios $(SCENARIOS) --jobs $(JOBS)
 
+.PHONY: mutation
+mutation: setup ## check that unit tests notice broken rules; ARGS="assets signer" selects modules
+	$(BIN)/python -m tests.mutation $(ARGS)
+
 .PHONY: bench
 bench: setup ## start a temporary network and measure its throughput and latency
 	$(BIN)/mbi bench run $(ARGS)

@@ -1,0 +1,1 @@
+"""Mutation testing of the code that guards money and safety (``docs/mutation-testing.md``)."""
