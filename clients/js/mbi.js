@@ -407,10 +407,25 @@ export class Client {
       options.headers = { "Content-Type": "application/json" };
       options.body = JSON.stringify(body);
     }
+    return (await this.#fetch(path, options)).json();
+  }
+
+  /**
+   * Download a binary file, such as a proof.
+   * @param {string} path
+   * @returns {Promise<Uint8Array>}
+   * @throws {Error} As for {@link Client#request}.
+   */
+  async download(path) {
+    const response = await this.#fetch(path);
+    return new Uint8Array(await response.arrayBuffer());
+  }
+
+  async #fetch(path, options) {
     for (let retries = 0; ; retries += 1) {
       const response = await fetch(this.url + path, options);
+      if (response.ok) return response;
       const result = await response.json();
-      if (response.ok) return result;
       if (!RATE_LIMIT_CODES.includes(result.code) || retries === RATE_LIMIT_RETRIES) {
         throw Object.assign(new Error(result.detail), result);
       }

@@ -84,23 +84,26 @@ async function readHeader(chain, values) {
   return header;
 }
 
-/**
- * Verify that a quorum of validators voted to finalize a header (LC2).
- * @param {Uint8Array} chain The chain id.
- * @param {object} header The result of {@link readHeader}.
- * @param {Array[]} members The validator set, in its encoded form.
- * @param {object} votes The certificate's `view`, its `parentView`, and `signatures`, which has a
- *   signature or null for each member.
- * @returns {Promise<{government: number, commercial: number}>} The number of signers per chamber.
- */
-async function verifyFinality(chain, header, members, { view, parentView, signatures }) {
+/** Verify that a header names this validator set (LC1). */
+async function verifyMembers(header, members) {
   const setHash = hex(await taggedHash("MBI-VSET-v1", pack(members)));
   check(
     setHash === header.validator_set_hash,
     "light_foreign_header",
     "The header names a different validator set.",
   );
+}
 
+/**
+ * Verify that a quorum of validators voted to finalize a header (LC2).
+ * @param {Uint8Array} chain The chain id.
+ * @param {object} header The result of {@link readHeader}.
+ * @param {Array[]} members The validator set, in its encoded form, after {@link verifyMembers}.
+ * @param {object} votes The certificate's `view`, its `parentView`, and `signatures`, which has a
+ *   signature or null for each member.
+ * @returns {Promise<{government: number, commercial: number}>} The number of signers per chamber.
+ */
+async function verifyFinality(chain, header, members, { view, parentView, signatures }) {
   // Only the last block of an epoch (a boundary block) can be finalized in a later view than the
   // one in which it was first proposed.
   const code = "light_not_finalized";
@@ -183,7 +186,9 @@ export async function verifyBlock(block, chainId, fetchBlock) {
     );
     return verifyBlock({ ...child, certificate }, chainId, fetchBlock);
   }
-  return verifyFinality(chain, header, certificate.validators.map(validatorToWire), {
+  const members = certificate.validators.map(validatorToWire);
+  await verifyMembers(header, members);
+  return verifyFinality(chain, header, members, {
     view: certificate.view,
     parentView: certificate.parent_view,
     signatures: certificate.validators.map(({ signature }) => signature && unhex(signature)),
@@ -200,7 +205,8 @@ export async function verifyBlock(block, chainId, fetchBlock) {
  *   opened it. Checkpoints protect against forgeries by retired validators (section 10.5).
  * @returns {Promise<object>} The `height` and `time_ms` of the block. For a transaction proof, also
  *   its `id`, its receipt's `code` and its bytes as `tx`. For a state proof, also the `key` and its
- *   `value`, which is null if the key is absent. Bytes are in hex.
+ *   `value`, which is null if the key is absent, and the `next_key` in the state, which is empty if
+ *   there is none. Bytes are in hex.
  * @throws {Error} If the file is malformed or a check fails.
  */
 export async function verifyProof(bytes, { chainId, validators, checkpoints = {} }) {
@@ -276,6 +282,7 @@ async function verifyEpochs(chain, epochs, genesisMembers, checkpoints) {
       "light_checkpoint_mismatch",
       `Epoch ${epoch} opens with block ${openingHash}, but the checkpoint is ${checkpoint}.`,
     );
+    await verifyMembers(header, members);
     await verifyFinality(chain, header, members, readVotes(certificate, header, members));
     members = nextMembers;
     previous = header;
@@ -303,6 +310,17 @@ function readVotes(certificate, header, members) {
     offset += SIGNATURE_BYTES;
     return signatureBytes.subarray(offset - SIGNATURE_BYTES, offset);
   });
+  const bitsInLastByte = members.length % 8 || 8;
+  const isExact =
+    bitmap instanceof Uint8Array &&
+    bitmap.length === Math.ceil(members.length / 8) &&
+    bitmap.at(-1) >> bitsInLastByte === 0 &&
+    signatureBytes.length === offset;
+  check(
+    isExact,
+    "light_not_finalized",
+    "The certificate's bitmap or signatures do not match the validator set.",
+  );
   return { view, parentView, signatures };
 }
 
@@ -375,7 +393,8 @@ async function verifyStateClaim(claim) {
     "invalid_proof",
     "The leaf proves neither the presence nor the absence of the key.",
   );
-  return { facts: { key, value: isPresent ? hex(value) : null }, stateRoot, receiptsRoot };
+  const facts = { key, value: isPresent ? hex(value) : null, next_key: hex(nextKey) };
+  return { facts, stateRoot, receiptsRoot };
 }
 
 /**

@@ -57,6 +57,7 @@ COMMANDS: Final = {
         name: CommandEntry("mbi.cli.queries", record.summary)
         for name, record in RECORD_COMMANDS.items()
     },
+    "attestation": CommandEntry("mbi.cli.queries", "Show who has attested a document."),
     "block": CommandEntry("mbi.cli.queries", "Show blocks."),
     "validators": CommandEntry("mbi.cli.queries", "List the current validators."),
     "tx": CommandEntry("mbi.cli.tx", "Build, sign, submit and track transactions."),

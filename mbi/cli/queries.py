@@ -6,8 +6,11 @@ returns. To add them for a new kind of record, add an entry to ``mbi.cli.catalog
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Sequence
+from hashlib import file_digest
 from itertools import islice
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import click
@@ -17,6 +20,7 @@ from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, require_ass
 from mbi.cli.catalog import RECORD_COMMANDS
 from mbi.cli.keys import new_account
 from mbi.client import Json
+from mbi.errors import Unreachable, UsageError
 
 HASH_DIGITS: Final = 64
 SHORT_HASH_DIGITS: Final = 16
@@ -92,6 +96,60 @@ def validators(session: Session) -> None:
     consensus = session.client().consensus()
     session.output.result(consensus, f"epoch {consensus['epoch']}")
     _print_table(session, consensus["validators"], VALIDATOR_COLUMNS)
+
+
+@click.group(cls=MbiGroup)
+def attestation() -> None:
+    """Show who has attested a document.
+
+    To attest or revoke a document, use `mbi tx op attest_document` or `mbi tx op revoke_document`.
+    """
+
+
+@attestation.command("list")
+@_limit_option
+def attestation_list(session: Session, limit: int) -> None:
+    """List attestations, ordered by the hash of their document."""
+    _print_list(session, session.client().items("/v1/attestations", limit=limit))
+
+
+@attestation.command("show")
+@click.argument("document", metavar="FILE|HASH")
+def attestation_show(session: Session, document: str) -> None:
+    r"""Show each organisation's attestation of a document, and whether it is still valid.
+
+    Only the file's SHA-256 hash is sent to the node. Any member can attest any file, so check the
+    organisation. This command trusts the node. To verify an attestation independently, pass its key
+    to `mbi audit proof --key`.
+
+    \b
+    Example:
+      mbi attestation show degree.pdf
+    """
+    document_hash = _hash_document(document)
+    client = session.client()
+    status = client.status()
+    if not status["ready"]:
+        raise Unreachable(
+            f"the node is not ready, so it may not know of a revocation: {status['reason']}; "
+            "try again, or ask another node"
+        )
+    items = list(client.items(f"/v1/attestations/{document_hash}"))
+    session.output.document({"document": document_hash, "items": items})
+    if not items:
+        session.output.text(f"unknown: no organisation has attested the document {document_hash}")
+    for item in items:
+        session.output.fields({name: _display_value(item, name) for name in item}, "Attestation")
+
+
+def _hash_document(text: str) -> str:
+    """Return the SHA-256 hash of the file with this path, or the text itself if it is a hash."""
+    if Path(text).is_file():
+        with Path(text).open("rb") as file:
+            return file_digest(file, "sha256").hexdigest()
+    if re.fullmatch("[0-9a-fA-F]{64}", text) is None:
+        raise UsageError(f"{text!r} is neither a file nor a hash of 64 hex digits")
+    return text.lower()
 
 
 @click.command("history", cls=MbiCommand, params=[*KEY_OPTIONS])

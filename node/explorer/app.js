@@ -26,6 +26,7 @@ const PAGE_MODULES = {
   validators: "organisations",
   developers: "developers",
   problems: "problem",
+  verify: "verify",
 };
 
 // --- Header and footer ---------------------------------------------------------------------------
@@ -34,6 +35,7 @@ const MENU = [
   { href: "/", label: "Overview" },
   { href: "/organisations", label: "Organisations" },
   { href: "/orders", label: "Orders" },
+  { href: "/verify", label: "Verify" },
   { href: "/developers", label: "Developers" },
 ];
 

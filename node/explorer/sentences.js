@@ -106,6 +106,8 @@ const EVENT_SENTENCES = {
     assetLink(event.asset),
   ],
   anchored: (event) => [account(event.account), "recorded the document", event.reference],
+  document_attested: (event) => [organisationLink(event.organisation), "attested a document", ""],
+  document_revoked: (event) => [organisationLink(event.organisation), "revoked a document", ""],
   organisation_changed: (event) => [
     "The validators",
     "updated",

@@ -85,6 +85,7 @@ def test_exported_genesis_carries_the_state_to_a_new_network(guide_network: Clus
         "title list",
         "licence list",
         "anchor list",
+        "attestation list",
     )
     before = [mbi_json(query) for query in queries]
     validator = node.api.get("/v1/genesis")["validators"][0]

@@ -547,6 +547,21 @@ class Rulebook:
     def anchor_record(self, op: Any) -> None:
         self.new("anchor", (self.actor_address, op.reference), op.document)
 
+    def attest_document(self, op: Any) -> None:
+        admin = self.find("organisation", op.organisation).admin
+        require(admin == self.actor_address, "not_organisation_admin")
+        self.licence(op.organisation, MEMBERSHIP)
+        require(op.until_ms is None or self.now <= op.until_ms, "until_out_of_range")
+        name = op.document, op.organisation
+        require(self.state.get(("attestation", name)) != "revoked", "attestation_revoked")
+        self.new("attestation", name, "attested")
+
+    def revoke_document(self, op: Any) -> None:
+        self.admin_of(op.organisation)
+        name = op.document, op.organisation
+        require(self.find("attestation", name) != "revoked", "attestation_revoked")
+        self.state["attestation", name] = "revoked"
+
     def change_network(self, op: Any) -> None:
         """Apply a change of an organisation (4.9). The model assumes that it is duly approved."""
         change = op.change

@@ -126,6 +126,24 @@ test("a proof with a changed byte is rejected, even if its checksum is recompute
   }
 });
 
+test("a certificate with surplus bitmap bytes, bits or signatures is rejected", async () => {
+  const CERTIFICATE = 4;
+  const BITMAP = 5;
+  const SIGNATURES = 6;
+  const changes = [
+    [BITMAP, (bitmap) => Uint8Array.of(...bitmap, 0)],
+    [BITMAP, (bitmap) => Uint8Array.of(bitmap[0] | 0x80)],
+    [SIGNATURES, (signatures) => Uint8Array.of(...signatures, 0)],
+  ];
+  for (const [field, change] of changes) {
+    const proof = unpack(unhex(proofs.present));
+    proof[CERTIFICATE][field] = change(proof[CERTIFICATE][field]);
+    const bytes = pack(proof);
+    bytes.set(await taggedHash("MBI-PROOF-v1", bytes.subarray(0, -34)), bytes.length - 32);
+    await assert.rejects(verifyProof(bytes, trusted), { code: "light_not_finalized" });
+  }
+});
+
 const { chain_id: chainId } = await client.request("/v1/status");
 
 test("the proof of a live payment verifies against the genesis", async () => {

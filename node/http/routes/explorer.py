@@ -37,6 +37,7 @@ PAGE_NAMES: Final = (
     "validators",
     "developers",
     "problems",
+    "verify",
 )
 """The first path segment of each page. It must match PAGE_MODULES in ``node/explorer/app.js``."""
 EXPLORER_HEADERS: Final = {

@@ -159,7 +159,7 @@ async def history(
 
     Args:
         kind: The kind of object. Use `asset` for a title, and `settlement` for a court order.
-        id: The id of the object, with any slash encoded as `%2F`. For the kind `event`, the event
+        id: The id of the object, percent-encoded. For the kind `event`, the event
             type, such as `transferred`.
     """
     topic = Topic.type(id) if kind == "event" else Topic.object(f"{kind}:{id}")

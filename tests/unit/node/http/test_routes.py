@@ -48,6 +48,7 @@ def example_url(served: Served, path: str) -> str:
     """Fill the parameters of a path with the ids of objects that exist."""
     parameters = {"block": "1", "address": served.bob, "kind": "asset", "name": "gov-1"}
     parameters |= {"code": "expired", "key": "05", "id": "issuer", "reference": "none"}
+    parameters["document"] = served.payment
     if "/licences/" in path:
         parameters = served.api.get("/v1/licences")["items"][0]
     if "/assets/" in path or "/history/" in path:

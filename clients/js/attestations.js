@@ -1,0 +1,117 @@
+/**
+ * @file Finds out who has attested a document, from state proofs alone (protocol section 4.10).
+ *
+ * A node could leave an attestation out of a list, so this module does not use the list route. Each
+ * state proof names the next key in the state, and the attestations of one document have adjacent
+ * keys. Following those keys therefore visits every attestation, and proves that there is no other.
+ */
+import { unhex, unpack } from "./mbi.js";
+import { verifyProof } from "./verify.js";
+
+/**
+ * An older proof gives no verdict, because a node could use it to hide a revocation. An idle
+ * network's newest proof is up to a minute old, and the rest allows for inexact clocks.
+ */
+export const PROOF_AGE_MS_MAX = 3 * 60_000;
+
+// The first bytes of state keys (protocol section 6.2), and the last bytes of a licence's key.
+const ORGANISATION_PREFIX = "02";
+const LICENCE_PREFIX = "09";
+const ATTESTATION_PREFIX = "0e";
+const MEMBERSHIP_CLASS = "000000000000000a";
+
+const LICENCE_UNTIL_INDEX = 4;
+const CHAMBER_NAMES = { 1: "government", 2: "commercial" };
+
+/**
+ * @typedef {object} Attestation Its times are milliseconds since the Unix epoch.
+ * @property {string} organisation The id of the attester.
+ * @property {string} name The attester's name. Always show it together with the status.
+ * @property {"government"|"commercial"} kind
+ * @property {"valid"|"expired"|"revoked"} status
+ * @property {boolean} isLicensed Whether the attester's `membership` licence is still in force.
+ * @property {number} timeMs
+ * @property {number|null} untilMs
+ * @property {number|null} revokedMs
+ * @property {string} key The state key of the attestation, in hex.
+ */
+
+/**
+ * Find and verify all attestations of a document.
+ * @param {import("./mbi.js").Client} client
+ * @param {string} document The SHA-256 hash of the document, in lower-case hex.
+ * @param {object} trusted The chain id and genesis validators, as for {@link verifyProof}.
+ * @returns {Promise<{attestations: Attestation[], height: number, timeMs: number}>} The
+ *   attestations in order of organisation id, and the block of the oldest proof that was used.
+ * @throws {Error} If the node is not ready (code `not_ready`), a proof is too old (`stale_proof`),
+ *   a proof is invalid, or a request fails.
+ */
+export async function verifyDocument(client, document, trusted) {
+  if (!/^[0-9a-f]{64}$/.test(document)) {
+    throw failure("invalid_field", "Expected a hash of 64 lower-case hex digits.");
+  }
+  const { ready, reason } = await client.request("/v1/status");
+  if (!ready) throw failure("not_ready", `The node is not ready: ${reason}`);
+
+  const prefix = ATTESTATION_PREFIX + document;
+  // The prefix itself is never a key. The proof of its absence names the first key after it.
+  let proof = await proveKey(client, prefix, trusted);
+  const proofs = [proof];
+  const attestations = [];
+  while (proof.next_key.startsWith(prefix)) {
+    const key = proof.next_key;
+    const id = key.slice(prefix.length);
+    const keys = [key, ORGANISATION_PREFIX + id, LICENCE_PREFIX + id + MEMBERSHIP_CLASS];
+    const records = await Promise.all(keys.map((each) => proveKey(client, each, trusted)));
+    attestations.push(readAttestation(...records));
+    proofs.push(...records);
+    [proof] = records;
+  }
+  const oldest = proofs.reduce((a, b) => (a.height <= b.height ? a : b));
+  return { attestations, height: oldest.height, timeMs: oldest.time_ms };
+}
+
+function failure(code, message) {
+  return Object.assign(new Error(message), { code });
+}
+
+/** Download the proof of a state key, and return its facts if it is valid and recent. */
+async function proveKey(client, key, trusted) {
+  const facts = await verifyProof(await client.download(`/v1/state/${key}/proof`), trusted);
+  if (facts.key !== key) throw failure("invalid_proof", "The proof is about a different record.");
+  // A proof from the future shows that the local clock is too slow to reveal old proofs.
+  if (Math.abs(Date.now() - facts.time_ms) > PROOF_AGE_MS_MAX) {
+    const time = new Date(facts.time_ms).toISOString();
+    throw failure(
+      "stale_proof",
+      `The proof is dated ${time}. Either it is out of date, or this device's clock is wrong.`,
+    );
+  }
+  return facts;
+}
+
+/** Combine the proven facts of an attestation, its organisation and that organisation's licence. */
+function readAttestation(attestation, organisation, licence) {
+  if (attestation.value === null || organisation.value === null) {
+    throw failure("stale_proof", "The node sent a proof from before the attestation.");
+  }
+  const [timeMs, untilMs, revokedMs] = unpack(unhex(attestation.value));
+  const [id, name, chamber] = unpack(unhex(organisation.value));
+  const licenceUntilMs = licence.value ? unpack(unhex(licence.value))[LICENCE_UNTIL_INDEX] : 0;
+  const nowMs = Math.max(Date.now(), attestation.time_ms, licence.time_ms);
+
+  let status = "valid";
+  if (untilMs !== null && untilMs < nowMs) status = "expired";
+  if (revokedMs !== null) status = "revoked";
+  return {
+    organisation: id,
+    name,
+    kind: CHAMBER_NAMES[chamber],
+    status,
+    isLicensed: nowMs <= licenceUntilMs,
+    timeMs,
+    untilMs,
+    revokedMs,
+    key: attestation.key,
+  };
+}

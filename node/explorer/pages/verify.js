@@ -1,0 +1,145 @@
+// The page on which anyone can check a certificate: who attested this file, and is it still valid?
+import { html, useRef, useState } from "../vendor/preact-htm.js";
+import { verifyDocument } from "../client/attestations.js";
+import { Client, hashFile } from "../client/mbi.js";
+import { BlockLink, Command, Expiry, Facts, Id, Section } from "../components.js";
+import { asSentence, formatCount, formatDate, formatTime } from "../format.js";
+
+const client = new Client();
+
+/** Hash a file in the browser, and verify the proofs of its attestations. */
+async function checkFile(file) {
+  const hash = await hashFile(file);
+  const { chain_id: chainId } = await client.request("/v1/status");
+  // The first epoch has the validators of the genesis, whose file can be too large to download.
+  const [{ validators }] = (await client.request("/v1/epochs?limit=1&order=asc")).items;
+  const result = await verifyDocument(client, hash, { chainId, validators });
+  return { hash, chainId, ...result };
+}
+
+export default function VerifyPage() {
+  const [check, setCheck] = useState(null);
+  const latestFile = useRef(null);
+
+  async function start(file) {
+    if (!file) return;
+    latestFile.current = file;
+    setCheck({ fileName: file.name });
+    const outcome = await checkFile(file).then(
+      (result) => ({ result }),
+      (error) => ({ error }),
+    );
+    // A slow check of an earlier file must not replace the result for the current one.
+    if (latestFile.current === file) setCheck({ fileName: file.name, ...outcome });
+  }
+
+  function onDrop(event) {
+    event.preventDefault();
+    start(event.dataTransfer.files[0]);
+  }
+
+  function onChange({ target: input }) {
+    start(input.files[0]);
+    input.value = ""; // Otherwise choosing the same file again would not repeat the check.
+  }
+
+  return html`<div onDragOver=${(event) => event.preventDefault()} onDrop=${onDrop}>
+    <h1>Verify a document</h1>
+    <p class="lead">
+      Find out who has attested a degree or a certificate, and whether it is still valid.
+    </p>
+    <div class="columns">
+      <div>
+        <div class="drop-zone">
+          <p>Drop the file here. It stays on your device; only its hash is sent.</p>
+          <label class="button primary" for="file">Choose a file</label>
+          <input class="visually-hidden" id="file" type="file" onChange=${onChange} />
+        </div>
+        <div id="result" role="status">${check && html`<${Outcome} ...${check} />`}</div>
+      </div>
+      <aside>
+        ${check?.result && html`<${ProofDetails} ...${check.result} />`}
+        <${TrustNote} />
+      </aside>
+    </div>
+  </div>`;
+}
+
+function Outcome({ fileName, result, error }) {
+  let content = html`<p>Checking the proofs…</p>`;
+  if (error) {
+    content = html`
+      <h3 class="status-line">No verdict</h3>
+      <p>${asSentence(error.message)} Try again, or use another node.</p>`;
+  } else if (result?.attestations.length === 0) {
+    content = html`
+      <h3 class="status-line bad">Unknown document</h3>
+      <p>
+        No organisation has attested exactly this file. A scan, a photo or an edited copy is a
+        different file, so ask for the original.
+      </p>`;
+  } else if (result) {
+    // Warnings come first, so that the attestations of strangers cannot push one out of sight.
+    const attestations = ["revoked", "expired", "valid"].flatMap((status) =>
+      result.attestations.filter((attestation) => attestation.status === status),
+    );
+    content = html`
+      <p>
+        ${formatCount(attestations.length, "organisation")} attested this file. Any member can
+        attest any file, so rely only on the organisation that should have issued it.
+      </p>
+      <ul class="attestations">
+        ${attestations.map((each) => html`<${Attestation} ...${each} stateKey=${each.key} />`)}
+      </ul>`;
+  }
+  return html`<${Section} title="Result" note=${fileName}>${content}<//>`;
+}
+
+/** The words before the attester's name for each status. A verdict never appears without it. */
+const VERDICTS = {
+  valid: "Valid: attested by",
+  expired: "Expired: was attested by",
+  revoked: "Revoked by",
+};
+
+function Attestation(attestation) {
+  const { organisation, name, kind, status, isLicensed, revokedMs, stateKey } = attestation;
+  let tone = "bad";
+  if (status === "valid") tone = isLicensed ? "good" : "";
+  const link = html`<a href="/organisations#${organisation}">${organisation}</a>`;
+  const proofPath = `/v1/state/${stateKey}/proof`;
+  const rows = [
+    ["Organisation", html`${link}, a ${kind} member`],
+    ["Attested", formatDate(attestation.timeMs)],
+    revokedMs === null
+      ? ["Valid until", html`<${Expiry} ms=${attestation.untilMs} />`]
+      : ["Revoked", formatDate(revokedMs)],
+    ["Proof", html`<a href=${proofPath} download="attestation.proof">Download</a>`],
+  ];
+  return html`<li>
+    <h3 class="status-line ${tone}">${VERDICTS[status]} <bdi>${name}</bdi></h3>
+    ${!isLicensed && html`<p class="state bad">This organisation's licence has ended.</p>`}
+    <${Facts} rows=${rows} />
+  </li>`;
+}
+
+function ProofDetails({ hash, chainId, height, timeMs }) {
+  const rows = [
+    ["Proof time", `${formatDate(timeMs)}, ${formatTime(timeMs)}`],
+    ["State after", html`<${BlockLink} height=${height} />`],
+    ["Chain id", html`<${Id} value=${chainId} label="chain id" showAll />`],
+    ["File hash", html`<${Id} value=${hash} label="file hash" showAll />`],
+  ];
+  return html`<${Section} title="Verified in this browser"><${Facts} rows=${rows} /><//>`;
+}
+
+function TrustNote() {
+  return html`<${Section} title="Checking offline">
+    <p>
+      This page trusts the node that serves it, because that node supplies the page's code and the
+      list of validators. To avoid that, download a proof and check it against a genesis file from a
+      source that you trust.
+    </p>
+    <${Command} text="mbi audit check attestation.proof --genesis genesis.json" />
+  <//>`;
+}

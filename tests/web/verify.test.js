@@ -1,0 +1,147 @@
+// Tests the /verify page in Chromium: every verdict, and nodes that try to hide a revocation.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { createHash } from "node:crypto";
+import { after, test } from "node:test";
+import { tagged } from "../../clients/js/mbi.js";
+import {
+  assertAccessible,
+  closeBrowser,
+  keyDirectory,
+  nodeUrl,
+  openPage,
+  pageErrors,
+  remoteUrl,
+} from "./browser.js";
+
+after(closeBrowser);
+
+const hashOf = (content) => createHash("sha256").update(content).digest("hex");
+const hexOf = (text) => Buffer.from(text).toString("hex");
+const proofPath = (content, id) => `/v1/state/0e${hashOf(content)}${hexOf(id)}/proof`;
+const download = async (path) => Buffer.from(await (await fetch(nodeUrl + path)).arrayBuffer());
+
+function send(sender, operation, ...options) {
+  const env = { ...process.env, MBI_KEYS: keyDirectory, MBI_NODE: nodeUrl };
+  const args = ["tx", "op", operation, "--from", sender, ...options, "--wait"];
+  execFileSync(process.env.MBI, args, { env, stdio: "pipe" });
+}
+
+function sendForDocument(operation, id, content, ...options) {
+  send(`${id}-admin`, operation, "--organisation", id, "--document", hashOf(content), ...options);
+}
+
+/** Choose a file with this content, and return the headings of the result. */
+async function verdicts(page, content) {
+  const name = `${content}.pdf`;
+  const file = { name, mimeType: "application/pdf", buffer: Buffer.from(content) };
+  await page.locator("#file").setInputFiles(file);
+  const headings = page.locator("#result section", { hasText: name }).locator("h3");
+  await headings.first().waitFor();
+  return headings.allTextContents();
+}
+
+const HOUR_MS = 3_600_000;
+sendForDocument("attest_document", "gov-2", "degree");
+sendForDocument("attest_document", "gov-2", "withdrawn");
+const proofBeforeRevocation = await download(proofPath("withdrawn", "gov-2"));
+sendForDocument("revoke_document", "gov-2", "withdrawn");
+
+test("a dropped file is shown as valid, with its attester, the chain id and the time", async () => {
+  const page = await openPage(`${remoteUrl}/verify`);
+  const dataTransfer = await page.evaluateHandle(() => {
+    const transfer = new DataTransfer();
+    transfer.items.add(new File(["degree"], "degree.pdf"));
+    return transfer;
+  });
+  await page.locator(".drop-zone").dispatchEvent("drop", { dataTransfer });
+  await page.getByRole("heading", { name: "Valid: attested by Land office" }).waitFor();
+  const { chain_id: chainId } = await (await fetch(`${nodeUrl}/v1/status`)).json();
+  const details = await page.locator("aside").textContent();
+  assert.ok(details.includes(chainId));
+  assert.match(details, /Proof time\d+ \w+ \d{4}, \d\d:\d\d:\d\d/);
+  assert.equal(await page.getByText("licence has ended").count(), 0);
+  await assertAccessible(page);
+
+  assert.deepEqual(await verdicts(page, "forgery"), ["Unknown document"]);
+  assert.deepEqual(await verdicts(page, "withdrawn"), ["Revoked by Land office"]);
+  await page.close();
+});
+
+test("every attester has its own verdict, and an ended licence is shown", async () => {
+  const untilMs = Date.now() + 150_000;
+  sendForDocument("attest_document", "com-1", "withdrawn", "--until", String(untilMs));
+  sendForDocument("attest_document", "com-2", "withdrawn");
+  send("gov-1-admin", "revoke_licence", "--holder", "com-2", "--licence-class", "membership");
+  const page = await openPage(`${nodeUrl}/verify`);
+  // The time is after the expiry, but close enough to the present for the proofs to be recent.
+  await page.clock.setFixedTime(untilMs + 1);
+  assert.deepEqual(await verdicts(page, "withdrawn"), [
+    "Revoked by Land office",
+    "Expired: was attested by Bank One",
+    "Valid: attested by Bank Two",
+  ]);
+  const warned = page.locator("#result li", { hasText: "licence has ended" });
+  assert.deepEqual(await warned.locator("h3").allTextContents(), ["Valid: attested by Bank Two"]);
+  await assertAccessible(page);
+  await page.close();
+  const licence = ["--holder", "com-2", "--licence-class", "membership", "--until", "365d"];
+  send("gov-1-admin", "grant_licence", ...licence);
+});
+
+/** Open the page, let `prepare` interfere with it, and expect no verdict for the given reason. */
+async function assertNoVerdict(reason, prepare) {
+  const page = await openPage(`${nodeUrl}/verify`);
+  await prepare(page);
+  assert.deepEqual(await verdicts(page, "withdrawn"), ["No verdict"]);
+  assert.match(await page.locator("#result").textContent(), reason);
+  await page.close();
+}
+
+const replaceProof = (page, body) =>
+  page.route(`**${proofPath("withdrawn", "gov-2")}`, (route) => route.fulfill({ body }));
+
+test("a stale proof, or a clock too slow to recognize one, gives no verdict", async () => {
+  for (const offsetMs of [HOUR_MS, -HOUR_MS]) {
+    await assertNoVerdict(/out of date/, async (page) => {
+      await replaceProof(page, proofBeforeRevocation);
+      await page.clock.setFixedTime(Date.now() + offsetMs);
+    });
+  }
+});
+
+test("the proof of another document gives no verdict", async () => {
+  const body = await download(proofPath("degree", "gov-2"));
+  await assertNoVerdict(/different record/, (page) => replaceProof(page, body));
+});
+
+test("a proof from which the revocation was removed gives no verdict", async () => {
+  const body = await download(proofPath("withdrawn", "gov-2"));
+  // The record is a byte string of 20 bytes: [time, nil, time of the revocation].
+  const start = body.indexOf(Buffer.from("c41493cf", "hex"));
+  assert.ok(start > 0);
+  const record = [Buffer.of(0xc4, 12), body.subarray(start + 2, start + 13), Buffer.of(0xc0)];
+  const forged = Buffer.concat([body.subarray(0, start), ...record, body.subarray(start + 22)]);
+  const checksum = hashOf(tagged("MBI-PROOF-v1", forged.subarray(0, -34)));
+  forged.write(checksum, forged.length - 32, "hex");
+  await assertNoVerdict(/not part of this state/, (page) => replaceProof(page, forged));
+});
+
+test("a node that is not ready gives no verdict", async () => {
+  const status = await (await fetch(`${nodeUrl}/v1/status`)).json();
+  const json = { ...status, ready: false, reason: "catching up" };
+  await assertNoVerdict(/not ready: catching up/, (page) =>
+    page.route("**/v1/status", (route) => route.fulfill({ json })),
+  );
+});
+
+test("attestations and revocations appear as sentences", async () => {
+  const sentences = { document_attested: /attested a document/, document_revoked: /revoked a doc/ };
+  for (const [type, sentence] of Object.entries(sentences)) {
+    const [{ id }] = (await (await fetch(`${nodeUrl}/v1/history/event/${type}`)).json()).items;
+    const page = await openPage(`${nodeUrl}/tx/${id}`);
+    await page.getByRole("heading", { name: sentence }).waitFor();
+    await page.close();
+  }
+  assert.deepEqual(pageErrors, []);
+});
