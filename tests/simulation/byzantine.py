@@ -99,10 +99,7 @@ class FalseServer(EngineActor):
         self.world.count("false response")
         if isinstance(message, ChainResponse) and message.blocks and self.random.random() < 0.5:
             self.world.count("false page")
-            block = _decode_block(message.blocks[0])
-            header = replace(block.header, time_ms=block.header.time_ms + 1)
-            invented = encode(replace(block, header=header))
-            return replace(message, blocks=(invented,), certificate=None)
+            return invent_page(message)
         return distort(message, self.random) if self.random.random() < 0.8 else None
 
 
@@ -165,6 +162,13 @@ ACTORS: Final[dict[str, Callable[[World, int], Actor]]] = {
 # --- Corrupting messages --------------------------------------------------------------------------
 
 _decode_block = msgspec.msgpack.Decoder(Block).decode
+
+
+def invent_page(response: ChainResponse) -> ChainResponse:
+    """Return a page without a certificate, whose only block is well-formed but not in the chain."""
+    block = _decode_block(response.blocks[0])
+    header = replace(block.header, time_ms=block.header.time_ms + 1)
+    return replace(response, blocks=(encode(replace(block, header=header)),), certificate=None)
 
 
 def distort(value: Any, random: Random) -> Any:
