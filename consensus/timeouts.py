@@ -44,7 +44,7 @@ ROTATIONS_KEPT: Final = 16
 SLOW_TURN_FACTOR: Final = 2
 """A turn is slow if it takes this many times longer than a quorum of the leaders has needed."""
 
-TRIAL_ROTATIONS: Final = 32
+TRIAL_ROTATIONS: Final = 64
 """A suspect that keeps failing gets the time for a good turn once in this many rotations. These
 rotations follow from the view number, so all nodes wait in the same ones."""
 
@@ -83,6 +83,8 @@ class CurrentView(NamedTuple):
     view: View
     leader: int
     """The index of the view's leader."""
+    age_ms: int
+    """The time since this node entered the view."""
     decided_view: View
     """The highest view that is known to be finalized."""
     unavailable: int
@@ -106,6 +108,8 @@ class Timeouts:
     def __init__(self, validators: ValidatorSet, timing: Timing) -> None:
         self._validators = validators
         self._timing = timing
+        self._good_turn_ms_min = timing.min_block_interval_ms + timing.relay_ms
+        """A turn of this length is never slow, however fast the other leaders are."""
         self._backoff = Backoff()
         self._turns: dict[View, _Turn] = {}
         """The views of the last ``ROTATIONS_KEPT`` rotations whose outcome this node knows."""
@@ -124,7 +128,7 @@ class Timeouts:
 
     def record_success(self, current: CurrentView, duration_ms: int) -> None:
         """Record that a block was certified ``duration_ms`` after its view became active."""
-        is_slow = duration_ms > self._timing.brief_ms and duration_ms > self._good_turn_ms()
+        is_slow = duration_ms > self._good_turn_ms_min and duration_ms > self._good_turn_ms()
         self._add_score(current.leader, BAD_TURN_SCORE if is_slow else -1)
         self._turns[current.view] = _Turn(current.leader, duration_ms)
         may_decay = self._backoff.factor > BACKOFF_MIN and 2 * duration_ms < self.lead_ms
@@ -159,8 +163,12 @@ class Timeouts:
         last_turn = self._turns.get(View(current.view - size))
         has_just_failed = last_turn is not None and last_turn.duration_ms is None
         is_trial = rotation % TRIAL_ROTATIONS == 0
-        is_brief = has_just_failed and not is_trial
-        timeout_ms = self._timing.brief_ms if is_brief else self._good_turn_ms()
+        if has_just_failed and not is_trial:
+            # The next leader would have to wait for the minimum block interval too.
+            interval_left_ms = max(0, self._timing.min_block_interval_ms - current.age_ms)
+            timeout_ms = interval_left_ms + self._timing.brief_ms
+        else:
+            timeout_ms = self._good_turn_ms()
         return timeout_ms if timeout_ms < self.view_ms else None
 
     def _is_stalled(self, current: CurrentView) -> bool:
@@ -194,7 +202,7 @@ class Timeouts:
         for leader, duration_ms in sorted(longest_ms.items(), key=lambda item: item[1]):
             fastest |= 1 << leader
             if self._validators.has_quorum(fastest):
-                return max(self._timing.brief_ms, SLOW_TURN_FACTOR * duration_ms)
+                return max(self._good_turn_ms_min, SLOW_TURN_FACTOR * duration_ms)
         return self.view_ms
 
     def _is_suspect(self, current: CurrentView) -> bool:

@@ -106,12 +106,12 @@ def test_a_recovered_leader_regains_its_turn(fault: str) -> None:
 
 def test_a_recovered_leader_regains_its_turn_where_no_view_is_brief() -> None:
     """With 80 ms between all nodes, the leader can only succeed in a trial."""
-    network = BusyNetwork(delay_ms=80, transaction_every_ms=150)
+    network = BusyNetwork(delay_ms=80, transaction_every_ms=300)
     faulty_leader = FaultyLeader(network.world, FAULTY, "empty promise")
     assert FAULTY not in network.proposers(DETECTION_MS + 2_000)
     faulty_leader.recover()
-    network.measure(20_000)
-    assert network.proposers(2_000).count(FAULTY) >= 2
+    network.measure(40_000)
+    assert network.proposers(4_000).count(FAULTY) >= 2
 
 
 def test_a_moderately_distant_leader_keeps_every_turn() -> None:

@@ -20,6 +20,7 @@ from ledger.values import View
 from tests.world.engine import Net
 
 TIMING = Timing()
+BRIEF_MS = TIMING.min_block_interval_ms + TIMING.brief_ms
 GOOD_MS = 80
 FAILS = None
 
@@ -34,11 +35,13 @@ class Rotations:
         self.decided_view = self.view - 1
         self.is_finalizing = True
         self.unavailable = 0
+        self.age_ms = 0
 
     def current(self, leader: int) -> CurrentView:
         return CurrentView(
             view=View(self.view - self.view % self.validators.size + leader),
             leader=leader,
+            age_ms=self.age_ms,
             decided_view=View(self.decided_view),
             unavailable=self.unavailable,
         )
@@ -127,10 +130,16 @@ def test_timeouts_shrink_gradually_and_only_after_fast_views() -> None:
 
 def test_the_wait_is_brief_after_two_failures_and_normal_again_after_recovery() -> None:
     rotations = Rotations()
-    assert [rotations.run({3: FAILS})[3] for _ in range(3)] == [None, None, TIMING.brief_ms]
+    assert [rotations.run({3: FAILS})[3] for _ in range(3)] == [None, None, BRIEF_MS]
     rotations.run({3: FAILS}, count=10)
     assert rotations.run({}, count=2)[3] == 2 * GOOD_MS
     assert rotations.run({}, count=SCORE_MAX - BAD_TURN_SCORE)[3] is None
+
+
+def test_the_brief_wait_in_a_view_that_was_idle_omits_the_block_interval() -> None:
+    rotations = Rotations()
+    rotations.age_ms = 1_000
+    assert rotations.run({3: FAILS}, count=3)[3] == TIMING.brief_ms
 
 
 def test_a_leader_that_succeeds_just_before_the_deadline_becomes_a_suspect() -> None:
@@ -157,7 +166,7 @@ def test_a_leader_that_keeps_failing_gets_trials() -> None:
     }
     assert timeouts_ms.pop(FULL_TRIAL_ROTATIONS) is None
     for rotation, timeout_ms in timeouts_ms.items():
-        assert timeout_ms == (TIMING.brief_ms if rotation % TRIAL_ROTATIONS else 2 * GOOD_MS)
+        assert timeout_ms == (BRIEF_MS if rotation % TRIAL_ROTATIONS else 2 * GOOD_MS)
 
 
 @pytest.mark.parametrize("chambers", [(2, 2), (3, 1), (5, 2), (4, 3), (5, 5)])
