@@ -16,6 +16,7 @@ Each module imports only from the lines below it in this list:
 - ``records``: the record types that all instruments share.
 - ``block``: block headers and bodies.
 - ``validators``, ``merkle``: validator sets and votes; Merkle trees.
+- ``weight``: the constants that measure the work of a transaction.
 - ``crypto``, ``values``, ``errors``: signatures and hashes; basic types; error codes.
 
 ``docs/protocol.md`` is the specification.

@@ -121,6 +121,10 @@ class UnsupportedVersion(TransactionError):
     """The transaction's version is not supported."""
 
 
+class TooHeavy(TransactionError):
+    """The transaction's weight exceeds the limit of 250,000."""
+
+
 class InvalidSigners(TransactionError):
     """The signers are not in strictly ascending order, or do not have one signature each."""
 

@@ -16,6 +16,7 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
+from ledger.state import ENCODED_CACHE_BYTES
 from node.errors import ConfigError
 
 T = TypeVar("T")
@@ -127,6 +128,13 @@ class ConsensusConfig(Section, frozen=True):
     """Interval between the empty heartbeat blocks that show that an idle network is alive."""
 
 
+class StorageConfig(Section, frozen=True):
+    """The memory that the node uses to avoid reading its database."""
+
+    state_cache_mib: Annotated[int, Meta(ge=1, le=1_000_000)] = ENCODED_CACHE_BYTES // 2**20
+    """Memory for the cache of state records. An account with one holding takes about 600 bytes."""
+
+
 class LogConfig(Section, frozen=True):
     """The level and format of the log."""
 
@@ -156,6 +164,7 @@ class NodeConfig(Section, frozen=True):
     http: HttpConfig = HttpConfig()
     p2p: P2pConfig = P2pConfig()
     consensus: ConsensusConfig = ConsensusConfig()
+    storage: StorageConfig = StorageConfig()
     log: LogConfig = LogConfig()
     keys: KeysConfig = KeysConfig()
 

@@ -22,6 +22,7 @@ from ledger.instruments.organisations import UntilOutOfRange
 from ledger.operation import Event, Operation, Requirement, admin_of
 from ledger.records import Account, AssetClass, Record
 from ledger.values import Address, Digest, OrganisationField, TimeField, time_text
+from ledger.weight import AUTHORITY_WEIGHT, EVENT_WEIGHT, INSERT_WEIGHT, UPDATE_WEIGHT
 
 AttestationStatus = Literal["valid", "expired", "revoked"]
 
@@ -93,6 +94,9 @@ class AttestDocument(Operation, frozen=True, tag=26):
     until_ms: TimeField | None
     """The last time at which the attestation is valid. Null means that it does not expire."""
 
+    def weight(self) -> int:
+        return EVENT_WEIGHT + AUTHORITY_WEIGHT + INSERT_WEIGHT
+
     def requires(self, context: ExecutionContext) -> Requirement:
         # Issuing certificates is everyday work, so the transfer threshold is enough.
         return Requirement(admin_of=self.organisation, licence=AssetClass.MEMBERSHIP)
@@ -125,6 +129,9 @@ class RevokeDocument(Operation, frozen=True, tag=27):
     """Id of the organisation that attested the document."""
     document: Digest
     """SHA-256 hash of the document."""
+
+    def weight(self) -> int:
+        return EVENT_WEIGHT + AUTHORITY_WEIGHT + UPDATE_WEIGHT
 
     def requires(self, context: ExecutionContext) -> Requirement:
         # An organisation that has lost its licence must still be able to withdraw its statements.

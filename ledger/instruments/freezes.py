@@ -39,6 +39,7 @@ from ledger.values import (
     format_address,
     time_text,
 )
+from ledger.weight import AUTHORITY_WEIGHT, EVENT_WEIGHT, KEY_WEIGHT, UPDATE_WEIGHT
 
 JOINT_FREEZE_MS_MAX: Final = 366 * DAY_MS
 """The longest freeze that two agencies can order. They must then review it and order it again."""
@@ -94,6 +95,9 @@ class FreezeAccount(Operation, frozen=True, tag=23):
     until_ms: TimeField
     """The last block time at which the account is frozen. It may be up to 3 days ahead, or 366 days
     with a second agency. With a second agency, 0 lifts the freeze."""
+
+    def weight(self) -> int:
+        return EVENT_WEIGHT + 3 * AUTHORITY_WEIGHT + UPDATE_WEIGHT
 
     def requires(self, context: ExecutionContext) -> Requirement:
         return admin_with_power(AssetClass.ENFORCEMENT)
@@ -155,6 +159,9 @@ class RecoverAccount(Operation, frozen=True, tag=24):
     basis: TextField
     """The legal basis, such as a statute and a file number. This text is public and permanent, so
     it must not contain personal data."""
+
+    def weight(self) -> int:
+        return 2 * EVENT_WEIGHT + 4 * AUTHORITY_WEIGHT + UPDATE_WEIGHT + len(self.keys) * KEY_WEIGHT
 
     def validate(self) -> None:
         validate_keys(self.keys, self.transfer_threshold, self.admin_threshold)

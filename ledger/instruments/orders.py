@@ -46,6 +46,7 @@ from ledger.values import (
     format_address,
     time_text,
 )
+from ledger.weight import AUTHORITY_WEIGHT, EVENT_WEIGHT, INSERT_WEIGHT, UPDATE_WEIGHT
 
 SINGLE_AGENCY_HOLD_MS_MAX: Final = 3 * DAY_MS
 """The longest hold or freeze that one agency can order without a second agency's signature."""
@@ -104,6 +105,10 @@ class OrderHold(Operation, frozen=True, tag=20):
     until_ms: TimeField
     """The last block time at which the order can be confirmed. It may be up to 3 days ahead, or 366
     days if both agencies sign."""
+
+    def weight(self) -> int:
+        # The order and the record of a single-agency hold are new.
+        return 2 * (EVENT_WEIGHT + AUTHORITY_WEIGHT + INSERT_WEIGHT) + UPDATE_WEIGHT
 
     def validate(self) -> None:
         if self.owner in (self.beneficiary, self.second):

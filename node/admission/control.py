@@ -1,22 +1,21 @@
-"""Admission control decides which transactions may enter the validation queue (ADR 0022).
+"""Admission control decides which queued transaction is validated next, if any (ADR 0022).
 
-An overloaded node rejects client submissions that it cannot expect to finalize soon. It does so
-before decoding them, so that overload costs little CPU time. A submission may enter in two ways:
+Clients and peers follow the same rules, which are all measured in weight:
 
-- The node has spare capacity. A request waits briefly for capacity before it is rejected.
-- The sender's organisation is below its weighted share. This keeps one organisation's load from
-  locking out the others.
+- Sources take turns, and each is served the same weight (``queue``).
+- A transaction is validated only if the mempool has room for it. The mempool counts only verified
+  transactions, so a forgery never uses the quota or the share of the account that it names.
+- Work that admits nothing is charged to its source, and a source that wastes too much is paused.
 
-Gossip bypasses these rules and has only coarse limits of its own. Otherwise a node would reject
-transactions that its peers are about to propose.
+A client's request waits briefly when it cannot continue, and is then rejected. Gossip is dropped at
+once, and is fetched if it is proposed. Neither is decoded, so overload costs little CPU time.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, defaultdict
-from collections.abc import Sequence
-from contextlib import suppress
+from collections import Counter, deque
+from collections.abc import Callable, Hashable, Sequence
 from itertools import islice
 from time import monotonic
 from typing import Final
@@ -24,201 +23,272 @@ from typing import Final
 from consensus.ports import PeerId
 from ledger.records import Account
 from ledger.transaction import SENDER_SLICE, wire_hash
-from ledger.values import TimeMs
-from node.admission.queue import ClientRequest, Submission, SubmitResult, ValidationQueue
+from ledger.values import Digest
+from ledger.weight import size_weight
+from node.admission.queue import Batch, ClientRequest, FairQueue, Submission, SubmitResult
+from node.core.mempool import CapacityRejection
 from node.core.shared import Core
-from p2p.budget import TokenBucket
 
-BACKLOG_MAX: Final = 4_096
-"""Validation backlog, including gossip, at which local submissions are rejected. It is a quarter of
-a second of signature verification on one core, and half of ``GOSSIP_QUEUE_MAX``."""
-QUEUE_DELAY_MS_MAX: Final = 250
-"""The queue counts as congested when its oldest local submission has waited longer than this."""
-CONGESTED_SLOTS: Final = 128
-"""Number of queue slots that the organisations share by weight while the queue is congested."""
-CAPACITY_WAIT_S_MAX: Final = 1.0
-"""Longest time that a new request waits for capacity before it is rejected."""
-RETRY_CAPACITY_WAIT_S_MAX: Final = 8.0
-"""Longest wait for capacity when a request is retried after its ``Retry-After``. It outlasts the
-new requests ahead of it, and stays below the usual client timeout of 10 s."""
-CAPACITY_POLL_S: Final = 0.01
-"""Interval at which a waiting request checks for capacity."""
+TURN_WEIGHT: Final = 5_000
+"""Weight after which a batch's turn ends: about 32 payments."""
+
+WAIT_S: Final = 1.0
+"""Time for which a new request waits for capacity before it is rejected."""
+WAIT_S_MAX: Final = 8.0
+"""Longest wait, for a request that keeps advancing or is retried after its ``Retry-After``. It
+outlasts the new requests ahead of it, and stays below the usual client timeout of 10 s."""
 RETRY_AFTER_S: Final = 1
 """Delay after which a client should retry. Several blocks free capacity in that time."""
 RETRY_TIMES_MAX: Final = 100_000
-"""Number of rejected transactions that are remembered so that a retry is recognized. They take
-7 MB and cover several seconds of a flood."""
+"""Number of rejected transactions that are remembered so that a retry is recognized. Entries have a
+fixed size, and take 9 MB together."""
 
-GOSSIP_QUEUE_MAX: Final = 8_192
-"""Limit on queued gossip. Further transactions are dropped, and fetched if they are proposed."""
-PEER_REJECTIONS_PER_S: Final = 2_000
-"""Rate of rejections, such as expired transactions, above which a peer's gossip is dropped without
-decoding. The peer is not at fault, but each rejection costs tens of microseconds."""
+WASTE_ALLOWANCE: Final = 100_000
+"""Wasted weight above which a source is paused: 2,400 expired payments, or 650 forged ones."""
+WASTE_PER_S: Final = 100_000
+"""Wasted weight that is forgiven per second, divided among the sources that owe any. All clients
+together can therefore waste about a tenth of a core, and so can all peers."""
+WASTE_INTERVAL_S: Final = 0.1
+"""Shortest interval at which wasted weight is forgiven."""
+WASTE_SOURCES_MAX: Final = 4_096
+"""Number of sources whose wasted weight is remembered. The oldest is evicted first."""
+
+QUEUE_FULL: Final = CapacityRejection(
+    "mempool_full", "too many transactions are waiting for validation; retry later"
+)
+SOURCE_PAUSED: Final = CapacityRejection(
+    "too_many_rejections",
+    "this client recently submitted too many invalid or duplicate transactions; retry later",
+)
+
+
+class WasteBudget:
+    """The weight that each source has recently made the node validate in vain."""
+
+    def __init__(self) -> None:
+        self._debts: dict[Hashable, float] = {}
+        self._forgiven_s = monotonic()
+
+    def charge(self, source: Hashable, weight: int) -> None:
+        """Add wasted weight to a source's debt."""
+        self._forgive()
+        self._debts[source] = self._debts.get(source, 0) + weight
+        if len(self._debts) > WASTE_SOURCES_MAX:
+            del self._debts[next(iter(self._debts))]
+
+    def is_paused(self, source: Hashable) -> bool:
+        """Return whether a source's debt exceeds the allowance."""
+        if source not in self._debts:
+            return False
+        self._forgive()
+        return self._debts.get(source, 0) > WASTE_ALLOWANCE
+
+    def _forgive(self) -> None:
+        elapsed_s = monotonic() - self._forgiven_s
+        if elapsed_s < WASTE_INTERVAL_S:
+            return
+        self._forgiven_s += elapsed_s
+        each = WASTE_PER_S * elapsed_s / max(1, len(self._debts))
+        self._debts = {source: debt - each for source, debt in self._debts.items() if debt > each}
 
 
 class AdmissionControl:
-    """Adds transactions to the validation queue, or rejects them as over capacity."""
+    """Queues transactions, and releases them for validation or rejects them as over capacity."""
 
-    def __init__(self, core: Core, queue: ValidationQueue, rejected: Counter[str]) -> None:
-        """Guard a validation queue.
+    def __init__(self, core: Core, rejected: Counter[str]) -> None:
+        """Create empty queues. ``rejected`` counts rejections by code, and is updated here."""
+        self.local = FairQueue()
+        """The requests of this node's clients."""
+        self.gossip = FairQueue()
+        """The gossip messages of peers."""
+        self.in_flight: set[Digest] = set()
+        """Wire hashes of the queued gossip and of all transactions that are being validated."""
+        self.has_waiting = asyncio.Event()
+        """An event that is set while any request waits for capacity."""
+        self._core = core
+        self._rejected = rejected
+        self._waiting: list[tuple[ClientRequest, Batch]] = []
+        """The requests that wait for capacity."""
+        self._client_waste = WasteBudget()
+        self._peer_waste = WasteBudget()
+        self._retry_times_s: dict[int, float] = {}
+        """The monotonic time at which each rejected transaction may be retried, oldest first. The
+        key is the built-in ``hash`` of the transaction's bytes."""
+
+    # ------------------------------------------------------------------ entering the queues
+
+    def enqueue_request(
+        self, wires: Sequence[bytes], client: Hashable, on_wasted: Callable[[float], None] | None
+    ) -> tuple[ClientRequest, Batch]:
+        """Queue a client's transactions. If the queue is full, the request waits for room.
 
         Args:
-            core: The shared state, for the mempool, the accounts and the clock.
-            queue: The queue to fill.
-            rejected: The count of rejections by error code, which this class increments.
+            wires: At least one encoded transaction.
+            client: The source of the request.
+            on_wasted: See :attr:`ClientRequest.on_wasted`.
+
+        Returns:
+            The request that collects the results, and the batch with its transactions.
         """
-        self._core = core
-        self._queue = queue
-        self._rejected = rejected
-        self._capacity_lock = asyncio.Lock()
-        """The lock that orders waiting requests. Its holder gets the next free capacity."""
-        self._retry_times_ms: dict[int, TimeMs] = {}
-        """The time at which each rejected transaction may be retried, oldest first. The key is the
-        built-in ``hash`` of the transaction's bytes."""
-        self._rejection_budgets: defaultdict[PeerId, TokenBucket] = defaultdict(
-            lambda: TokenBucket(PEER_REJECTIONS_PER_S, PEER_REJECTIONS_PER_S)
-        )
-
-    # ------------------------------------------------------------------ local submissions
-
-    async def wait_for_capacity(self, wires: Sequence[bytes]) -> int:
-        """Wait until the node can take a request, and return how many transactions may enter.
-
-        Requests are served in order of arrival. A waiting request costs almost nothing, and the
-        connection limit bounds how many there are. After a timeout, the result is the capacity that
-        is left, which may be zero or negative.
-        """
-        count = len(wires)
-        if not count:
-            return 0
-        if not self._capacity_lock.locked() and self._capacity() >= count:
-            return count
-        if self._fits_one_share(wires):
-            return count
-        retry_ms = self._retry_times_ms.pop(hash(wires[-1]), None)
-        is_due_retry = retry_ms is not None and retry_ms <= self._core.now_ms()
-        if is_due_retry:
-            # A retry enters in full as soon as there is any capacity. If it waited this long for
-            # all the capacity that it needs, it would block the smaller requests behind it.
-            timeout_s = RETRY_CAPACITY_WAIT_S_MAX
-            needed = 1
-        else:
-            timeout_s = CAPACITY_WAIT_S_MAX
-            needed = count
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s), self._capacity_lock:
-                # Blocks, validation and the clock all free capacity. Polling is simpler than a
-                # notification from each of them.
-                while self._capacity() < needed:  # noqa: ASYNC110 - see above
-                    await asyncio.sleep(CAPACITY_POLL_S)
-                return count
-        return self._capacity()
-
-    def enqueue_request(self, wires: Sequence[bytes], capacity: int) -> ClientRequest:
-        """Queue a client's transactions, and return the request that collects their results.
-
-        The first ``capacity`` transactions always enter. Each further one enters only if its
-        organisation is below its share, and otherwise gets a rejection as its result.
-        """
-        queue = self._queue
+        now_s = monotonic()
+        retry_s = self._retry_times_s.pop(hash(wires[-1]), None)
+        is_due_retry = retry_s is not None and retry_s <= now_s
         request = ClientRequest(
-            queued_ms=self._core.now_ms(),
-            completed=asyncio.get_running_loop().create_future(),
             size=len(wires),
+            completed=asyncio.get_running_loop().create_future(),
+            on_wasted=on_wasted,
+            arrived_s=now_s,
+            deadline_s=now_s + (WAIT_S_MAX if is_due_retry else WAIT_S),
         )
-        over_share: set[str] = set()
-        rejected_indexes: list[int] = []
-        for index, wire in enumerate(wires):
-            organisation = self._organisation_of(wire)
-            may_enter = index < capacity or (
-                organisation not in over_share and self._share_left(organisation) > 0
-            )
-            if may_enter:
-                # Positional arguments are faster, and this runs once per transaction.
-                submission = Submission(wire, wire_hash(wire), None, request, index, organisation)
-                queue.local.append(submission)
-                queue.in_flight.add(submission.wire_hash)
-                queue.local_in_flight[organisation] += 1
-            else:
-                over_share.add(organisation)
-                rejected_indexes.append(index)
-        if rejected_indexes:
-            rejection = self._reject_over_capacity([wires[index] for index in rejected_indexes])
-            request.results = dict.fromkeys(rejected_indexes, rejection)
-        return request
-
-    def _reject_over_capacity(self, wires: Sequence[bytes]) -> SubmitResult:
-        """Remember when these transactions may be retried, and return their common result."""
-        if len(self._retry_times_ms) > RETRY_TIMES_MAX:
-            newer_half = islice(self._retry_times_ms.items(), RETRY_TIMES_MAX // 2, None)
-            self._retry_times_ms = dict(newer_half)
-        retry_ms = TimeMs(self._core.now_ms() + 1000 * RETRY_AFTER_S)
-        self._retry_times_ms |= dict.fromkeys(map(hash, wires), retry_ms)
-        self._rejected["mempool_full"] += len(wires)
-        waiting = len(self._core.mempool) + len(self._queue.in_flight)
-        return SubmitResult(
-            id=None,
-            status="rejected",
-            code="mempool_full",
-            detail=f"the node is over capacity with {waiting} transactions waiting; retry later",
-            retry_after_s=RETRY_AFTER_S,
+        batch = Batch(source=client, peer=None, request=request, weight=_size_weight(wires))
+        batch.queued.extend(
+            [Submission(wire, wire_hash(wire), batch, index) for index, wire in enumerate(wires)]
         )
+        self._schedule_request(request, batch)
+        return request, batch
 
-    def _organisation_of(self, wire: bytes) -> str:
-        """Return the sender's organisation without decoding, or "" for an unknown sender."""
-        account = self._core.state.record(Account.prefix + wire[SENDER_SLICE])
-        return "" if account is None else account.organisation
+    def _schedule_request(self, request: ClientRequest, batch: Batch) -> None:
+        # A small request is always queued, so that bulk work from the same address cannot lock it
+        # out. The limit on connections bounds the number of such requests.
+        if not batch.is_reserved and (batch.weight <= TURN_WEIGHT or self.local.has_room(batch)):
+            self.local.reserve(batch)
+        if batch.is_reserved:
+            self.local.schedule(batch)
+        elif batch.queued and monotonic() < request.deadline_s:
+            self._wait(request, batch)
+        else:
+            while batch.queued:
+                self._reject(batch.queued.popleft(), QUEUE_FULL)
 
-    def _is_congested(self) -> bool:
-        local = self._queue.local
-        oldest = local[0].request if local else None
-        return oldest is not None and self._core.now_ms() - oldest.queued_ms > QUEUE_DELAY_MS_MAX
-
-    def _capacity(self) -> int:
-        """Return how many more local submissions may enter, regardless of their organisation."""
-        if self._is_congested():
-            return 0
-        mempool = self._core.mempool
-        mempool_space = mempool.admission_limit - len(mempool)
-        return min(mempool_space, BACKLOG_MAX) - self._queue.backlog()
-
-    def _fits_one_share(self, wires: Sequence[bytes]) -> bool:
-        """Return whether all the transactions are from one organisation and fit into its share."""
-        organisation = self._organisation_of(wires[0])
-        if self._share_left(organisation) < len(wires):
-            return False
-        return set(map(self._organisation_of, wires)) == {organisation}
-
-    def _share_left(self, organisation: str) -> int:
-        """Return how many more transactions of an organisation may enter on its weighted share."""
-        mempool = self._core.mempool
-        in_flight = self._queue.local_in_flight[organisation]
-        # An unknown sender has no share, because validation would reject it anyway.
-        if not organisation or self._queue.backlog() > BACKLOG_MAX:
-            return 0
-        if self._is_congested():
-            return mempool.share(organisation, CONGESTED_SLOTS) - in_flight
-        share = mempool.share(organisation, mempool.admission_limit)
-        return share - in_flight - mempool.pending_count(organisation)
-
-    # ------------------------------------------------------------------ gossip
+    def _wait(self, request: ClientRequest, batch: Batch) -> None:
+        self._waiting.append((request, batch))
+        self.has_waiting.set()
 
     def enqueue_gossip(self, peer: PeerId, wires: Sequence[bytes]) -> None:
         """Queue the transactions of a gossip message that are neither pending nor in flight."""
-        if self._rejection_budgets[peer].wait_s(monotonic()):
-            self._rejected["gossip_rate_limited"] += len(wires)
-            return
-        queue = self._queue
         new = {wire_hash(wire): wire for wire in wires}
-        for duplicate in {*queue.in_flight.intersection(new), *self._core.mempool.find(new)}:
+        for duplicate in {*self.in_flight.intersection(new), *self._core.mempool.find(new)}:
             del new[duplicate]
-        space = GOSSIP_QUEUE_MAX - len(queue.gossip)
-        if len(new) > space:
-            self._rejected["gossip_queue_full"] += len(new) - space
-            new = dict(islice(new.items(), space))
-        queue.gossip.extend([Submission(wire, digest, peer) for digest, wire in new.items()])
-        queue.in_flight.update(new)
+        if not new:
+            return
+        batch = Batch(source=peer, peer=peer, request=None, weight=_size_weight([*new.values()]))
+        if not self.gossip.has_room(batch):
+            self._rejected["gossip_queue_full"] += len(new)
+            return
+        batch.queued.extend([Submission(wire, digest, batch) for digest, wire in new.items()])
+        self.in_flight.update(new)
+        self.gossip.reserve(batch)
+        self.gossip.schedule(batch)
 
-    def on_gossip_rejected(self, peer: PeerId) -> None:
-        """Count a rejection that was not the peer's fault against its rate limit."""
-        self._rejection_budgets[peer].take(1, monotonic())
+    # ------------------------------------------------------------------ leaving the queues
+
+    def serve_turn(self, queue: FairQueue, begin: Callable[[Submission], int]) -> int:
+        """Give the next batch of a queue its turn, and return the weight that was served.
+
+        Args:
+            queue: Either :attr:`local` or :attr:`gossip`. It must not be empty.
+            begin: Begins to validate a transaction, and returns its weight.
+
+        Returns:
+            The total weight, which is 0 if the batch could not continue.
+        """
+        batch = queue.start_turn()
+        request = batch.request
+        waste = self._peer_waste if request is None else self._client_waste
+        is_paused = waste.is_paused(batch.source)
+        may_wait = request is not None and monotonic() < request.deadline_s
+        must_wait = False
+        served = 0
+        while batch.queued and served < TURN_WEIGHT:
+            rejection = SOURCE_PAUSED if is_paused else self._capacity_rejection(batch.queued[0])
+            if rejection is None:
+                served += begin(batch.queued.popleft())
+            elif may_wait:
+                must_wait = True
+                break
+            else:
+                self._reject(batch.queued.popleft(), rejection)
+        queue.end_turn(batch, served, is_ready=bool(batch.queued) and not must_wait)
+        if not batch.queued:
+            queue.release(batch)
+        elif request is not None:
+            if served and self._core.mempool.weight < self._core.mempool.admission_limit:
+                # A request that advances while the node has capacity is held up only by its own
+                # limits. Rejecting it would leave the network idle until the client retries.
+                deadline_s = min(monotonic() + WAIT_S, request.arrived_s + WAIT_S_MAX)
+                request.deadline_s = max(request.deadline_s, deadline_s)
+            if must_wait:
+                self._wait(request, batch)
+        return served
+
+    def resume_waiting(self) -> None:
+        """Give every waiting request another turn, in order of arrival."""
+        waiting = sorted(self._waiting, key=lambda item: item[0].arrived_s)
+        self._waiting.clear()
+        self.has_waiting.clear()
+        for request, batch in waiting:
+            self._schedule_request(request, batch)
+
+    def pop_gossip(self, wire_hashes: set[Digest]) -> list[Submission]:
+        """Remove and return the queued gossip with these wire hashes, regardless of any limit."""
+        found = []
+        for batch in self.gossip:
+            queued = batch.queued
+            found += [item for item in queued if item.wire_hash in wire_hashes]
+            batch.queued = deque(item for item in queued if item.wire_hash not in wire_hashes)
+        return found
+
+    def _capacity_rejection(self, submission: Submission) -> CapacityRejection | None:
+        """Check an undecoded transaction against the limits of the mempool."""
+        mempool = self._core.mempool
+        batch = submission.batch
+        is_gossip = batch.request is None
+        if is_gossip and mempool.has_ample_room(batch.unverified_weight):
+            return None
+        if mempool.get(submission.wire_hash) is not None:
+            return None  # The transaction needs no room, and validation reports it as pending.
+        sender = submission.wire[SENDER_SLICE]
+        account = self._core.state.record(Account.prefix + sender)
+        # Unverified weight counts only against the batch that brought it.
+        return mempool.capacity_rejection(
+            sender,
+            None if account is None else account.organisation,
+            unverified_weight=batch.unverified_weight,
+            is_new_request=not is_gossip,
+        )
+
+    # ------------------------------------------------------------------ results
+
+    def charge_waste(self, batch: Batch, weight: int) -> None:
+        """Charge work that admitted nothing to the source of a batch."""
+        request = batch.request
+        if request is None:
+            self._peer_waste.charge(batch.source, weight)
+            return
+        self._client_waste.charge(batch.source, weight)
+        if request.on_wasted is not None:
+            request.on_wasted(weight / 1_000_000)  # A unit of weight is about a microsecond.
+
+    def _reject(self, submission: Submission, rejection: CapacityRejection) -> None:
+        """Reject a transaction without decoding it, and remember when it may be retried."""
+        self._rejected[rejection.code] += 1
+        request = submission.batch.request
+        if request is None:
+            self.in_flight.discard(submission.wire_hash)
+            return
+        if len(self._retry_times_s) > RETRY_TIMES_MAX:
+            newer_half = islice(self._retry_times_s.items(), RETRY_TIMES_MAX // 2, None)
+            self._retry_times_s = dict(newer_half)
+        self._retry_times_s[hash(submission.wire)] = monotonic() + RETRY_AFTER_S
+        result = SubmitResult(
+            id=None,
+            status="rejected",
+            code=rejection.code,
+            detail=rejection.detail,
+            retry_after_s=RETRY_AFTER_S,
+        )
+        request.set_result(submission.index, result)
+
+
+def _size_weight(wires: Sequence[bytes]) -> int:
+    return sum(map(size_weight, map(len, wires)))

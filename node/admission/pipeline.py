@@ -1,40 +1,55 @@
 """Validates transactions from clients and peers, and adds them to the mempool.
 
-Transactions wait in the validation queue undecoded. They leave it in groups, and each group passes
-through these steps, cheapest first:
+Transactions wait in the validation queue undecoded. They leave it in groups of bounded weight, and
+each group passes through these steps, cheapest first:
 
-1. Decode each transaction and check its nonce, expiry and sender's authority.
+1. Decode and weigh each transaction, and check its nonce, expiry and sender's authority.
 2. Verify the signatures of the whole group together.
 3. Check any new public keys in the operations. This is expensive, so it is done only for
-   transactions that an account has really signed.
+   transactions that an account has really signed, and the rest of the group does not wait for it.
 4. Add the valid transactions to the mempool and publish them to peers.
 
-Every rejection is counted by its error code.
+Every rejection is counted by its error code, and its work is charged to the client or peer.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from time import monotonic
 from typing import Final
 
 from consensus.ports import PeerId
+from ledger.block_rules import validate_weight
 from ledger.errors import InvalidSignature, LedgerError
-from ledger.execution import AdmissionRules as AdmissionRules
+from ledger.execution import AdmissionRules
 from ledger.transaction import DecodedTransaction, decode_transaction, signature_items, wire_hash
 from ledger.values import Digest
+from ledger.weight import BLOCK_WEIGHT_MAX, size_weight
 from node.admission.control import RETRY_AFTER_S, AdmissionControl
-from node.admission.queue import Submission, SubmitResult, ValidationQueue
+from node.admission.keys import KeyValidator
+from node.admission.queue import Submission, SubmitResult
+from node.core.mempool import MEMPOOL_FULL, SENDER_QUOTA
 from node.core.shared import Core
 from node.core.threads import Verifier
 
-SLICE_BYTES: Final = 48 * 1024
-"""Bytes that are decoded before yielding to the event loop. A slice takes 2 ms for payments, and up
-to 0.1 s if it is full of public keys."""
+GROUP_WEIGHT: Final = 150_000
+"""Weight that is validated together: about 1,000 payments. Batch verification costs a quarter less
+per signature at this size than in groups of 128."""
+FULL_GROUP_SIZE_WEIGHT: Final = GROUP_WEIGHT // 4
+"""The ``size_weight`` of the undecoded payments that fill a group."""
+SLICE_WEIGHT: Final = 25_000
+"""Weight that is decoded before yielding to the event loop. It takes 2 ms for payments."""
+GOSSIP_KEY_SLICE_WEIGHT: Final = 4_000
+"""Weight of the gossiped public keys that are validated before yielding to the event loop."""
+LOCAL_KEY_SLICE_WEIGHT: Final = 1_000
+"""The same for clients. It is smaller so that the node keeps up with what its peers propose."""
+RESUME_INTERVAL_S: Final = 0.1
+"""Longest interval between the turns of a request that waits for capacity."""
 CONCURRENT_GROUPS_MAX: Final = 2
 """Number of groups that are validated at once. The second group keeps the verifier thread busy
 while the first is added to the mempool. It starts only when it is full, so that single submissions
@@ -73,8 +88,12 @@ class Admission:
         self._publish = publish
         self._penalize = penalize
         self._on_admitted = on_admitted
-        self._queue = ValidationQueue()
-        self._control = AdmissionControl(core, self._queue, self.rejected)
+        self._control = AdmissionControl(core, self.rejected)
+        self._in_flight = self._control.in_flight
+        self._local_keys: asyncio.Queue[Candidate] = asyncio.Queue()
+        self._gossip_keys: asyncio.Queue[Candidate] = asyncio.Queue()
+        """Verified transactions that wait for step 3. The mempool has reserved their weight, so its
+        limits bound both queues."""
         self._active_groups = 0
         self._queue_changed = asyncio.Event()
         self._admitted = asyncio.Event()
@@ -84,26 +103,38 @@ class Admission:
     @property
     def idle_s(self) -> float:
         """Seconds since a transaction last entered the mempool, or 0 while any is in flight."""
-        if self._queue.in_flight:
+        if self._in_flight or self._control.local:
             return 0.0
         return monotonic() - self._last_admitted_s
 
-    async def submit(self, wires: Sequence[bytes]) -> list[SubmitResult]:
+    async def submit(
+        self,
+        wires: Sequence[bytes],
+        client: Hashable = None,
+        on_wasted: Callable[[float], None] | None = None,
+    ) -> list[SubmitResult]:
         """Validate a client's transactions and add the valid ones to the mempool.
 
-        Queued transactions are still processed if the caller is cancelled.
+        If the caller is cancelled, the transactions whose validation has not begun are dropped.
 
         Args:
             wires: The encoded, signed transactions.
+            client: Identifies the client, for example by its address. Clients share the validation
+                equally, and a client is paused after too many invalid transactions.
+            on_wasted: Receives the estimated CPU time, in seconds, of each transaction that was
+                validated but not admitted.
 
         Returns:
             One result per transaction, in the same order. A rejection is a result, not an error.
         """
-        capacity = await self._control.wait_for_capacity(wires)
-        request = self._control.enqueue_request(wires, capacity)
-        if len(request.results) < request.size:
-            self._queue_changed.set()
+        if not wires:
+            return []
+        request, batch = self._control.enqueue_request(wires, client, on_wasted)
+        self._queue_changed.set()
+        try:
             await request.completed
+        finally:
+            batch.queued.clear()
         return [request.results[index] for index in range(request.size)]
 
     def on_gossip(self, peer: PeerId, wires: Sequence[bytes]) -> None:
@@ -116,6 +147,20 @@ class Admission:
         async with asyncio.TaskGroup() as tasks:
             for _ in range(CONCURRENT_GROUPS_MAX):
                 tasks.create_task(self._process_groups())
+            tasks.create_task(self._process_keys(self._local_keys, LOCAL_KEY_SLICE_WEIGHT))
+            tasks.create_task(self._process_keys(self._gossip_keys, GOSSIP_KEY_SLICE_WEIGHT))
+            tasks.create_task(self._resume_waiting_requests())
+
+    async def _resume_waiting_requests(self) -> None:
+        """Give waiting requests a turn after each block, which frees capacity, and periodically."""
+        progress = self._core.progress
+        while True:
+            await self._control.has_waiting.wait()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RESUME_INTERVAL_S):
+                    await progress.wait_above(progress.height)
+            self._control.resume_waiting()
+            self._queue_changed.set()
 
     # ------------------------------------------------------------------ the pipeline
 
@@ -125,102 +170,111 @@ class Admission:
                 self._queue_changed.clear()
                 await self._queue_changed.wait()
             self._active_groups += 1
-            await self._process(self._queue.pop_group())
+            await self._verify_and_admit(await self._next_group(), urgent=False)
             self._active_groups -= 1
             await asyncio.sleep(0)
 
     def _may_start_group(self) -> bool:
+        queued_weight = self._control.local.ready_weight + self._control.gossip.ready_weight
         if self._active_groups:
-            return self._queue.has_full_group()
-        return len(self._queue) > 0
+            return queued_weight >= FULL_GROUP_SIZE_WEIGHT
+        return queued_weight > 0
 
-    async def _process(self, group: Sequence[Submission], *, urgent: bool = False) -> None:
-        """Take a group through all steps, and complete each of its submissions."""
+    async def _next_group(self) -> list[Candidate]:
+        """Take a group from the queues, and return its transactions that pass the cheap checks."""
         candidates: list[Candidate] = []
-        slice_start = 0
-        slice_bytes = 0
-        for index, submission in enumerate(group):
-            slice_bytes += len(submission.wire)
-            if slice_bytes > SLICE_BYTES:
-                candidates += self._decode_and_validate(group[slice_start:index])
-                slice_start = index
-                slice_bytes = len(submission.wire)
-                await asyncio.sleep(0)
-        candidates += self._decode_and_validate(group[slice_start:])
-        candidates = await self._verify_signatures_and_keys(candidates, urgent=urgent)
-        if not candidates:
-            return
-        added = self._add_to_mempool(candidates)
-        for source, wires in added.items():
-            self._publish(wires, source)
-        if added:
-            self._admitted.set()
-            self._admitted = asyncio.Event()
-            self._last_admitted_s = monotonic()
-            self._on_admitted()
+        group_weight = 0
+        while True:
+            decoded: list[Candidate] = []
+            with self._core.cpu_timers.measure("checks"):
+                group_weight += self._serve_slice(partial(self._decode, decoded))
+                candidates += self._validate(decoded)
+            if group_weight >= GROUP_WEIGHT or not (self._control.gossip or self._control.local):
+                return candidates
+            await asyncio.sleep(0)
 
-    def _decode_and_validate(self, submissions: Sequence[Submission]) -> list[Candidate]:
-        """Run every check that is cheaper than a signature, and return the passing submissions."""
+    def _serve_slice(self, begin: Callable[[Submission], int]) -> int:
+        """Serve the queues until a slice is full, and return its weight.
+
+        Gossip goes first, because peers will propose it. Clients get at least one turn, so that a
+        flood of gossip cannot starve them.
+        """
+        control = self._control
+        gossip_weight = 0
+        while control.gossip and gossip_weight < SLICE_WEIGHT:
+            gossip_weight += control.serve_turn(control.gossip, begin)
+        local_weight = 0
+        while control.local and (not local_weight or gossip_weight + local_weight < SLICE_WEIGHT):
+            local_weight += control.serve_turn(control.local, begin)
+        return gossip_weight + local_weight
+
+    def _decode(self, decoded: list[Candidate], submission: Submission) -> int:
+        """Append a submission to ``decoded`` or reject it, and return its weight."""
+        try:
+            transaction = decode_transaction(
+                self._core.chain_id, submission.wire, submission.wire_hash, validate_keys=False
+            )
+        except LedgerError as error:
+            self._complete(submission, self._reject(None, error.code, str(error)))
+            return size_weight(len(submission.wire))
+        submission.batch.unverified_weight += transaction.weight
+        self._in_flight.add(submission.wire_hash)
+        decoded.append((submission, transaction))
+        return transaction.weight
+
+    def _validate(self, decoded: Sequence[Candidate]) -> list[Candidate]:
+        """Run every check that is cheaper than a signature, and return the passing candidates."""
         core = self._core
-        decoded = []
         valid = []
-        with core.cpu_timers.measure("checks"):
-            for submission in submissions:
+        rules = AdmissionRules(core.state, core.now_ms(), core.chain.head().header.time_ms)
+        are_all_new = self._are_all_new(decoded)
+        for submission, transaction in decoded:
+            result = None if are_all_new else self._duplicate_result(transaction)
+            if result is None:
                 try:
-                    transaction = decode_transaction(
-                        core.chain_id, submission.wire, submission.wire_hash, validate_keys=False
-                    )
-                    decoded.append((submission, transaction))
+                    submission.organisation = rules.validate(transaction).organisation
                 except LedgerError as error:
-                    self._complete(submission, self._reject(None, error.code, str(error)))
-            rules = AdmissionRules(core.state, core.now_ms(), core.chain.head().header.time_ms)
-            are_all_new = self._are_all_new(decoded)
-            has_room = self._has_room(decoded)
-            for submission, transaction in decoded:
-                result = None if are_all_new else self._duplicate_result(transaction)
-                if result is None:
-                    try:
-                        submission.organisation = rules.validate(transaction).organisation
-                    except LedgerError as error:
-                        # A transaction that was finalized long ago has also expired. A client that
-                        # is told "expired" might pay a second time, so "finalized" comes first.
-                        result = self._finalized_result(transaction.id)
-                        if result is None:
-                            result = self._reject(transaction.id, error.code, str(error))
-                if result is None and not has_room:
-                    result = self._capacity_result(submission, transaction)
-                if result is None:
-                    valid.append((submission, transaction))
-                else:
-                    self._complete(submission, result)
+                    # A transaction that was finalized long ago has also expired. A client that is
+                    # told "expired" might pay a second time, so "finalized" comes first.
+                    result = self._finalized_result(transaction.id)
+                    if result is None:
+                        result = self._reject(transaction.id, error.code, str(error))
+            if result is None:
+                valid.append((submission, transaction))
+            else:
+                submission.batch.unverified_weight -= transaction.weight
+                self._complete(submission, result)
         return valid
 
-    async def _verify_signatures_and_keys(
-        self, candidates: Sequence[Candidate], *, urgent: bool
-    ) -> list[Candidate]:
-        """Return the candidates whose signatures and new public keys are valid."""
+    async def _verify_and_admit(self, candidates: Sequence[Candidate], *, urgent: bool) -> None:
+        """Verify the signatures of a group, and admit the transactions that pass."""
         transactions = [transaction for _, transaction in candidates]
         verdicts = await self._verify_signatures(transactions, urgent=urgent)
         valid = []
-        slice_bytes = 0
         for (submission, transaction), is_signed in zip(candidates, verdicts, strict=True):
-            if not is_signed:
-                self._complete(submission, self._reject_signature(transaction))
-            elif not transaction.has_unvalidated_keys:
+            submission.batch.unverified_weight -= transaction.weight
+            if is_signed:
                 valid.append((submission, transaction))
             else:
-                slice_bytes += len(submission.wire)
-                if slice_bytes > SLICE_BYTES:
-                    slice_bytes = len(submission.wire)
-                    await asyncio.sleep(0)
+                self._complete(submission, self._reject_signature(transaction), transaction.weight)
+        self._admit(valid)
+
+    async def _process_keys(self, queue: asyncio.Queue[Candidate], slice_weight: int) -> None:
+        """Validate the public keys of verified transactions, and admit those that pass."""
+        keys = KeyValidator(self._core.cpu_timers, slice_weight)
+        while True:
+            submission, transaction = await queue.get()
+            result = self._duplicate_result(transaction)
+            if result is None:
                 try:
-                    # Decoding again, now without `validate_keys=False`, checks the keys.
-                    with self._core.cpu_timers.measure("checks"):
-                        checked = decode_transaction(self._core.chain_id, submission.wire)
-                    valid.append((submission, checked))
+                    transaction = await keys.validate(transaction)
                 except LedgerError as error:
-                    self._complete(submission, self._reject(None, error.code, str(error)))
-        return valid
+                    result = self._reject(None, error.code, str(error))
+            self._core.mempool.release(transaction, submission.organisation)
+            if result is None:
+                self._admit([(submission, transaction)])
+            else:
+                self._complete(submission, result, transaction.weight)
 
     async def _verify_signatures(
         self, transactions: Sequence[DecodedTransaction], *, urgent: bool
@@ -239,29 +293,48 @@ class Admission:
             for transaction in transactions
         ]
 
+    def _admit(self, candidates: Sequence[Candidate]) -> None:
+        """Add verified transactions to the mempool, and publish them."""
+        if not candidates:
+            return
+        added = self._add_to_mempool(candidates)
+        for source, wires in added.items():
+            self._publish(wires, source)
+        if added:
+            self._admitted.set()
+            self._admitted = asyncio.Event()
+            self._last_admitted_s = monotonic()
+            self._on_admitted()
+
     def _add_to_mempool(self, candidates: Sequence[Candidate]) -> dict[PeerId | None, list[bytes]]:
-        """Add verified transactions to the mempool, and return the added ones by source peer."""
+        """Add the transactions that fit, or queue them for step 3. Return the added by source."""
         mempool = self._core.mempool
-        in_flight = self._queue.in_flight
         added: defaultdict[PeerId | None, list[bytes]] = defaultdict(list)
         with self._core.cpu_timers.measure("checks"):
             # Nonces and capacity are checked again, because blocks and other groups may have taken
             # them while the signatures were verified.
             now_ms = self._core.now_ms()
             are_all_new = self._are_all_new(candidates)
-            has_room = self._has_room(candidates)
+            has_room = mempool.has_ample_room(sum(item.weight for _, item in candidates))
             for submission, transaction in candidates:
                 result = None if are_all_new else self._duplicate_result(transaction)
                 if result is None and not has_room:
                     result = self._capacity_result(submission, transaction)
-                if result is None:
-                    mempool.add(transaction, submission.organisation, now_ms)
-                    added[submission.peer].append(submission.wire)
-                    if submission.request is None:  # Gossip needs no result.
-                        in_flight.discard(submission.wire_hash)
-                        continue
+                if result is not None:
+                    self._complete(submission, result, transaction.weight)
+                    continue
+                batch = submission.batch
+                if transaction.has_unvalidated_keys:
+                    mempool.reserve(transaction, submission.organisation)
+                    keys = self._gossip_keys if batch.request is None else self._local_keys
+                    keys.put_nowait((submission, transaction))
+                    continue
+                mempool.add(transaction, submission.organisation, now_ms)
+                added[batch.peer].append(submission.wire)
+                self._in_flight.discard(submission.wire_hash)
+                if batch.request is not None:
                     result = SubmitResult(transaction.id, "accepted")
-                self._complete(submission, result)
+                    batch.request.set_result(submission.index, result)
         return added
 
     # ------------------------------------------------------------------ single checks
@@ -279,17 +352,12 @@ class Admission:
             and self._core.mempool.are_nonces_free(nonce_keys)
         )
 
-    def _has_room(self, candidates: Sequence[Candidate]) -> bool:
-        senders = [transaction.transaction.sender for _, transaction in candidates]
-        return self._core.mempool.has_room(senders)
-
     def _capacity_result(
         self, submission: Submission, transaction: DecodedTransaction
     ) -> SubmitResult | None:
         """Return a rejection if the transaction does not fit into the mempool."""
-        rejection = self._core.mempool.capacity_rejection(
-            transaction, submission.organisation, from_peer=submission.peer is not None
-        )
+        sender = transaction.transaction.sender
+        rejection = self._core.mempool.capacity_rejection(sender, submission.organisation)
         if rejection is None:
             return None
         return self._reject(transaction.id, rejection.code, rejection.detail, RETRY_AFTER_S)
@@ -351,32 +419,51 @@ class Admission:
             retry_after_s=retry_after_s,
         )
 
-    def _complete(self, submission: Submission, result: SubmitResult) -> None:
-        """Deliver a result to the client, or apply the consequences of a rejection to the peer."""
-        self._queue.in_flight.discard(submission.wire_hash)
-        request = submission.request
-        if request is not None:
-            self._queue.local_in_flight[submission.charged_organisation] -= 1
-            request.results[submission.index] = result
-            # The future is already cancelled if the client has disconnected.
-            if len(request.results) == request.size and not request.completed.done():
-                request.completed.set_result(None)
-        elif submission.peer is not None and result.status == "rejected":
+    def _complete(
+        self, submission: Submission, result: SubmitResult, wasted_weight: int = 0
+    ) -> None:
+        """Deliver the result of a transaction that was not admitted, and charge its source.
+
+        ``wasted_weight`` is the transaction's weight if it reached the expensive steps. Otherwise
+        only its size is charged.
+        """
+        batch = submission.batch
+        self._in_flight.discard(submission.wire_hash)
+        if batch.request is not None:
+            batch.request.set_result(submission.index, result)
+        elif batch.peer is not None:
+            # Gossip often arrives after the block, and the peer cannot know this node's capacity.
+            is_late = result.status != "rejected"
+            if is_late or result.code in (MEMPOOL_FULL.code, SENDER_QUOTA.code):
+                return
             # An honest peer never sends malformed bytes or a bad signature. All other rejections
             # depend on this node's clock and state, which the peer could not know.
-            is_peer_at_fault = result.id is None or result.code == InvalidSignature.code
-            if is_peer_at_fault:
-                self._penalize(submission.peer, result.code or "malformed")
-            else:
-                self._control.on_gossip_rejected(submission.peer)
+            if result.id is None or result.code == InvalidSignature.code:
+                self._penalize(batch.peer, result.code or "malformed")
+        self._control.charge_waste(batch, wasted_weight or size_weight(len(submission.wire)))
 
     # ------------------------------------------------------------------ transactions of blocks
 
     async def prioritize(self, wire_hashes: Iterable[Digest]) -> None:
-        """Validate any of these transactions that are queued now, ahead of the rest."""
-        wanted = self._queue.in_flight.intersection(wire_hashes)
-        if wanted:
-            await self._process(self._queue.pop_matching(wanted), urgent=True)
+        """Validate any of these transactions that are in the gossip queue, ahead of the rest."""
+        wanted = self._in_flight.intersection(wire_hashes)
+        if not wanted:
+            return
+        queued = deque(self._control.pop_gossip(wanted))
+        candidates: list[Candidate] = []
+        total_weight = 0
+        while queued and total_weight <= BLOCK_WEIGHT_MAX:
+            decoded: list[Candidate] = []
+            slice_end = total_weight + SLICE_WEIGHT
+            with self._core.cpu_timers.measure("checks"):
+                while queued and total_weight < slice_end:
+                    total_weight += self._decode(decoded, queued.popleft())
+                candidates += self._validate(decoded)
+            if queued:
+                await asyncio.sleep(0)
+        # Only the proposal of an invalid block can leave any transactions over.
+        self._in_flight.difference_update(submission.wire_hash for submission in queued)
+        await self._verify_and_admit(candidates, urgent=True)
 
     async def wait_until_pending(self, wire_hashes: Iterable[Digest], timeout_s: float) -> None:
         """Wait for gossip to bring the transactions of a proposal into the mempool.
@@ -390,7 +477,7 @@ class Admission:
             await self.prioritize(missing)
             still_missing = missing.difference(self._core.mempool.find(missing))
             has_progressed = len(still_missing) < len(missing)
-            if has_progressed or not self._queue.in_flight.isdisjoint(still_missing):
+            if has_progressed or not self._in_flight.isdisjoint(still_missing):
                 deadline_s = monotonic() + timeout_s
             if not still_missing or monotonic() >= deadline_s:
                 return
@@ -405,25 +492,29 @@ class Admission:
         Signatures are verified only for the transactions that are not pending.
 
         Raises:
-            LedgerError: A transaction is malformed or has an invalid signature, which makes the
-                block invalid.
+            LedgerError: A transaction is malformed or has an invalid signature, or the transactions
+                are too heavy for any block. Each of these makes the block invalid.
         """
         decoded: list[DecodedTransaction] = []
         unverified: list[DecodedTransaction] = []
-        slice_bytes = 0
+        slice_weight = 0
         for wire in wires:
             digest = wire_hash(wire)
             entry = self._core.mempool.get(digest)
             if entry is None:
-                transaction = decode_transaction(self._core.chain_id, wire, digest)
+                transaction = decode_transaction(
+                    self._core.chain_id, wire, digest, validate_keys=False
+                )
                 unverified.append(transaction)
             else:
                 transaction = entry.transaction
             decoded.append(transaction)
-            slice_bytes += len(wire)
-            if slice_bytes > SLICE_BYTES:
-                slice_bytes = 0
+            slice_weight += transaction.weight
+            if slice_weight > SLICE_WEIGHT:
+                slice_weight = 0
                 await asyncio.sleep(0)
+        validate_weight(decoded, BLOCK_WEIGHT_MAX)
         if not all(await self._verify_signatures(unverified, urgent=True)):
             raise InvalidSignature("the block contains a transaction whose signature is not valid")
-        return decoded
+        keys = KeyValidator(self._core.cpu_timers, GOSSIP_KEY_SLICE_WEIGHT)
+        return [await keys.validate(transaction) for transaction in decoded]

@@ -1,22 +1,28 @@
-"""The queue of undecoded transactions that wait for validation, and the result of a submission."""
+"""The queue of undecoded transactions that wait for validation, and the result of a submission.
+
+Transactions arrive in *batches*: a client's request, or a peer's gossip message. The client or peer
+is the batch's *source*. The source is the only thing that is known for certain before signatures
+are verified, so the queue is shared between sources and not between the senders that they name.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict, deque
+from collections import Counter, deque
+from collections.abc import Callable, Hashable, Iterator
+from dataclasses import dataclass, field
+from heapq import heappop, heappush
+from itertools import count
 from typing import Final, Literal
 
 from msgspec import Struct
 
 from consensus.ports import PeerId
-from ledger.values import Digest, Height, TimeMs
+from ledger.values import Digest, Height
 
-GROUP_TRANSACTIONS: Final = 1_024
-"""Number of transactions that are validated together. Batch verification costs a quarter less per
-signature at this size than in groups of 128."""
-LOCAL_SHARE_DIVISOR: Final = 16
-"""One sixteenth of each group is reserved for local submissions, which is the share of one
-validator among sixteen. Without it, a flood of gossip would starve this node's clients."""
+QUEUE_WEIGHT_MAX: Final = 500_000
+"""Capacity of a queue, in the weight that is known before decoding (``size_weight``). It is 12,000
+payments or 4 MB."""
 
 
 class SubmitResult(Struct, array_like=True, frozen=True, gc=False):
@@ -36,73 +42,134 @@ class SubmitResult(Struct, array_like=True, frozen=True, gc=False):
     """Seconds after which the same bytes may be submitted again, if the rejection is temporary."""
 
 
-class ClientRequest(Struct):
-    """A client's request with one or more transactions, which collects their results."""
+@dataclass(slots=True, eq=False)
+class ClientRequest:
+    """A client's request, which collects the results of its transactions."""
 
-    queued_ms: TimeMs
-    completed: asyncio.Future[None]
-    """A future that resolves when every transaction has a result."""
     size: int
     """Number of transactions in the request."""
-    results: dict[int, SubmitResult] = {}
+    completed: asyncio.Future[None]
+    """A future that resolves when every transaction has a result."""
+    on_wasted: Callable[[float], None] | None
+    """Receives the estimated CPU time of each transaction that was validated but not admitted."""
+    arrived_s: float
+    """Monotonic time at which the request arrived."""
+    deadline_s: float
+    """Monotonic time after which the request no longer waits for capacity."""
+    results: dict[int, SubmitResult] = field(default_factory=dict)
     """The results so far, by index in the request."""
+
+    def set_result(self, index: int, result: SubmitResult) -> None:
+        """Record the result of one transaction, and complete the request if it was the last."""
+        self.results[index] = result
+        # The future is already cancelled if the client has disconnected.
+        if len(self.results) == self.size and not self.completed.done():
+            self.completed.set_result(None)
+
+
+@dataclass(slots=True, eq=False)
+class Batch:
+    """The transactions of one request or gossip message. Either ``peer`` or ``request`` is set."""
+
+    source: Hashable
+    peer: PeerId | None
+    request: ClientRequest | None
+    weight: int
+    """The ``size_weight`` of all the transactions, which the batch takes up in its queue."""
+    queued: deque[Submission] = field(default_factory=deque)
+    """The transactions whose validation has not begun."""
+    unverified_weight: int = 0
+    """The weight of the transactions that are decoded and wait for signature verification."""
+    is_reserved: bool = False
+    """Whether the batch counts against the capacity of its queue."""
 
 
 class Submission(Struct, gc=False):
-    """One transaction on its way through admission. Either ``peer`` or ``request`` is set."""
+    """One transaction on its way through admission."""
 
     wire: bytes
     wire_hash: Digest
-    peer: PeerId | None
-    """The peer that gossiped the transaction."""
-    request: ClientRequest | None = None
-    """The client request that contains the transaction."""
+    batch: Batch
     index: int = 0
-    """The transaction's position in ``request``."""
-    charged_organisation: str = ""
-    """The organisation whose share a local submission uses, as read from the undecoded bytes."""
+    """The transaction's position in a client's request."""
     organisation: str = ""
     """The sender's organisation, which validation fills in."""
 
 
-class ValidationQueue:
-    """Two FIFO queues, for local submissions and for gossip, and the set of in-flight hashes."""
+class FairQueue:
+    """Batches that wait for validation. Every source is served the same weight.
+
+    This is start-time fair queuing (Goyal et al., SIGCOMM 1996): the next turn goes to the source
+    that has been served least, and a new source starts level with it.
+    """
 
     def __init__(self) -> None:
-        self.local: deque[Submission] = deque()
-        """Transactions that clients submitted to this node."""
-        self.gossip: deque[Submission] = deque()
-        """Transactions that peers sent."""
-        self.in_flight: set[Digest] = set()
-        """Wire hashes of the transactions that are queued or being validated."""
-        self.local_in_flight: defaultdict[str, int] = defaultdict(int)
-        """Number of local submissions in flight, by charged organisation."""
+        self.ready_weight = 0
+        """The weight of the batches that wait for a turn."""
+        self._reserved_weight = 0
+        self._reserved_by_source: Counter[Hashable] = Counter()
+        self._batches: dict[Hashable, deque[Batch]] = {}
+        self._turns: list[tuple[int, int, Hashable]] = []
+        """A heap with each source's served weight, a sequence number for ties, and the source."""
+        self._sequence = count()
+        self._least_served = 0
 
-    def __len__(self) -> int:
-        return len(self.local) + len(self.gossip)
+    def __bool__(self) -> bool:
+        return bool(self._turns)
 
-    def backlog(self) -> int:
-        """Return the number of transactions that are queued or being validated."""
-        # Copies of one transaction share a hash in `in_flight`, but each takes a slot in a queue.
-        return max(len(self.in_flight), len(self.local) + len(self.gossip))
+    def __iter__(self) -> Iterator[Batch]:
+        return (batch for batches in self._batches.values() for batch in batches)
 
-    def has_full_group(self) -> bool:
-        """Return whether enough transactions are queued to fill a group."""
-        return len(self) >= GROUP_TRANSACTIONS
+    def has_room(self, batch: Batch) -> bool:
+        """Return whether a batch fits into the free space, or into its source's equal share."""
+        if self._reserved_weight + batch.weight <= QUEUE_WEIGHT_MAX:
+            return True
+        share = QUEUE_WEIGHT_MAX // (len(self._reserved_by_source) + 1)
+        return self._reserved_by_source[batch.source] + batch.weight <= share
 
-    def pop_group(self) -> list[Submission]:
-        """Remove and return the next group. Gossip goes first, because peers will propose it."""
-        local = self.local
-        gossip = self.gossip
-        reserved_for_local = min(len(local), GROUP_TRANSACTIONS // LOCAL_SHARE_DIVISOR)
-        gossip_count = min(len(gossip), GROUP_TRANSACTIONS - reserved_for_local)
-        local_count = min(len(local), GROUP_TRANSACTIONS - gossip_count)
-        group = [gossip.popleft() for _ in range(gossip_count)]
-        return group + [local.popleft() for _ in range(local_count)]
+    def reserve(self, batch: Batch) -> None:
+        """Count a batch against the capacity until :meth:`release` is called."""
+        batch.is_reserved = True
+        self._reserved_weight += batch.weight
+        self._reserved_by_source[batch.source] += batch.weight
 
-    def pop_matching(self, wire_hashes: set[Digest]) -> list[Submission]:
-        """Remove and return the queued transactions that have one of these wire hashes."""
-        queued = [*self.gossip, *self.local]
-        self.gossip = deque(item for item in self.gossip if item.wire_hash not in wire_hashes)
-        self.local = deque(item for item in self.local if item.wire_hash not in wire_hashes)
-        return [item for item in queued if item.wire_hash in wire_hashes]
+    def release(self, batch: Batch) -> None:
+        """Free the capacity of a batch that has no queued transactions left."""
+        self._reserved_weight -= batch.weight
+        self._reserved_by_source[batch.source] -= batch.weight
+        if not self._reserved_by_source[batch.source]:
+            del self._reserved_by_source[batch.source]
+
+    def schedule(self, batch: Batch) -> None:
+        """Put a batch behind the other batches of its source."""
+        if batch.source not in self._batches:
+            self._batches[batch.source] = deque()
+            heappush(self._turns, (self._least_served, next(self._sequence), batch.source))
+        self._batches[batch.source].append(batch)
+        self.ready_weight += batch.weight
+
+    def start_turn(self) -> Batch:
+        """Return the first batch of the least served source. :meth:`end_turn` must follow."""
+        self._least_served, _, source = heappop(self._turns)
+        return self._batches[source].popleft()
+
+    def end_turn(self, batch: Batch, served_weight: int, *, is_ready: bool) -> None:
+        """Charge a turn to the batch's source.
+
+        Args:
+            batch: The result of :meth:`start_turn`.
+            served_weight: The weight of the transactions that were taken from the batch.
+            is_ready: Whether the batch needs another turn. If not, it is no longer scheduled.
+        """
+        batches = self._batches[batch.source]
+        if not is_ready:
+            self.ready_weight -= batch.weight
+        elif batch.request is None:
+            batches.appendleft(batch)  # Gossip keeps the order in which the peer admitted it.
+        else:
+            batches.append(batch)  # Requests take turns, because users may share an address.
+        if batches:
+            served = self._least_served + served_weight
+            heappush(self._turns, (served, next(self._sequence), batch.source))
+        else:
+            del self._batches[batch.source]

@@ -10,7 +10,7 @@ from ledger.block_rules import AncestorNonces
 from ledger.transaction import DecodedTransaction
 from ledger.values import ZERO_DIGEST, Digest, Height, TimeMs, View, encode
 from node.blocks.pacing import Pacing
-from node.blocks.pool import BlockPool, assemble
+from node.blocks.pool import BlockPool, PoolBlock, assemble
 from node.core.shared import Core
 
 
@@ -23,7 +23,7 @@ class BlockBuilder:
         Args:
             core: The shared state of the node.
             pool: Holds the ancestors of new blocks, and receives the new blocks.
-            pacing: Limits the number of transactions in a block.
+            pacing: Limits the weight of a block.
         """
         self._core = core
         self._pool = pool
@@ -92,11 +92,42 @@ class BlockBuilder:
         payload = encode(next_validators) if next_validators else b"".join(wire_hashes)
         return Built(view=request.view, header=header, payload=payload)
 
+    def delay_s(self, parent: Header, validator_count: int, admission_idle_s: float) -> float:
+        """Return how much longer the leader should wait before it builds a block on this parent.
+
+        Args:
+            parent: The header of the parent block.
+            validator_count: The size of the current validator set.
+            admission_idle_s: Seconds since the last transaction arrived.
+
+        Returns:
+            The remaining delay in seconds. Zero or less means that the block is due.
+        """
+        # Blocks are executed in order, so a backlog of them delays every new transaction. In the
+        # mempool, the same backlog delays only the senders that cause it.
+        if self.is_execution_behind(parent):
+            return self._pacing.longest_delay_s()
+        if self.would_be_full(parent):
+            return 0.0
+        return self._pacing.delay_s(validator_count, admission_idle_s)
+
+    def is_execution_behind(self, parent: Header) -> bool:
+        """Return whether several ancestors are unexecuted, and weigh more than one block should."""
+        ancestors = self._unexecuted_ancestors(parent)
+        weight = sum(block.weight for block in ancestors)
+        return len(ancestors) > 1 and weight > self._pacing.target_weight
+
     def would_be_full(self, parent: Header) -> bool:
         """Return whether enough transactions are pending to fill a block on this parent."""
-        ancestors = self._pool.ancestors(block_hash(self._core.chain_id, parent))
-        already_proposed = sum(len(block.wire_hashes) for block in ancestors)
-        return len(self._core.mempool) - already_proposed >= self._pacing.transactions_max
+        mempool = self._core.mempool
+        ancestors = self._unexecuted_ancestors(parent)
+        weight = mempool.weight - sum(block.weight for block in ancestors)
+        count = len(mempool) - sum(len(block.transactions) for block in ancestors)
+        count_max = self._core.state.parameters.block_transactions_max
+        return weight >= self._pacing.target_weight or count >= count_max
+
+    def _unexecuted_ancestors(self, parent: Header) -> list[PoolBlock]:
+        return list(self._pool.ancestors(block_hash(self._core.chain_id, parent)))
 
     def has_work(self, tip: Digest, view: View) -> bool:
         """Return whether the network needs another block.
@@ -130,8 +161,8 @@ class BlockBuilder:
         parameters = self._core.state.parameters
         latest_expiry_ms = time_ms + parameters.validity_window_ms
         selected = self._core.mempool.select(
-            transactions_max=self._pacing.transactions_max,
-            bytes_max=parameters.block_bytes_max,
+            parameters=parameters,
+            target_weight=self._pacing.target_weight,
             excluded=[block.wire_hashes for block in ancestors],
             time_ms=time_ms,
         )

@@ -33,8 +33,8 @@ T = TypeVar("T")
 
 SLICE_SECONDS: Final = 0.004
 """Time after which execution yields to the event loop. It bounds the delay that a vote suffers."""
-SLICE_TRANSACTIONS: Final = 32
-"""Number of transactions that are applied between two readings of the clock."""
+STEP_WEIGHT: Final = 4_000
+"""Weight that is applied between two readings of the clock: about 26 payments."""
 
 log = logging.getLogger("executor")
 
@@ -79,7 +79,7 @@ class Executor:
                 started_s = time.monotonic()
                 outcome = await self._execute(block)
                 await self._writer.write(block_batch(self._core, block, outcome, certificate))
-                self._pacing.record_execution_time(time.monotonic() - started_s)
+                self._pacing.record_execution(block, time.monotonic() - started_s)
                 with self._core.cpu_timers.measure("execute"):
                     self._on_executed(block, outcome, certificate)
             self._queue_changed.clear()
@@ -145,7 +145,10 @@ def _apply_in_steps(
     execution: BlockExecution, transactions: Sequence[DecodedTransaction]
 ) -> Generator[None, None, None]:
     apply = execution.apply
-    for count, transaction in enumerate(transactions, 1):
+    step_weight = 0
+    for transaction in transactions:
         apply(transaction)
-        if count % SLICE_TRANSACTIONS == 0:
+        step_weight += transaction.weight
+        if step_weight >= STEP_WEIGHT:
+            step_weight = 0
             yield

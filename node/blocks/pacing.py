@@ -8,6 +8,9 @@ large ones, so only a block that uses more than half of the limit raises it (RFC
 this node's own blocks lower the limit, because a faulty leader can make its blocks as slow as it
 likes. Another leader's nullified view has no effect on the size or the delay.
 
+The size is measured in transaction weight. It also shrinks when an own block is slow to execute,
+because every later transaction has to wait for that execution.
+
 **Batching delay.** Every block has a fixed cost on each validator, equal to 50 or 60 transactions.
 That cost matters only on a busy machine, where blocks are slow to execute. The leader therefore
 waits in proportion to recent execution times before it builds the next block (ADR 0022).
@@ -25,9 +28,10 @@ from typing import Final, NamedTuple
 
 from consensus.messages import Proposal
 from consensus.ports import Broadcast, Effect, Finalize, RequestVerification, Store
-from ledger.block import Header
+from ledger.block import Header, block_hash
 from ledger.validators import VoteKind
 from ledger.values import View
+from node.blocks.pool import BlockPool, PoolBlock
 from node.core.shared import Core
 
 FAST_BLOCK_S: Final = 0.2
@@ -35,9 +39,11 @@ FAST_BLOCK_S: Final = 0.2
 SLOW_BLOCK_S: Final = 0.4
 """Time from proposal to notarization above which the size limit shrinks. A validator that is twice
 as slow can still validate the block and propose the next one within the leader timeout of 0.8 s."""
-TRANSACTIONS_INITIAL: Final = 1024
-"""Initial size limit. A small machine notarizes such a block within ``SLOW_BLOCK_S``."""
-TRANSACTIONS_MIN: Final = 64
+SLOW_EXECUTION_S: Final = 0.17
+"""Execution time above which the size limit shrinks. A new transaction waits for up to three."""
+WEIGHT_INITIAL: Final = 150_000
+"""Initial size limit, 1,000 payments. A small machine notarizes them within ``SLOW_BLOCK_S``."""
+WEIGHT_MIN: Final = 10_000
 """Smallest size limit. Below it, the fixed cost of a block exceeds the cost of its transactions."""
 TRACKED_VIEWS_MAX: Final = 64
 """Number of recent views whose proposal time is remembered."""
@@ -56,25 +62,33 @@ then probably waiting for this block. It is longer than the interval at which go
 class _TrackedProposal(NamedTuple):
     proposed_s: float
     """Monotonic time at which this node sent or received the proposal."""
-    transaction_count: int
+    header: Header
     is_own: bool
 
 
 class Pacing:
     """Adapts the block size and the batching delay to the measured speed of recent blocks."""
 
-    def __init__(self, core: Core, min_block_interval_ms: int) -> None:
+    def __init__(self, core: Core, pool: BlockPool, min_block_interval_ms: int) -> None:
+        """Start with the initial size limit and no delay.
+
+        Args:
+            core: The shared state of the node.
+            pool: Provides the weight of proposed blocks.
+            min_block_interval_ms: The shortest time between proposals that are not full.
+        """
         self._core = core
+        self._pool = pool
         self._min_block_interval_s = min_block_interval_ms / 1000
-        self._size_limit = TRANSACTIONS_INITIAL
+        self._size_limit = WEIGHT_INITIAL
         self._view = View(0)
         self._proposals: OrderedDict[View, _TrackedProposal] = OrderedDict()
         self._execution_times_s = deque([0.0], maxlen=EXECUTIONS_KEPT)
 
     @property
-    def transactions_max(self) -> int:
-        """The largest number of transactions to propose now."""
-        return min(self._size_limit, self._core.state.parameters.block_transactions_max)
+    def target_weight(self) -> int:
+        """The weight with which to fill the next block."""
+        return min(self._size_limit, self._core.state.parameters.block_weight_max)
 
     def delay_s(self, validator_count: int, admission_idle_s: float) -> float:
         """Return how much longer the leader should wait before it builds a block that is not full.
@@ -86,8 +100,7 @@ class Pacing:
         Returns:
             The remaining delay in seconds. Zero or less means that the block is due.
         """
-        last = next(reversed(self._proposals.values()), None)
-        elapsed_s = math.inf if last is None else time.monotonic() - last.proposed_s
+        elapsed_s = self._since_last_proposal_s()
         interval_left_s = self._min_block_interval_s - elapsed_s
         # A lone validator exchanges no votes, so larger blocks save little and waiting idles it.
         if validator_count == 1:
@@ -96,9 +109,25 @@ class Pacing:
         batching_left_s = min(batching_s - elapsed_s, IDLE_S - admission_idle_s)
         return max(interval_left_s, batching_left_s)
 
-    def record_execution_time(self, seconds: float) -> None:
+    def longest_delay_s(self) -> float:
+        """Return how much longer the leader can wait without risking its view, in seconds."""
+        return DELAY_S_MAX - self._since_last_proposal_s()
+
+    def _since_last_proposal_s(self) -> float:
+        last = next(reversed(self._proposals.values()), None)
+        return math.inf if last is None else time.monotonic() - last.proposed_s
+
+    def record_execution(self, block: PoolBlock, seconds: float) -> None:
         """Record the elapsed time for executing and writing a block, including interruptions."""
         self._execution_times_s.append(seconds)
+        proposal = self._proposals.get(block.header.view)
+        if proposal is None or not proposal.is_own:
+            return
+        limit = self.target_weight
+        # A small block that is slow indicates a stalled disk, which smaller blocks would not help.
+        if seconds > SLOW_EXECUTION_S and block.weight > limit // 2:
+            fitting_weight = int(block.weight * SLOW_EXECUTION_S / seconds)
+            self._size_limit = max(WEIGHT_MIN, limit // 4, min(limit, fitting_weight))
 
     def on_effects(self, effects: list[Effect], view: View) -> None:
         """Measure views from the effects of an engine turn and the view in which the turn ended.
@@ -131,7 +160,7 @@ class Pacing:
     def _track_proposal(self, view: View, header: Header, now_s: float, *, is_own: bool) -> None:
         if view in self._proposals:
             return
-        self._proposals[view] = _TrackedProposal(now_s, header.transaction_count, is_own)
+        self._proposals[view] = _TrackedProposal(now_s, header, is_own)
         if len(self._proposals) > TRACKED_VIEWS_MAX:
             self._proposals.popitem(last=False)
 
@@ -149,7 +178,7 @@ class Pacing:
 
     def _shrink_if_slow(self, proposal: _TrackedProposal, now_s: float) -> None:
         if proposal.is_own and now_s - proposal.proposed_s > SLOW_BLOCK_S:
-            self._size_limit = max(TRANSACTIONS_MIN, self.transactions_max // 2)
+            self._size_limit = max(WEIGHT_MIN, self.target_weight // 2)
 
     def _on_view_ended(self, view: View, now_s: float) -> None:
         """Adapt the size limit to the time from the view's proposal to the end of the view."""
@@ -159,7 +188,13 @@ class Pacing:
         elapsed_s = now_s - proposal.proposed_s
         self._core.metrics.stage_seconds.labels("notarization").observe(elapsed_s)
         self._shrink_if_slow(proposal, now_s)
-        limit = self.transactions_max
-        network_limit = self._core.state.parameters.block_transactions_max
-        if elapsed_s < FAST_BLOCK_S and proposal.transaction_count > limit // 2:
+        limit = self.target_weight
+        network_limit = self._core.state.parameters.block_weight_max
+        if elapsed_s < FAST_BLOCK_S and self._may_grow(proposal.header):
             self._size_limit = min(network_limit, limit + limit // 4 + 1)
+
+    def _may_grow(self, header: Header) -> bool:
+        """Return whether a block used most of the limit, while execution is keeping up."""
+        block = self._pool.get(block_hash(self._core.chain_id, header))
+        is_large = block is not None and block.weight > self.target_weight // 2
+        return is_large and self._execution_times_s[-1] < SLOW_EXECUTION_S

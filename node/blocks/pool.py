@@ -34,11 +34,14 @@ class PoolBlock:
     wire_hashes: set[Digest] = field(init=False)
     nonces: UsedNonces = field(init=False)
     """The nonce keys (sender and nonce) that the transactions use."""
+    weight: int = field(init=False)
+    """The total weight of the transactions."""
 
     def __post_init__(self) -> None:
         self.header = self.wire_block.header
         self.wire_hashes = {transaction.wire_hash for transaction in self.transactions}
         self.nonces = UsedNonces(self.transactions)
+        self.weight = sum(transaction.weight for transaction in self.transactions)
 
     @property
     def is_boundary(self) -> bool:
@@ -121,6 +124,10 @@ class BlockPool:
         if len(self._blocks) < BLOCKS_MAX:
             self._blocks.setdefault(block.block_hash, block)
         return block.block_hash in self._blocks
+
+    def weight_below(self, height: Height) -> int:
+        """Return the total weight of the blocks below a height."""
+        return sum(block.weight for block in self if block.header.height < height)
 
     def discard(self, block_hash: Digest) -> None:
         """Remove a block if it is in the pool."""

@@ -4,53 +4,48 @@ A transaction enters after its encoding, its sender's authority and its signatur
 checked. It leaves when its block is final, or when no block can include it any more. In the second
 case, the mempool remembers the reason so that the client can look it up by transaction id.
 
-Organisations share the mempool and the space in a block in proportion to their weights, so that
-none can starve the others. The mempool limits the total number of transactions, the number per
-sender, and the total size. It reads no clock and does no I/O.
+All limits are in transaction weight, which also bounds bytes. Organisations share the mempool and
+the space in a block in proportion to their *throughput weights*, and the senders of an organisation
+share its part of a block equally. The mempool reads no clock and does no I/O.
 """
 
 from __future__ import annotations
 
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import filterfalse, islice, repeat
+from itertools import filterfalse, islice
 from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct
 
-from ledger.block import TRANSACTION_BYTES_MAX
 from ledger.block_rules import NONCE_PERIOD_MS
 from ledger.errors import Expired, TooLarge
 from ledger.records import Parameters
 from ledger.transaction import DecodedTransaction
 from ledger.values import TIME_MS_MAX, Digest, TimeMs, time_text
+from ledger.weight import BLOCK_WEIGHT_MAX
 
-TRANSACTIONS_MAX: Final = 20_000
-"""Limit on pending transactions, which bounds memory. Admission control stops local submissions
-earlier, at :attr:`Mempool.admission_limit`. Gossiped transactions may fill the rest."""
-BYTES_MAX: Final = 32 * 1024 * 1024
-"""Limit on the total wire size. It is nine times the size of a mempool full of transfers, so only
-large transactions reach it."""
-SMALL_TRANSACTION_BYTES: Final = 1024
-"""Transactions up to this size are exempt from ``BYTES_MAX``. Otherwise one account could block all
-payments by sending large transactions."""
-SENDER_TRANSACTIONS_MAX: Final = 2_048
-"""Limit on the pending transactions of one account: half of the largest block."""
-DROP_REASONS_MAX: Final = 100_000
-"""Number of dropped transactions whose reason is remembered. The oldest are evicted first."""
-ARRIVAL_TIMES_KEPT: Final = 20_000
-"""Minimum number of final transactions whose arrival time is remembered for the API."""
-FREE_SHARE_DIVISOR: Final = 2
-"""An organisation may exceed its share while the mempool is less than half full."""
-GOSSIP_HEADROOM_PERCENT: Final = 25
-"""Percentage by which gossiped transactions may exceed each limit."""
-TURN_TRANSACTIONS: Final = 16
-"""Transactions that an organisation of weight 1 adds to a block in one round-robin turn."""
-THROUGHPUT_WINDOW_S: Final = 5
-"""Period over which throughput is measured. It covers several blocks even on a degraded network."""
-ADMISSION_LIMIT_MIN: Final = 4_096
+WEIGHT_MAX: Final = 4_000_000
+"""Limit on the total weight: 26,000 payments, or at most 32 MB of encoded transactions."""
+SHARED_WEIGHT: Final = WEIGHT_MAX // 2
+"""Total weight above which only the organisations below their share of it may add transactions."""
+ADMISSION_LIMIT_MIN: Final = BLOCK_WEIGHT_MAX
 """Lower bound of :attr:`Mempool.admission_limit`: one full block. An idle or briefly slow network
 has a low measured throughput, which must not throttle the next burst."""
+ADMISSION_LIMIT_MAX: Final = 1_500_000
+"""Upper bound of :attr:`Mempool.admission_limit`. It is below ``SHARED_WEIGHT``, so that peers have
+room for the transactions that this node admits."""
+SENDER_WEIGHT_MAX: Final = BLOCK_WEIGHT_MAX // 2
+"""The pending weight of one account at which its new requests wait: 2,500 payments."""
+SENDER_HEADROOM: Final = 3
+"""Factor by which an account may exceed that quota when it submits to several nodes at once."""
+DROP_REASONS_MAX: Final = 50_000
+"""Number of dropped transactions whose reason is remembered, oldest evicted first. The reasons have
+a bounded length, and take 20 MB together."""
+ARRIVAL_TIMES_KEPT: Final = 20_000
+"""Minimum number of final transactions whose arrival time is remembered for the API."""
+THROUGHPUT_WINDOW_S: Final = 5
+"""Period over which throughput is measured. It covers several blocks even on a degraded network."""
 
 
 class Dropped(NamedTuple):
@@ -71,6 +66,17 @@ class CapacityRejection(NamedTuple):
     detail: str
 
 
+MEMPOOL_FULL: Final = CapacityRejection(
+    "mempool_full",
+    "the node is over capacity, and the sender's organisation has used its share; retry later",
+)
+SENDER_QUOTA: Final = CapacityRejection(
+    "sender_quota",
+    f"the pending transactions of this account have reached a weight of {SENDER_WEIGHT_MAX}; "
+    "retry when some of them are final",
+)
+
+
 class Entry(Struct, frozen=True, gc=False):
     """A pending transaction, its sender's organisation, and the time at which it was admitted."""
 
@@ -80,7 +86,7 @@ class Entry(Struct, frozen=True, gc=False):
 
 
 class Mempool:
-    """Pending transactions, in one FIFO queue per organisation."""
+    """Pending transactions, in order of arrival."""
 
     def __init__(self, weights: Mapping[str, int]) -> None:
         """Create an empty mempool. See :meth:`set_weights` for ``weights``."""
@@ -88,9 +94,8 @@ class Mempool:
         self._by_hash: dict[Digest, Entry] = {}
         self._by_id: dict[Digest, Entry] = {}
         self._by_nonce_key: dict[bytes, Entry] = {}
-        self._queues: defaultdict[str, dict[Digest, Entry]] = defaultdict(dict)
-        """The queue of each organisation. The next block starts with the first queue."""
-        self._count_by_sender: dict[bytes, int] = {}
+        self._weight_by_organisation: defaultdict[str, int] = defaultdict(int)
+        self._weight_by_sender: dict[bytes, int] = {}
         self._drop_reasons: OrderedDict[Digest, Dropped] = OrderedDict()
         self._arrivals_ms: dict[Digest, TimeMs] = {}
         """Arrival times of recently finalized transactions, by transaction id."""
@@ -99,7 +104,16 @@ class Mempool:
         self._earliest_expiry_ms = TimeMs(TIME_MS_MAX)
         """A lower bound on the ``until_ms`` of all pending transactions."""
         self._finalized_by_second: Counter[int] = Counter()
-        """Number of transactions finalized in each second of the throughput window."""
+        """The weight that was finalized in each second of the throughput window."""
+        self.admission_limit = ADMISSION_LIMIT_MIN
+        """The total weight at which new requests wait, unless they are within their share.
+
+        It is the weight that the network can finalize in one second (ADR 0022). A longer queue adds
+        latency but no throughput. The estimate uses the best second in the window, because the
+        other seconds may have had little load.
+        """
+        self.weight = 0
+        """Total weight of the pending transactions, and of those reserved with :meth:`reserve`."""
         self.bytes = 0
         """Total wire size of the pending transactions."""
 
@@ -108,8 +122,8 @@ class Mempool:
 
         Pending transactions stay, even if their organisation now exceeds its share.
         """
-        self._weights = weights
-        self._weight_total = max(1, sum(weights.values()))
+        self._throughput_weights = weights
+        self._throughput_weight_total = max(1, sum(weights.values()))
 
     # ------------------------------------------------------------------ lookups
 
@@ -153,99 +167,79 @@ class Mempool:
         """Return up to ``count`` pending transactions, oldest first."""
         return list(islice(self._by_hash.values(), count))
 
-    def pending_count(self, organisation: str) -> int:
-        """Return the number of pending transactions of an organisation."""
-        return len(self._queues.get(organisation, ()))
-
     def by_organisation(self) -> dict[str, int]:
         """Return the number of pending transactions of each organisation that has any."""
-        return {name: len(queue) for name, queue in sorted(self._queues.items()) if queue}
+        return Counter(entry.organisation for entry in self._by_hash.values())
 
     # ------------------------------------------------------------------ capacity
 
-    def has_room(self, senders: Sequence[bytes]) -> bool:
-        """Return whether a group of transactions, given by their senders, is far from every limit.
+    def has_ample_room(self, weight: int) -> bool:
+        """Return whether this much more weight passes :meth:`capacity_rejection` from any sender.
 
-        If so, the caller can skip :meth:`capacity_rejection` for the whole group.
+        If so, the caller can skip that check, except for a new request.
         """
-        pending = len(self._by_hash) + len(senders)
-        busiest_sender = max(map(self._count_by_sender.get, senders, repeat(0)), default=0)
-        return (
-            busiest_sender + len(senders) <= SENDER_TRANSACTIONS_MAX
-            and pending * FREE_SHARE_DIVISOR < TRANSACTIONS_MAX
-            and self.bytes + TRANSACTION_BYTES_MAX <= BYTES_MAX
-        )
+        return self.weight + weight < min(SHARED_WEIGHT, SENDER_HEADROOM * SENDER_WEIGHT_MAX)
 
     def capacity_rejection(
-        self, transaction: DecodedTransaction, organisation: str, *, from_peer: bool = False
+        self,
+        sender: bytes,
+        organisation: str | None,
+        *,
+        unverified_weight: int = 0,
+        is_new_request: bool = False,
     ) -> CapacityRejection | None:
-        """Check one transaction against the limits of the mempool.
+        """Check whether a sender may add a transaction.
 
-        Gossiped transactions get extra headroom. If this node rejected them, it would have to fetch
-        them for the peer's next proposal, at the time when it is busiest. The organisation's share
-        is checked only for gossip, because admission control has already checked it for a local
-        submission.
+        A limit that is not reached yet admits a transaction of any weight. The check therefore
+        needs no decoding, and the heaviest transaction fits every unused quota and share.
 
         Args:
-            transaction: The transaction to add.
-            organisation: The organisation of its sender.
-            from_peer: Whether the transaction arrived by gossip.
+            sender: The sender's address.
+            organisation: The sender's organisation. An unknown sender has none, and no share.
+            unverified_weight: Weight that counts as if it were already pending from this sender.
+            is_new_request: Whether to apply the lower limits for a client's transaction that is not
+                verified yet. Gossip has higher limits, because this node would otherwise have to
+                fetch it for the peer's next proposal, at the time when it is busiest.
 
         Returns:
-            The reason for a rejection, or None if the transaction fits.
+            The reason for a rejection, or None if there is room.
         """
-        pending = len(self._by_hash)
-        size = len(transaction.wire)
-        percent = 100 + GOSSIP_HEADROOM_PERCENT if from_peer else 100
-        exceeds_bytes = (
-            size > SMALL_TRANSACTION_BYTES and 100 * (self.bytes + size) > BYTES_MAX * percent
-        )
-        if 100 * pending >= TRANSACTIONS_MAX * percent or exceeds_bytes:
-            return CapacityRejection(
-                "mempool_full",
-                f"the mempool holds {pending} transactions and {self.bytes} bytes, and its limits "
-                f"are {TRANSACTIONS_MAX} transactions and {BYTES_MAX} bytes; retry later",
-            )
-        sender_count = self._count_by_sender.get(transaction.transaction.sender, 0)
-        if 100 * sender_count >= SENDER_TRANSACTIONS_MAX * percent:
-            return CapacityRejection(
-                "sender_quota",
-                f"this account has reached the limit of {SENDER_TRANSACTIONS_MAX} pending "
-                "transactions; retry later",
-            )
-        if from_peer and pending * FREE_SHARE_DIVISOR >= TRANSACTIONS_MAX:
-            organisation_count = self.pending_count(organisation)
-            share = self.share(organisation, TRANSACTIONS_MAX)
-            if 100 * organisation_count >= share * percent:
-                return CapacityRejection(
-                    "mempool_full",
-                    f"organisation {organisation} has {organisation_count} pending transactions, "
-                    f"and its share is {share} while the mempool is half full or more; retry later",
-                )
-        return None
+        quota = SENDER_WEIGHT_MAX if is_new_request else SENDER_HEADROOM * SENDER_WEIGHT_MAX
+        if self._weight_by_sender.get(sender, 0) + unverified_weight >= quota:
+            return SENDER_QUOTA
+        limit = self.admission_limit if is_new_request else SHARED_WEIGHT
+        total = self.weight + unverified_weight
+        if total < limit:
+            return None
+        if organisation is None or total >= WEIGHT_MAX:
+            return MEMPOOL_FULL
+        throughput_weight = self._throughput_weights.get(organisation, 1)
+        share = limit * throughput_weight / self._throughput_weight_total
+        used = self._weight_by_organisation[organisation] + unverified_weight
+        return MEMPOOL_FULL if used >= share else None
 
-    def share(self, organisation: str, slots: int) -> int:
-        """Return an organisation's weighted share of ``slots``, which is at least 1."""
-        return max(1, slots * self._weights.get(organisation, 1) // self._weight_total)
+    def reserve(self, transaction: DecodedTransaction, organisation: str) -> None:
+        """Count a transaction against all limits. Its signatures must have been verified."""
+        sender = transaction.transaction.sender
+        weight = transaction.weight
+        self._weight_by_sender[sender] = self._weight_by_sender.get(sender, 0) + weight
+        self._weight_by_organisation[organisation] += weight
+        self.weight += weight
 
-    @property
-    def admission_limit(self) -> int:
-        """The mempool size at which admission control stops local submissions (ADR 0022).
-
-        The limit is the number of transactions that the network can finalize in one second. A
-        longer queue adds latency but no throughput, and most clients prefer a prompt rejection. The
-        estimate uses the best second in the window, because the other seconds may have had little
-        load. The limit never exceeds the size at which peers start to enforce organisation shares.
-        """
-        best_throughput = max([ADMISSION_LIMIT_MIN, *self._finalized_by_second.values()])
-        return min(TRANSACTIONS_MAX // FREE_SHARE_DIVISOR, best_throughput)
+    def release(self, transaction: DecodedTransaction, organisation: str) -> None:
+        """Undo :meth:`reserve`."""
+        sender = transaction.transaction.sender
+        weight = transaction.weight
+        remaining = self._weight_by_sender.pop(sender) - weight
+        if remaining:
+            self._weight_by_sender[sender] = remaining
+        self._weight_by_organisation[organisation] -= weight
+        self.weight -= weight
 
     # ------------------------------------------------------------------ adding and removing
 
     def add(self, transaction: DecodedTransaction, organisation: str, now_ms: TimeMs) -> None:
         """Add a validated transaction without checking the limits.
-
-        The caller checks capacity once per group, so a group may overshoot ``BYTES_MAX``.
 
         Args:
             transaction: The transaction. No pending transaction may have the same nonce key.
@@ -257,8 +251,7 @@ class Mempool:
         self._by_hash[transaction.wire_hash] = entry
         self._by_id[transaction.id] = entry
         self._by_nonce_key[transaction.nonce_key] = entry
-        self._queues[organisation][transaction.wire_hash] = entry
-        self._count_by_sender[body.sender] = self._count_by_sender.get(body.sender, 0) + 1
+        self.reserve(transaction, organisation)
         self.bytes += len(transaction.wire)
         if body.until_ms < self._earliest_expiry_ms:
             self._earliest_expiry_ms = body.until_ms
@@ -268,15 +261,9 @@ class Mempool:
         if entry is None:
             return None
         transaction = entry.transaction
-        sender = transaction.transaction.sender
         del self._by_id[transaction.id]
         del self._by_nonce_key[transaction.nonce_key]
-        del self._queues[entry.organisation][wire_hash]
-        remaining = self._count_by_sender[sender] - 1
-        if remaining:
-            self._count_by_sender[sender] = remaining
-        else:
-            del self._count_by_sender[sender]
+        self.release(transaction, entry.organisation)
         self.bytes -= len(transaction.wire)
         return entry
 
@@ -300,16 +287,18 @@ class Mempool:
         if len(self._arrivals_ms) > ARRIVAL_TIMES_KEPT:
             self._older_arrivals_ms = self._arrivals_ms
             self._arrivals_ms = {}
-        self._finalized_by_second[now_ms // 1000] += len(transactions)
+        self._finalized_by_second[now_ms // 1000] += sum(item.weight for item in transactions)
         self.advance_throughput_window(now_ms)
         return latencies_s
 
     def advance_throughput_window(self, now_ms: TimeMs) -> None:
-        """Discard throughput measurements that are older than the window."""
+        """Discard throughput measurements that are older than the window, and update the limit."""
         last_stale_second = now_ms // 1000 - THROUGHPUT_WINDOW_S
         for second in list(self._finalized_by_second):
             if second <= last_stale_second:
                 del self._finalized_by_second[second]
+        best_throughput = max([ADMISSION_LIMIT_MIN, *self._finalized_by_second.values()])
+        self.admission_limit = min(ADMISSION_LIMIT_MAX, best_throughput)
 
     def _drop_conflicting(self, finalized: DecodedTransaction) -> None:
         """Drop the pending transaction, if any, that has the nonce key of a finalized one."""
@@ -373,54 +362,80 @@ class Mempool:
 
     def select(
         self,
-        transactions_max: int,
-        bytes_max: int,
+        parameters: Parameters,
+        target_weight: int,
         excluded: Iterable[set[Digest]],
         time_ms: TimeMs,
     ) -> list[DecodedTransaction]:
-        """Choose the transactions for a block by weighted round-robin between organisations.
-
-        In each turn, an organisation adds up to ``weight * TURN_TRANSACTIONS`` transactions, oldest
-        first. Every call starts with the next organisation.
+        """Choose the transactions for a block. If not all of them fit, the choice is fair.
 
         Args:
-            transactions_max: The largest number of transactions to choose.
-            bytes_max: The largest total wire size to choose.
+            parameters: The network's limits, which the block never exceeds.
+            target_weight: The weight to fill. The oldest transaction is chosen in addition, so that
+                a heavy one neither waits forever nor keeps all others out of its block.
             excluded: Sets of wire hashes to skip, one for each unexecuted ancestor of the block.
             time_ms: The block's timestamp. Transactions that expire before it are skipped.
 
         Returns:
-            The transactions in block order. They stay in the mempool until the block is final.
+            The transactions in order of arrival. They stay in the mempool until the block is final.
         """
         excluded_hashes: set[Digest] = set().union(*excluded)
-        queues = [
-            (self._weights.get(organisation, 1) * TURN_TRANSACTIONS, iter(queue.values()))
-            for organisation, queue in self._queues.items()
+        entries = [
+            entry
+            for wire_hash, entry in self._by_hash.items()
+            if wire_hash not in excluded_hashes
+            and entry.transaction.transaction.until_ms >= time_ms
         ]
-        if self._queues:
-            first_organisation = next(iter(self._queues))
-            self._queues[first_organisation] = self._queues.pop(first_organisation)
-        chosen: list[DecodedTransaction] = []
-        bytes_left = bytes_max
-        while queues:
-            unfinished = []
-            for turn_size, queue in queues:
-                added = 0
-                for entry in queue:
-                    transaction = entry.transaction
-                    is_expired = transaction.transaction.until_ms < time_ms
-                    if is_expired or transaction.wire_hash in excluded_hashes:
-                        continue
-                    bytes_left -= len(transaction.wire)
-                    if bytes_left < 0 or len(chosen) == transactions_max:
-                        return chosen
-                    chosen.append(transaction)
-                    added += 1
-                    if added == turn_size:
-                        unfinished.append((turn_size, queue))
-                        break
-            queues = unfinished
-        return chosen
+        if not entries:
+            return []
+        transactions = [entry.transaction for entry in entries]
+        weight_left = min(target_weight + transactions[0].weight, parameters.block_weight_max)
+        bytes_left = parameters.block_bytes_max
+        do_all_fit = (
+            len(transactions) <= parameters.block_transactions_max
+            and sum(item.weight for item in transactions) <= weight_left
+            and sum(len(item.wire) for item in transactions) <= bytes_left
+        )
+        if do_all_fit:
+            return transactions
+        chosen = []
+        blocked_senders = set()
+        for index in self._fair_order(entries):
+            transaction = transactions[index]
+            sender = transaction.transaction.sender
+            if sender in blocked_senders:
+                continue
+            if transaction.weight > weight_left or len(transaction.wire) > bytes_left:
+                blocked_senders.add(sender)  # Its later transactions must not overtake this one.
+                continue
+            weight_left -= transaction.weight
+            bytes_left -= len(transaction.wire)
+            chosen.append(index)
+            if len(chosen) == parameters.block_transactions_max:
+                break
+        return [transactions[index] for index in sorted(chosen)]
+
+    def _fair_order(self, entries: Sequence[Entry]) -> list[int]:
+        """Return the indexes of the entries in the order in which they get space in a block.
+
+        Transactions are first ranked by the weight that their sender has ahead of them. In that
+        order, they are ranked by the weight that their organisation has ahead of them, relative to
+        its throughput weight. Sorting is stable, so ties go to the older transaction.
+        """
+        ranks: list[float] = []
+        sender_weights: defaultdict[bytes, int] = defaultdict(int)
+        for entry in entries:
+            sender = entry.transaction.transaction.sender
+            ranks.append(sender_weights[sender])
+            sender_weights[sender] += entry.transaction.weight
+        order = sorted(range(len(entries)), key=ranks.__getitem__)
+        organisation_weights: defaultdict[str, int] = defaultdict(int)
+        for index in order:
+            entry = entries[index]
+            throughput_weight = self._throughput_weights.get(entry.organisation, 1)
+            ranks[index] = organisation_weights[entry.organisation] / throughput_weight
+            organisation_weights[entry.organisation] += entry.transaction.weight
+        return sorted(order, key=ranks.__getitem__)
 
     def has_pending_outside(
         self, excluded: Sequence[set[Digest]], since_ms: TimeMs, until_ms: TimeMs | None = None

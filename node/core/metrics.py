@@ -49,6 +49,7 @@ class Metrics:
             "Executed transactions, by receipt status (ok or failed)",
             ["status"],
         )
+        self.weight = counter("chain_weight", "Total weight of the executed transactions")
         self.block_transactions = histogram(
             "chain_block_transactions", "Transactions per block", buckets=TRANSACTION_COUNTS
         )

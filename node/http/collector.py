@@ -110,6 +110,7 @@ class NodeCollector(Collector):
         oldest = mempool.oldest(1)
         age_ms = now_ms() - oldest[0].received_ms if oldest else 0
         yield _gauge("mempool_transactions", "Pending transactions", len(mempool))
+        yield _gauge("mempool_weight", "Total weight of the pending transactions", mempool.weight)
         yield _gauge(
             "mempool_oldest_age_seconds",
             "Age of the oldest pending transaction; 0 if the mempool is empty",

@@ -271,9 +271,18 @@ class UnsupportedMediaType(Problem):
 
 
 class SenderQuota(Problem):
-    """The sender has too many pending transactions.
+    """The pending transactions of the sender have reached their limit on weight.
 
     Wait until some of them are final, then submit the same transaction again.
+    """
+
+    status = 429
+
+
+class TooManyRejections(Problem):
+    """This client recently submitted too many invalid or duplicate transactions.
+
+    Fix the cause of the earlier rejections, wait for the time in `Retry-After`, and submit again.
     """
 
     status = 429

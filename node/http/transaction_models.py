@@ -86,6 +86,8 @@ class Transaction(Outcome):
     """Public text that the sender attached."""
     until_ms: TimeMs | None = None
     """The expiry time: the latest block time at which the transaction can be included."""
+    weight: int | None = None
+    """The work that the transaction can cause, in which all capacity limits are measured."""
     operations: tuple[AnyOperation, ...] = ()
     """The operations that the sender signed."""
     events: tuple[AnyEvent, ...] = ()
@@ -185,6 +187,7 @@ def content_fields(
         "sender": body.sender,
         "memo": body.memo or None,
         "until_ms": body.until_ms,
+        "weight": decoded.weight,
         "operations": body.operations,
         "events": tuple(events),
         "changes": tuple(balance_changes(events)),

@@ -60,6 +60,8 @@ PREFERENCE_FACTOR: Final = 10
 """A chain fetch gives a preferred peer this many times as much time as another peer."""
 BACKLOG_BLOCKS_MAX: Final = 64
 """Number of fetched but unexecuted blocks at which a chain fetch pauses."""
+BACKLOG_WEIGHT_MAX: Final = 6_000_000
+"""The same limit in weight, which bounds memory: 40,000 payments, or eight full blocks."""
 BACKLOG_WAIT_MS_MAX: Final = 2_000
 """Longest pause for execution to catch up. After it, execution is presumably blocked on something
 else, and the chain fetch ends."""
@@ -406,11 +408,16 @@ class ChainFetch(Fetch):
 
     def next_request(self, now_ms: int) -> PeerRequest | None:
         """Return a request that is due, unless execution is too far behind."""
-        if not self._outstanding and self._core.progress.height < self._required_height:
+        if not self._outstanding and self._is_execution_behind():
             self.wake_ms = now_ms + BACKLOG_POLL_MS
             self.is_done = now_ms > self._accepted_ms + BACKLOG_WAIT_MS_MAX
             return None
         return super().next_request(now_ms)
+
+    def _is_execution_behind(self) -> bool:
+        if self._core.progress.height < self._required_height:
+            return True
+        return self._pool.weight_below(self._first_height) > BACKLOG_WEIGHT_MAX
 
     def _choose_peer(self, now_ms: int) -> PeerId:
         """Continue the segment with the same peer, or start an empty segment with the next one."""

@@ -128,7 +128,9 @@ class NodeComponents:
         self.driver: Driver = Driver(
             core,
             self.pool,
-            BlockBuilder(core, self.pool, Pacing(core, world.timing.min_block_interval_ms)),
+            BlockBuilder(
+                core, self.pool, Pacing(core, self.pool, world.timing.min_block_interval_ms)
+            ),
             signer=home,
             timing=world.timing,
             execute=lambda block, certificate: self.final_blocks.append((block, certificate)),

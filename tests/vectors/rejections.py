@@ -68,6 +68,11 @@ REJECTED: list[tuple[str, bytes, str]] = [
     ("a sender of 19 bytes", with_fields(sender=BOB[:19]), "malformed_encoding"),
     ("no operation", with_fields(operations=[]), "malformed_encoding"),
     ("101 operations", with_fields(operations=[(12, None, DOCUMENT)] * 101), "malformed_encoding"),
+    (
+        "a weight above 250,000",
+        with_fields(operations=[(17, None, "land/A:1", [BOB] * 16, BOB, DOCUMENT)] * 62),
+        "too_heavy",
+    ),
     ("an unknown tag", with_operation(255, None), "malformed_encoding"),
     ("an extra field", with_operation(7, None, BOB, MYR, 5, 0), "malformed_encoding"),
     ("an amount of 0", with_operation(7, None, BOB, MYR, 0), "malformed_encoding"),

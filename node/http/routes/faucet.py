@@ -19,7 +19,7 @@ from ledger.values import Address, Amount, AmountField, PublicKey
 from node.core.clock import now_ms
 from node.http.problems import InvalidBody, NotFound
 from node.http.request_body import read_json
-from node.http.routes.submission import rejection_problem, wait_for_outcome
+from node.http.routes.submission import rejection_problem, submit_for_client, wait_for_outcome
 from node.http.routing import RequestBody, ResponseModel, get, post
 from node.http.transaction_models import Outcome
 from node.node import Node
@@ -71,7 +71,7 @@ _FAUCET_BODY: Final = RequestBody(
 
 
 @post("/dev/faucet", _FAUCET_BODY)
-async def faucet(node: Node, body: FaucetRequest) -> FaucetPayment:
+async def faucet(node: Node, request: web.Request, body: FaucetRequest) -> FaucetPayment:
     """Get test money on a development network.
 
     The response waits up to 5 seconds for the payment to become final.
@@ -103,7 +103,7 @@ async def faucet(node: Node, body: FaucetRequest) -> FaucetPayment:
     wire = sign_transaction(
         node.chain_id, faucet_address, nonce, until_ms, operations, "faucet", (faucet_key,)
     )
-    (result,) = await node.admission.submit([wire])
+    (result,) = await submit_for_client(node, request, [wire])
     if result.id is None or result.status == "rejected":
         raise rejection_problem(result)
     outcome = await wait_for_outcome(node, result.id, FAUCET_WAIT_S)

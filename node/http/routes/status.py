@@ -11,7 +11,7 @@ from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 
 from ledger.values import Digest, Height, PublicKey, TimeMs
 from node.core.clock import now_ms
-from node.core.mempool import BYTES_MAX, TRANSACTIONS_MAX
+from node.core.mempool import WEIGHT_MAX
 from node.core.progress import SAMPLE_INTERVAL_MS, Sample
 from node.http.collector import render_metrics
 from node.http.connection import CONNECTION_TABLE
@@ -150,12 +150,12 @@ class Mempool(ResponseModel):
 
     transactions: int
     """The number of pending transactions."""
-    transactions_max: int
-    """The capacity of the mempool, in transactions."""
+    weight: int
+    """The total weight of the pending transactions."""
+    weight_max: int
+    """The capacity of the mempool, in weight."""
     bytes: int
     """The total size of the pending transactions."""
-    bytes_max: int
-    """The capacity of the mempool, in bytes."""
     oldest_age_ms: int | None
     """The age of the oldest pending transaction, or null if the mempool is empty."""
     by_organisation: dict[str, int]
@@ -171,9 +171,9 @@ async def mempool(node: Node) -> Mempool:
     oldest = pool.oldest(1)
     return Mempool(
         transactions=len(pool),
-        transactions_max=TRANSACTIONS_MAX,
+        weight=pool.weight,
+        weight_max=WEIGHT_MAX,
         bytes=pool.bytes,
-        bytes_max=BYTES_MAX,
         oldest_age_ms=now_ms() - oldest[0].received_ms if oldest else None,
         by_organisation=dict(sorted(pool.by_organisation().items())),
         rejected=dict(sorted(node.admission.rejected.items())),

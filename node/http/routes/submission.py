@@ -18,6 +18,7 @@ from ledger.transaction import OK_CODE, decode_transaction
 from ledger.values import Digest, Height
 from node.admission.queue import SubmitResult
 from node.core.clock import now_ms
+from node.http.connection import CONNECTION
 from node.http.problems import InvalidBody, Problem
 from node.http.request_body import read_body, read_json
 from node.http.routing import (
@@ -105,7 +106,11 @@ _BATCH_BODY: Final = RequestBody(
 
 @post("/v1/transactions", _TRANSACTION_BODY, may_return_202=True)
 async def submit_transaction(
-    node: Node, body: bytes, wait: Literal["finalized"] | None = None, timeout: Seconds = WAIT_S
+    node: Node,
+    request: web.Request,
+    body: bytes,
+    wait: Literal["finalized"] | None = None,
+    timeout: Seconds = WAIT_S,
 ) -> JsonResponse[Outcome]:
     """Submit a signed transaction.
 
@@ -118,7 +123,7 @@ async def submit_transaction(
         wait: Set this to `finalized` to delay the response until the transaction is final.
         timeout: The longest time to wait, in seconds. The default is 10, and the maximum is 30.
     """
-    (result,) = await node.admission.submit([body])
+    (result,) = await submit_for_client(node, request, [body])
     outcome = _to_outcome(node, result)
     if result.id is None or outcome.status == "rejected":
         raise rejection_problem(outcome)
@@ -130,7 +135,9 @@ async def submit_transaction(
 
 
 @post("/v1/transactions/batch", _BATCH_BODY)
-async def submit_batch(node: Node, body: list[bytes]) -> JsonResponse[dict[str, list[Outcome]]]:
+async def submit_batch(
+    node: Node, request: web.Request, body: list[bytes]
+) -> JsonResponse[dict[str, list[Outcome]]]:
     """Submit up to 1,000 signed transactions.
 
     Each transaction is accepted or rejected on its own. The `items` of the response give the
@@ -140,7 +147,7 @@ async def submit_batch(node: Node, body: list[bytes]) -> JsonResponse[dict[str, 
     Args:
         body: A JSON array of hex strings, or a msgpack array of binary values.
     """
-    results = await node.admission.submit(body)
+    results = await submit_for_client(node, request, body)
 
     # Serializing each outcome separately would be slow. Most outcomes are "pending" and differ only
     # in their id. Under overload, most of the others are the same rejection.
@@ -169,6 +176,25 @@ async def wait_for_outcome(node: Node, transaction_id: Digest, timeout_s: float)
     if node.mempool.get_by_id(transaction_id) is not None:
         await node.progress.wait_transaction(transaction_id, timeout_s)
     return find_outcome(node, transaction_id)
+
+
+async def submit_for_client(
+    node: Node, request: web.Request, wires: list[bytes]
+) -> list[SubmitResult]:
+    """Pass transactions to admission, and charge the client for those that are not admitted.
+
+    Args:
+        node: The running node.
+        request: The HTTP request, which identifies the client.
+        wires: The encoded, signed transactions.
+
+    Returns:
+        One result per transaction, in the same order.
+    """
+    connection = request[CONNECTION]
+    # A trusted address may serve many users, so each of its connections is a source of its own.
+    source = connection.job if connection.client.is_trusted else connection.client.name
+    return await node.admission.submit(wires, source, on_wasted=connection.job.charge_later)
 
 
 def _to_outcome(node: Node, result: SubmitResult) -> Outcome:
@@ -202,6 +228,8 @@ class Simulation(ResponseModel):
     height: Height
     """The height of the block whose state was used."""
     would_succeed: bool
+    weight: int
+    """The transaction's weight, which measures the work that it can cause."""
     code: str
     """`ok`, or the error code with which the transaction would fail."""
     detail: str | None
@@ -237,6 +265,7 @@ async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     return Simulation(
         height=node.progress.height,
         would_succeed=receipt.code == OK_CODE,
+        weight=transaction.weight,
         code=receipt.code,
         detail=detail or None,
         events=receipt.events,

@@ -47,6 +47,7 @@ def run_python(program: str) -> subprocess.CompletedProcess[str]:
         ("class Extra(Event, frozen=True, tag=7): pass", "both have the tag 7"),
         ("class Transfer(Operation, frozen=True, tag=200): pass", "both have the name 'transfer'"),
         ("class Extra(Operation, frozen=True): pass", "needs an integer tag"),
+        ("class Extra(Operation, frozen=True, tag=200): pass", "needs a weight method"),
         (
             "class Extra(Event, frozen=True, tag=200): account_fields = ('payer',)",
             "has no such field",

@@ -16,6 +16,7 @@ from ledger.state import State, StateProof
 from ledger.transaction import DecodedTransaction
 from ledger.values import Height, encode
 from mbi.cli.check_proof import ProofRejected
+from node.home import Database
 from storage.chain import StateStore
 from tests.world.chain import Chain, proven_value
 from tests.world.genesis import MYR, address
@@ -25,6 +26,11 @@ from tests.world.operations import pay, register
 @pytest.fixture
 def chain() -> Chain:
     return Chain()
+
+
+def set_cache_bytes(chain: Chain, cache_bytes: int) -> None:
+    """Load the state again, with this much memory for encoded records."""
+    chain.state = Database(chain.store, chain.chain_id, cache_bytes).state
 
 
 def make_payment(chain: Chain) -> DecodedTransaction:
@@ -99,11 +105,11 @@ def test_too_many_unstored_blocks_stop_the_node(
         chain.apply(chain.next_block())
 
 
-@pytest.mark.parametrize("size", [0, 256])
+@pytest.mark.parametrize("cache_bytes", [0, 5_000])
 def test_cache_eviction_does_not_change_the_state_root(
-    chain: Chain, monkeypatch: pytest.MonkeyPatch, size: int
+    chain: Chain, monkeypatch: pytest.MonkeyPatch, cache_bytes: int
 ) -> None:
-    """Records leave the caches because newer ones evict them or because they are too large."""
+    set_cache_bytes(chain, cache_bytes)
     twin = Chain()
     for height in range(10):
         transactions = [
@@ -113,8 +119,6 @@ def test_cache_eviction_does_not_change_the_state_root(
         twin.execute(*transactions)
         with monkeypatch.context() as patch:
             patch.setattr(state_module, "DECODED_RECORDS_MAX", 5)
-            patch.setattr(state_module, "ENCODED_RECORDS_MAX", 20)
-            patch.setattr(state_module, "ENCODED_BYTES_MAX", size)
             chain.execute(*transactions)
     assert chain.state.root == twin.state.root
     chain.restart()
@@ -127,11 +131,11 @@ def test_the_database_is_read_only_on_cache_misses(
 ) -> None:
     """The caches keep their capacity when blocks add new records and after a restart."""
     monkeypatch.setattr(state_module, "DECODED_RECORDS_MAX", 10)
-    monkeypatch.setattr(state_module, "ENCODED_RECORDS_MAX", capacity)
+    set_cache_bytes(chain, 300 * capacity)
     names = [f"n{number}" for number in range(50)]
     chain.execute(*make_registrations(chain, *names))
     if restarts:
-        chain.restart()
+        set_cache_bytes(chain, 300 * capacity)
     monkeypatch.setattr(chain.store, "get", get := Mock(wraps=chain.store.get))
     assert all(chain.state.account(address(name)) for name in names)
     assert get.call_count >= 30 if capacity == 10 else not get.called
@@ -141,8 +145,7 @@ def test_an_update_yields_after_each_database_read(
     chain: Chain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Reading all changed records in one step would block the event loop."""
-    monkeypatch.setattr(state_module, "ENCODED_BYTES_MAX", 0)
-    chain.restart()
+    set_cache_bytes(chain, 0)
     changed: dict[bytes, Any] = {key: chain.state.record(key) for key in chain.state.keys(b"")}
     monkeypatch.setattr(chain.store, "get", get := Mock(wraps=chain.store.get))
     next(chain.state.update_steps(changed))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
 from unittest.mock import ANY, patch
 
 import pytest
@@ -15,8 +16,9 @@ from ledger.instruments.accounts import SetKeys
 from ledger.records import KeyWeight
 from ledger.transaction import DecodedTransaction, decode_transaction, wire_hash
 from ledger.values import DAY_MS, Digest, PublicKey, TimeMs, time_text
+from ledger.weight import size_weight
 from node.admission import control, pipeline, queue
-from node.admission.control import CONGESTED_SLOTS, QUEUE_DELAY_MS_MAX, RETRY_AFTER_S
+from node.admission.control import RETRY_AFTER_S
 from node.admission.pipeline import Admission
 from node.admission.queue import SubmitResult
 from node.core import mempool
@@ -24,11 +26,13 @@ from tests.unit.waiting import DEADLINE_S, NEVER_S
 from tests.world.chain import Chain
 from tests.world.genesis import GENESIS_TIME_MS
 from tests.world.node import InlineVerifier, make_core, until
-from tests.world.operations import large_operation, pay, register
+from tests.world.operations import DOCUMENT, affirm, large_operation, pay, register
 
 PEER = PeerId(b"p" * 32)
 PAY = pay("bob", 1)
 PAY_TWO = pay("bob", 2)
+WEIGHT = Chain().transaction("alice", PAY).weight
+"""The weight of a payment."""
 
 
 class Harness:
@@ -63,6 +67,12 @@ class Harness:
         for name, value in limits.items():
             (module,) = [item for item in (control, pipeline, queue, mempool) if name in vars(item)]
             self._monkeypatch.setattr(module, name, value)
+        self.mempool.advance_throughput_window(TimeMs(self.now_ms))
+
+    def forged(self, victim: str = "alice") -> bytes:
+        """Return a transaction with 32 signatures, of which the last is false."""
+        signers = [victim, *(f"key {number}" for number in range(31))]
+        return with_bad_signature(self.chain.wire(victim, PAY, signers=signers))
 
     def finalize(self, transaction: DecodedTransaction, height: int = 1) -> None:
         """Extend the chain so that the transaction is in the block at this height."""
@@ -83,7 +93,7 @@ class Harness:
 
 @pytest.fixture
 async def harness(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Harness]:
-    monkeypatch.setattr(control, "RETRY_CAPACITY_WAIT_S_MAX", NEVER_S)
+    monkeypatch.setattr(control, "WAIT_S_MAX", NEVER_S)
     harness = Harness(monkeypatch)
     task = asyncio.create_task(harness.admission.run())
     yield harness
@@ -194,7 +204,7 @@ async def test_a_transaction_expires_only_when_a_later_block_is_final(harness: H
 
 
 async def test_a_temporary_rejection_says_when_to_retry(harness: Harness) -> None:
-    harness.set_limits(TRANSACTIONS_MAX=0)
+    harness.set_limits(WAIT_S=0, WEIGHT_MAX=0, SHARED_WEIGHT=0, ADMISSION_LIMIT_MIN=0)
     result = await harness.submit_one(harness.wire())
     assert (result.code, result.retry_after_s) == ("mempool_full", RETRY_AFTER_S)
     harness.admission.on_gossip(PEER, [harness.wire() for _ in range(9)])
@@ -202,90 +212,9 @@ async def test_a_temporary_rejection_says_when_to_retry(harness: Harness) -> Non
     assert harness.penalties == [], "overload must not make honest validators ban each other"
 
 
-async def test_a_submission_is_rejected_while_the_validation_backlog_is_full(
-    harness: Harness,
-) -> None:
-    harness.set_limits(BACKLOG_MAX=3, CAPACITY_WAIT_S_MAX=0)
-    harness.verifier.gate.clear()
-    harness.admission.on_gossip(PEER, [harness.wire() for _ in range(4)])
-    result = await harness.submit_one(harness.wire())
-    assert (result.code, result.retry_after_s) == ("mempool_full", RETRY_AFTER_S)
-    harness.verifier.gate.set()
-    await until(lambda: len(harness.mempool) == 4)
-    assert (await harness.submit_one(harness.wire())).status == "accepted"
-
-
-async def test_a_request_waits_for_capacity_before_it_is_rejected(harness: Harness) -> None:
-    """If requests were rejected at once, they would all retry together and be rejected again."""
-    harness.set_limits(BACKLOG_MAX=3, CAPACITY_WAIT_S_MAX=int(NEVER_S))
-    harness.admission.on_gossip(PEER, [harness.wire() for _ in range(4)])
-    assert (await harness.submit_one(harness.wire())).status == "accepted"
-    assert not harness.admission.rejected
-
-
-async def test_a_retry_after_the_advised_delay_gets_the_next_free_capacity(
-    harness: Harness,
-) -> None:
-    """An early retry gets no priority, and an organisation below its share does not wait."""
-    harness.set_limits(ADMISSION_LIMIT_MIN=2, CAPACITY_WAIT_S_MAX=0)
-    harness.mempool.set_weights({"bank": 1, "regulator": 1})
-    await harness.admission.submit([harness.wire(), harness.wire()])
-    wire = harness.wire()
-    async with asyncio.timeout(DEADLINE_S):
-        for _ in range(2):
-            assert (await harness.submit_one(wire)).retry_after_s == RETRY_AFTER_S
-        harness.now_ms += 1000 * RETRY_AFTER_S
-        retry = asyncio.create_task(harness.submit_one(wire))
-        assert (await harness.submit_one(harness.wire("regulator"))).status == "accepted"
-        assert (await harness.submit_one(harness.wire())).code == "mempool_full"
-        assert not retry.done()
-        first, _, third = (entry.transaction for entry in harness.mempool.oldest(3))
-        harness.mempool.remove_finalized([first, third], TimeMs(harness.now_ms))
-        assert (await retry).status == "accepted"
-
-
-async def test_a_large_retried_request_enters_as_soon_as_there_is_any_capacity(
-    harness: Harness,
-) -> None:
-    """The priority applies only once, so the third attempt is rejected again."""
-    harness.set_limits(ADMISSION_LIMIT_MIN=2, CAPACITY_WAIT_S_MAX=0)
-    async with asyncio.timeout(DEADLINE_S):
-        for code in ("mempool_full", "malformed_encoding", "mempool_full"):
-            assert (await harness.admission.submit([b"a", b"b", b"c"]))[-1].code == code
-            harness.now_ms += 1000 * RETRY_AFTER_S
-
-
-async def test_a_queued_submission_is_not_rejected_because_of_gossip_that_arrived_later(
-    harness: Harness,
-) -> None:
-    harness.set_limits(TRANSACTIONS_MAX=8)
-    harness.mempool.set_weights({"bank": 1, "regulator": 3})
-    submitting = asyncio.create_task(harness.submit_one(harness.wire()))
-    await asyncio.sleep(0)
-    harness.admission.on_gossip(PEER, [harness.wire() for _ in range(4)])
-    assert (await submitting).status == "accepted"
-
-
-async def test_copies_of_one_transaction_each_count_towards_the_backlog(harness: Harness) -> None:
-    harness.set_limits(BACKLOG_MAX=3, CAPACITY_WAIT_S_MAX=0, GROUP_TRANSACTIONS=1)
-    harness.verifier.gate.clear()
-    copies = asyncio.create_task(harness.admission.submit([harness.wire()] * 9))
-    await until(lambda: bool(harness.verifier.group_sizes))
-    async with asyncio.timeout(DEADLINE_S):
-        assert (await harness.submit_one(harness.wire())).code == "mempool_full"
-    copies.cancel()
-
-
-async def test_the_sender_quota_is_enforced_within_a_group(harness: Harness) -> None:
-    """Peers have little headroom above the quota, and would have to fetch the excess."""
-    harness.set_limits(GROUP_TRANSACTIONS=3, SENDER_TRANSACTIONS_MAX=2)
-    await harness.admission.submit([harness.wire() for _ in range(6)])
-    assert len(harness.mempool) == 2
-
-
 async def test_transactions_over_capacity_are_rejected_without_decoding(harness: Harness) -> None:
     """Rejected load must not take CPU time from admitted transactions."""
-    harness.set_limits(CAPACITY_WAIT_S_MAX=0, ADMISSION_LIMIT_MIN=2)
+    harness.set_limits(WAIT_S=0, ADMISSION_LIMIT_MIN=2 * WEIGHT)
     harness.mempool.set_weights({"bank": 1, "regulator": 1})
     results = await harness.admission.submit(
         [harness.wire(), harness.wire(), harness.wire(), b"\x90"]
@@ -299,38 +228,16 @@ async def test_transactions_over_capacity_are_rejected_without_decoding(harness:
 
 async def test_gossip_is_not_subject_to_the_admission_limit(harness: Harness) -> None:
     """Validators that rejected each other's transactions would have to fetch them later."""
-    harness.set_limits(ADMISSION_LIMIT_MIN=2)
+    harness.set_limits(ADMISSION_LIMIT_MIN=2 * WEIGHT)
     harness.admission.on_gossip(PEER, [harness.wire() for _ in range(5)])
     await until(lambda: len(harness.mempool) == 5)
-
-
-async def test_a_congested_queue_admits_only_organisations_below_their_share(
-    harness: Harness,
-) -> None:
-    """A node that cannot keep up rejects requests instead of keeping its clients waiting."""
-    harness.set_limits(CAPACITY_WAIT_S_MAX=0)
-    harness.verifier.gate.clear()
-    harness.mempool.set_weights({"bank": 1, "regulator": CONGESTED_SLOTS})
-    waiting = []
-    for _ in range(2):  # One submission is being verified, and one is queued.
-        waiting.append(asyncio.create_task(harness.submit_one(harness.wire())))
-        for _ in range(5):
-            await asyncio.sleep(0)
-    harness.now_ms += QUEUE_DELAY_MS_MAX + 1
-    assert (await harness.submit_one(harness.wire())).code == "mempool_full"
-    waiting.append(asyncio.create_task(harness.submit_one(harness.wire("regulator"))))
-    await asyncio.sleep(0)
-    harness.verifier.gate.set()
-    for each in waiting:
-        assert (await each).status == "accepted"
-    assert (await harness.submit_one(harness.wire())).status == "accepted"
 
 
 async def test_an_organisation_below_its_share_is_admitted_when_the_node_is_full(
     harness: Harness,
 ) -> None:
     """An organisation that fills the mempool cannot lock out the others."""
-    harness.set_limits(CAPACITY_WAIT_S_MAX=0, ADMISSION_LIMIT_MIN=4)
+    harness.set_limits(WAIT_S=0, ADMISSION_LIMIT_MIN=4 * WEIGHT)
     harness.mempool.set_weights({"bank": 1, "regulator": 1})
     await harness.admission.submit([harness.wire() for _ in range(4)])
     assert (await harness.submit_one(harness.wire())).code == "mempool_full"
@@ -370,22 +277,6 @@ async def test_prioritized_gossip_is_validated_before_the_rest_of_the_queue(
     assert sum(harness.verifier.group_sizes) == 5
 
 
-async def test_local_submissions_can_be_prioritized_too(
-    harness: Harness,
-) -> None:
-    """A client may submit to several nodes, so a proposal can contain a queued local submission."""
-    harness.set_limits(GROUP_TRANSACTIONS=2)
-    harness.admission.on_gossip(PEER, [harness.wire() for _ in range(50)])
-    posted = harness.wire()
-    submitting = asyncio.create_task(harness.submit_one(posted))
-    await asyncio.sleep(0)
-    assert not harness.is_pending(posted)
-    await harness.admission.prioritize([wire_hash(posted)])
-    assert harness.is_pending(posted)
-    assert len(harness.mempool) < 50
-    assert (await submitting).status == "accepted"
-
-
 async def test_concurrent_submissions_are_verified_as_one_group(harness: Harness) -> None:
     """Passing work to the verifier thread costs as much as verifying a signature."""
     wires = [harness.wire() for _ in range(9)]
@@ -409,40 +300,6 @@ async def test_the_cpu_clock_is_read_per_group_and_not_per_transaction(harness: 
     assert clock_readings[0] == clock_readings[1] > 0
 
 
-async def test_a_second_group_starts_only_when_it_is_full(harness: Harness) -> None:
-    """A full group keeps the verifier busy, while single submissions accumulate."""
-    harness.set_limits(GROUP_TRANSACTIONS=3)
-    sizes = harness.verifier.group_sizes
-
-    async def post(count: int) -> None:
-        wires = [harness.wire() for _ in range(count)]
-        posts.extend(asyncio.create_task(harness.submit_one(wire)) for wire in wires)
-        for _ in range(5):
-            await asyncio.sleep(0)
-
-    harness.verifier.gate.clear()
-    posts: list[asyncio.Task[SubmitResult]] = []
-    await post(1)
-    await post(2)
-    assert sizes == [1]
-    await post(1)
-    assert sizes == [1, 3]
-    await post(7)
-    assert sizes == [1, 3]
-    harness.verifier.gate.set()
-    assert {result.status for result in await asyncio.gather(*posts)} == {"accepted"}
-    assert sizes == [1, 3, 3, 3, 1]
-
-
-async def test_gossip_goes_first_but_does_not_starve_local_submissions(harness: Harness) -> None:
-    harness.set_limits(GROUP_TRANSACTIONS=4, LOCAL_SHARE_DIVISOR=4)
-    local, gossiped = [harness.wire() for _ in range(6)], [harness.wire() for _ in range(7)]
-    harness.admission.on_gossip(PEER, gossiped)
-    await harness.admission.submit(local)
-    order = [entry.transaction.wire for entry in harness.mempool.oldest(100)]
-    assert "".join("l" if wire in local else "g" for wire in order) == "ggglggglgllll"
-
-
 async def test_the_wait_for_transactions_is_extended_while_they_are_being_validated(
     harness: Harness,
 ) -> None:
@@ -464,35 +321,6 @@ async def test_the_wait_for_transactions_is_extended_while_they_are_being_valida
     assert harness.is_pending(wire)
 
 
-async def test_a_submission_is_admitted_even_if_its_caller_is_cancelled(harness: Harness) -> None:
-    wire = harness.wire()
-    cancelled = asyncio.create_task(harness.submit_one(wire))
-    await asyncio.sleep(0)
-    cancelled.cancel()
-    await until(lambda: harness.is_pending(wire))
-
-
-async def test_a_flood_of_expired_gossip_is_rate_limited_without_a_penalty(
-    harness: Harness,
-) -> None:
-    """The peer could not know that the transactions would arrive too late."""
-    harness.set_limits(PEER_REJECTIONS_PER_S=10)
-    expired = [harness.chain.wire("alice", PAY, until_ms=GENESIS_TIME_MS - 1) for _ in range(25)]
-    harness.admission.on_gossip(PEER, expired)
-    await until(lambda: harness.admission.rejected["expired"] == 25)
-    harness.admission.on_gossip(PEER, [harness.wire()])
-    assert harness.admission.rejected["gossip_rate_limited"] == 1
-    harness.admission.on_gossip(PeerId(b"q" * 32), [harness.wire()])
-    await until(lambda: len(harness.mempool) == 1)
-    assert harness.penalties == []
-
-
-async def test_the_gossip_queue_is_bounded(harness: Harness) -> None:
-    harness.set_limits(GOSSIP_QUEUE_MAX=2)
-    harness.admission.on_gossip(PEER, [harness.wire() for _ in range(5)])
-    assert harness.admission.rejected["gossip_queue_full"] == 3
-
-
 async def test_the_wait_for_transactions_ends_when_the_last_one_is_pending(
     harness: Harness,
 ) -> None:
@@ -510,7 +338,7 @@ async def test_gossip_that_a_proposal_waits_for_skips_the_queue(
     harness: Harness,
 ) -> None:
     """A proposal may overtake the gossip of its transactions, and the queue may be long."""
-    harness.set_limits(GROUP_TRANSACTIONS=2)
+    harness.set_limits(GROUP_WEIGHT=1, SLICE_WEIGHT=1, TURN_WEIGHT=1)
     late = harness.wire()
     waiting = asyncio.create_task(harness.admission.wait_until_pending([wire_hash(late)], NEVER_S))
     await asyncio.sleep(0)
@@ -548,9 +376,8 @@ async def values_seen_during(work: Awaitable[object], count: Callable[[], int]) 
 
 
 async def test_decoding_large_submissions_yields_to_the_event_loop(harness: Harness) -> None:
-    """Without slices, one batch full of public keys blocks the event loop for 1.5 s."""
-    submitting = harness.admission.submit([bytes([n]) * 60_000 for n in range(3)])
-    assert {1, 2} <= await values_seen_during(submitting, harness.admission.rejected.total)
+    submitting = harness.admission.submit([bytes([n]) * 60_000 for n in range(13)])
+    assert await values_seen_during(submitting, harness.admission.rejected.total) - {0, 13}
 
 
 async def test_decoding_large_fetched_transactions_yields_to_the_event_loop(
@@ -581,14 +408,212 @@ async def test_public_keys_are_not_validated_for_unauthenticated_or_duplicate_tr
 async def test_weak_public_keys_are_rejected_on_every_path_and_validated_in_slices(
     harness: Harness,
 ) -> None:
-    harness.set_limits(SLICE_BYTES=1)
     weak = SetKeys(None, (KeyWeight(PublicKey(bytes(32)), 1),), 1, 1)
+    weak_keys = [register("dave")] * 99 + [weak]
     with patch("ledger.instruments.accounts.validate_public_key"):
-        wires = [harness.chain.wire("alice", weak, PAY) for _ in range(3)]
+        wires = [harness.chain.wire("alice", *weak_keys) for _ in range(3)]
     assert {1, 2} <= await values_seen_during(
         harness.admission.submit(wires), harness.admission.rejected.total
     )
     harness.admission.on_gossip(PEER, wires)
     await until(lambda: harness.penalties == ["weak_public_key"] * 3)
+    assert harness.mempool.weight == 0
     with pytest.raises(LedgerError, match="prime order"):
         await harness.admission.decode_and_verify(wires)
+
+
+async def test_a_retry_after_the_advised_delay_outlasts_new_requests(harness: Harness) -> None:
+    """An early retry gets no priority, and an organisation below its share does not wait."""
+    harness.set_limits(ADMISSION_LIMIT_MIN=2 * WEIGHT, WAIT_S=0)
+    harness.mempool.set_weights({"bank": 1, "regulator": 1})
+    await harness.admission.submit([harness.wire(), harness.wire()])
+    wire = harness.wire()
+    async with asyncio.timeout(DEADLINE_S):
+        for _ in range(2):
+            assert (await harness.submit_one(wire)).retry_after_s == RETRY_AFTER_S
+        harness.monotonic_s += RETRY_AFTER_S
+        retry = asyncio.create_task(harness.submit_one(wire))
+        assert (await harness.submit_one(harness.wire("regulator"))).status == "accepted"
+        assert (await harness.submit_one(harness.wire())).code == "mempool_full"
+        assert not retry.done()
+        first, _, third = (entry.transaction for entry in harness.mempool.oldest(3))
+        harness.mempool.remove_finalized([first, third], TimeMs(harness.now_ms))
+        assert (await retry).status == "accepted"
+
+
+async def test_a_request_over_its_quota_waits_as_long_as_it_advances(harness: Harness) -> None:
+    """Other senders pass it meanwhile. The quota counts weight, so it holds two transactions."""
+    wires = [harness.chain.wire("alice", *[PAY] * 100) for _ in range(7)]
+    harness.set_limits(SENDER_WEIGHT_MAX=50 * WEIGHT)
+    importing = asyncio.create_task(harness.admission.submit(wires))
+    for last_admitted in (1, 3):
+        await until(partial(harness.is_pending, wires[last_admitted]))
+        assert (await harness.submit_one(harness.wire("carol"))).status == "accepted"
+        pending = [entry.transaction for entry in harness.mempool.oldest(10)]
+        assert len(pending) == 3
+        harness.monotonic_s += 0.9 * control.WAIT_S
+        harness.mempool.remove_finalized(pending, TimeMs(harness.now_ms))
+    await until(partial(harness.is_pending, wires[5]))
+    assert not importing.done()
+    harness.monotonic_s += control.WAIT_S
+    assert [result.code for result in await importing] == [None] * 6 + ["sender_quota"]
+
+
+async def test_the_heaviest_transaction_fits_an_unused_quota_and_share(harness: Harness) -> None:
+    harness.set_limits(WAIT_S=0, ADMISSION_LIMIT_MIN=WEIGHT)
+    harness.mempool.set_weights({"bank": 1, "regulator": 1000})
+    await harness.submit_one(harness.wire("regulator"))
+    heavy = harness.chain.wire("alice", *[affirm(DOCUMENT)] * 100)
+    assert (await harness.submit_one(heavy)).status == "accepted"
+    assert (await harness.submit_one(harness.wire("carol"))).code == "mempool_full"
+
+
+async def test_forgeries_do_not_use_the_quota_or_share_of_their_victim(harness: Harness) -> None:
+    harness.set_limits(WAIT_S=0, ADMISSION_LIMIT_MIN=WEIGHT, SENDER_WEIGHT_MAX=WEIGHT)
+    harness.verifier.gate.clear()
+    attack = asyncio.create_task(harness.admission.submit([harness.forged()], "mallory"))
+    await until(lambda: harness.verifier.group_sizes == [32])
+    harness.set_limits(FULL_GROUP_SIZE_WEIGHT=1)
+    honest = asyncio.create_task(harness.admission.submit([harness.wire()], "alice"))
+    await until(lambda: harness.verifier.group_sizes == [32, 1])
+    harness.verifier.gate.set()
+    assert [result.code for result in await attack + await honest] == ["invalid_signature", None]
+
+
+async def test_a_client_that_sends_forgeries_is_paused_and_others_are_not(harness: Harness) -> None:
+    harness.set_limits(WAIT_S=0, GROUP_WEIGHT=1, SLICE_WEIGHT=1, WASTE_ALLOWANCE=20_000)
+    wasted_s: list[float] = []
+    results = await harness.admission.submit([harness.forged()] * 50, "mallory", wasted_s.append)
+    codes = [result.code for result in results]
+    verified = codes.count("invalid_signature")
+    assert 9 <= verified <= 15
+    assert codes == ["invalid_signature"] * verified + ["too_many_rejections"] * (50 - verified)
+    assert sum(harness.verifier.group_sizes) == 32 * verified
+    assert len(wasted_s) == verified
+    assert (await harness.submit_one(harness.wire())).status == "accepted"
+    harness.monotonic_s += 1
+    (later,) = await harness.admission.submit([harness.wire()], "mallory")
+    assert later.status == "accepted"
+
+
+async def test_sources_are_served_equal_weight_in_bounded_groups(
+    harness: Harness,
+) -> None:
+    """One client opens many requests before another sends its first."""
+    harness.set_limits(GROUP_WEIGHT=10_000, SLICE_WEIGHT=10_000, TURN_WEIGHT=1)
+    forged = [harness.forged()] * 4
+    attack = [harness.admission.submit(forged, "mallory") for _ in range(8)]
+    honest = harness.admission.submit([harness.wire() for _ in range(20)], "alice")
+    await asyncio.gather(*attack, honest)
+    assert harness.admission.rejected == {"invalid_signature": 32}
+    assert harness.mempool_sizes == [20]
+    assert harness.verifier.group_sizes[0] == 3 * 32 + 20
+    assert max(harness.verifier.group_sizes) <= 5 * 32
+
+
+async def test_a_full_queue_has_room_for_other_clients_and_small_requests(harness: Harness) -> None:
+    bulk = [harness.wire() for _ in range(30)]
+    bulk_weight = sum(size_weight(len(wire)) for wire in bulk)
+    harness.set_limits(WAIT_S=0, QUEUE_WEIGHT_MAX=bulk_weight, TURN_WEIGHT=WEIGHT)
+    results = await asyncio.gather(
+        harness.admission.submit(bulk, "proxy"),
+        harness.admission.submit([harness.wire() for _ in range(10)], "proxy"),
+        harness.admission.submit([harness.wire()], "proxy"),
+        harness.admission.submit([harness.wire() for _ in range(10)], "another"),
+    )
+    assert [{item.code for item in each} for each in results] == [
+        {None},
+        {"mempool_full"},
+        {None},
+        {None},
+    ]
+
+
+async def test_the_queued_transactions_of_a_cancelled_request_are_dropped(harness: Harness) -> None:
+    harness.set_limits(GROUP_WEIGHT=1, SLICE_WEIGHT=1, TURN_WEIGHT=1)
+    harness.verifier.gate.clear()
+    wires = [harness.wire() for _ in range(9)]
+    request = asyncio.create_task(harness.admission.submit(wires))
+    await until(lambda: bool(harness.verifier.group_sizes))
+    request.cancel()
+    await until(request.done)
+    harness.verifier.gate.set()
+    await until(lambda: len(harness.mempool) == 1)
+    assert (await harness.submit_one(harness.wire())).status == "accepted"
+    assert harness.verifier.group_sizes == [1, 1]
+
+
+async def test_a_second_group_starts_only_when_it_is_full(harness: Harness) -> None:
+    """A full group keeps the verifier busy, while single submissions accumulate."""
+    harness.set_limits(FULL_GROUP_SIZE_WEIGHT=3 * size_weight(len(harness.wire())))
+    sizes = harness.verifier.group_sizes
+    posts: list[asyncio.Task[SubmitResult]] = []
+
+    async def post(count: int) -> None:
+        wires = [harness.wire() for _ in range(count)]
+        posts.extend(asyncio.create_task(harness.submit_one(wire)) for wire in wires)
+        for _ in range(5):
+            await asyncio.sleep(0)
+
+    harness.verifier.gate.clear()
+    await post(1)
+    await post(2)
+    assert sizes == [1]
+    await post(1)
+    await post(7)
+    assert sizes == [1, 3]
+    harness.verifier.gate.set()
+    assert {result.status for result in await asyncio.gather(*posts)} == {"accepted"}
+    assert sizes == [1, 3, 7]
+
+
+async def test_gossip_goes_first_but_does_not_starve_local_submissions(harness: Harness) -> None:
+    harness.set_limits(SLICE_WEIGHT=3 * WEIGHT, TURN_WEIGHT=1)
+    local, gossiped = [harness.wire() for _ in range(6)], [harness.wire() for _ in range(7)]
+    harness.admission.on_gossip(PEER, gossiped)
+    await harness.admission.submit(local)
+    order = [entry.transaction.wire for entry in harness.mempool.oldest(100)]
+    assert "".join("l" if wire in local else "g" for wire in order) == "ggglggglgllll"
+
+
+async def test_a_flood_of_expired_gossip_is_paused_without_a_penalty(harness: Harness) -> None:
+    """The peer could not know that the transactions would arrive too late."""
+    harness.set_limits(WASTE_ALLOWANCE=WEIGHT)
+    expired = [harness.chain.wire("alice", PAY, until_ms=GENESIS_TIME_MS - 1) for _ in range(25)]
+    harness.admission.on_gossip(PEER, expired)
+    await until(lambda: harness.admission.rejected["expired"] == 25)
+    harness.admission.on_gossip(PEER, [harness.wire()])
+    harness.admission.on_gossip(PeerId(b"q" * 32), [harness.wire()])
+    await until(lambda: len(harness.mempool) == 1)
+    assert harness.admission.rejected["too_many_rejections"] == 1
+    assert harness.penalties == []
+
+
+async def test_one_peer_cannot_fill_the_gossip_queue_for_the_others(harness: Harness) -> None:
+    harness.set_limits(QUEUE_WEIGHT_MAX=4 * size_weight(len(harness.wire())))
+    for peer, count in ((PEER, 4), (PEER, 1), (PeerId(b"q" * 32), 2)):
+        harness.admission.on_gossip(peer, [harness.wire() for _ in range(count)])
+    assert harness.admission.rejected == {"gossip_queue_full": 1}
+    await until(lambda: len(harness.mempool) == 6)
+
+
+async def test_a_payment_does_not_wait_for_the_keys_of_other_transactions(harness: Harness) -> None:
+    """The transaction with keys counts against its sender's quota while they are validated."""
+    with_keys = harness.chain.transaction("bank", *[register("dave")] * 100)
+    earlier = asyncio.create_task(harness.submit_one(with_keys.wire))
+    await until(lambda: harness.mempool.weight == with_keys.weight)
+    payment = harness.wire()
+    await asyncio.gather(harness.submit_one(payment), earlier)
+    assert [entry.transaction.wire for entry in harness.mempool.oldest(2)] == [
+        payment,
+        with_keys.wire,
+    ]
+
+
+async def test_an_overweight_block_is_rejected_before_any_signature_is_verified(
+    harness: Harness,
+) -> None:
+    wires = [harness.chain.wire("alice", *[affirm(DOCUMENT)] * 100) for _ in range(4)]
+    with pytest.raises(LedgerError, match="expected a weight of at most"):
+        await harness.admission.decode_and_verify(wires)
+    assert harness.verifier.group_sizes == []

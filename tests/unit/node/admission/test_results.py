@@ -4,23 +4,25 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from typing import Any
-from unittest.mock import Mock
+from unittest.mock import ANY, Mock
 
 import msgspec
 import pytest
 
 from consensus.ports import PeerId
 from ledger.crypto import SignatureItem
+from ledger.instruments import accounts
 from ledger.instruments.accounts import SetKeys, SetStatus
 from ledger.records import AccountStatus, KeyWeight
 from ledger.transaction import TRANSACTION_TAG, DecodedTransaction, decode_transaction
 from ledger.values import Height, PublicKey, encode
 from node.admission import control
 from node.admission.control import RETRY_AFTER_S
+from node.admission.keys import KeyValidator
 from node.admission.pipeline import Admission
 from node.admission.queue import SubmitResult
 from node.core import mempool
+from node.core.clock import CpuTimers
 from tests.world.chain import Chain
 from tests.world.genesis import address, key_weight, make_key
 from tests.world.node import InlineVerifier, make_core, until
@@ -149,7 +151,8 @@ async def test_a_key_rejection_names_the_key(pipeline: Pipeline) -> None:
 async def test_a_sender_over_its_quota_is_rejected_before_the_signature_is_verified(
     pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(mempool, "SENDER_TRANSACTIONS_MAX", 1)
+    monkeypatch.setattr(mempool, "SENDER_WEIGHT_MAX", 1)
+    monkeypatch.setattr(control, "WAIT_S", 0)
     pipeline.make_pending(pipeline.payment())
     result = await pipeline.submit(pipeline.payment().wire)
     assert (result.status, result.retry_after_s) == ("rejected", RETRY_AFTER_S)
@@ -160,7 +163,8 @@ async def test_a_duplicate_is_reported_as_known_even_if_its_sender_is_at_its_quo
     pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The copy becomes pending during verification, so both passes of checks must recognize it."""
-    monkeypatch.setattr(mempool, "SENDER_TRANSACTIONS_MAX", 1)
+    monkeypatch.setattr(mempool, "SENDER_WEIGHT_MAX", 1)
+    monkeypatch.setattr(control, "WAIT_S", 0)
     payment = pipeline.payment()
     submission = await pipeline.start_verifying(payment.wire)
     pipeline.make_pending(payment)
@@ -187,11 +191,11 @@ async def test_only_rejected_gossip_counts_towards_the_rate_limit_of_a_peer(
     pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     on_rejected = Mock()
-    monkeypatch.setattr(control.AdmissionControl, "on_gossip_rejected", on_rejected)
+    monkeypatch.setattr(control.WasteBudget, "charge", on_rejected)
     final = pipeline.payment(1, nonce=5)
     pipeline.finalize(final)
     await pipeline.gossip(final.wire, pipeline.payment().wire, pipeline.payment(2, nonce=5).wire)
-    on_rejected.assert_called_once_with(PEER)
+    on_rejected.assert_called_once_with(PEER, ANY)
     pipeline.penalize.assert_not_called()
 
 
@@ -216,29 +220,23 @@ async def test_a_pending_transaction_stays_known_after_its_sender_is_suspended(
     assert (await pipeline.submit(payment.wire)).status == "known"
 
 
-@pytest.mark.parametrize(("is_block", "expected"), [(False, "kk.kk.kk"), (True, "kkk.kkk")])
 async def test_key_validation_yields_to_the_event_loop_after_each_slice(
-    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch, is_block: bool, expected: str
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """In the recorded steps, "k" validates the keys of one transaction and "." yields."""
+    """In the recorded steps, "k" validates one key and "." yields."""
     rotation = SetKeys(None, (key_weight("joint"),), 1, 1)
-    wires = [pipeline.chain.wire("alice", rotation) for _ in range(6)]
+    chain = Chain()
+    wire = chain.wire("alice", *[rotation] * 3)
     steps = []
-
-    def decode(*arguments: Any, validate_keys: bool = True) -> DecodedTransaction:
-        if validate_keys:
-            steps.append("k")
-        return decode_transaction(*arguments, validate_keys=validate_keys)
 
     async def sleep(delay_s: float) -> None:
         assert delay_s == 0
         steps.append(".")
 
-    monkeypatch.setattr("node.admission.pipeline.SLICE_BYTES", 2 * len(wires[0]))
-    monkeypatch.setattr("node.admission.pipeline.decode_transaction", decode)
-    monkeypatch.setattr("node.admission.pipeline.asyncio", Mock(wraps=asyncio, sleep=sleep))
-    if is_block:
-        await pipeline.admission.decode_and_verify(wires)
-    else:
-        await pipeline.admission.submit(wires)
-    assert "".join(steps).strip(".") == expected
+    monkeypatch.setattr("node.admission.keys.asyncio", Mock(sleep=sleep))
+    monkeypatch.setattr(accounts, "validate_public_key", lambda _: steps.append("k"))
+    keys = KeyValidator(CpuTimers(), slice_weight=2 * rotation.weight())
+    for _ in range(2):
+        unvalidated = decode_transaction(chain.chain_id, wire, validate_keys=False)
+        assert not (await keys.validate(unvalidated)).has_unvalidated_keys
+    assert "".join(steps) == "kk.kk.kk"

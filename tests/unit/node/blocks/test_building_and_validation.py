@@ -81,7 +81,7 @@ class Harness:
         self.core.progress = ManualProgress(self.chain.chain)
         self.core.now_ms = lambda: TimeMs(self.now_ms)
         self.pool = BlockPool(must_retain=lambda digest, _: digest in self.retained)
-        self.builder = BlockBuilder(self.core, self.pool, Pacing(self.core, 0))
+        self.builder = BlockBuilder(self.core, self.pool, Pacing(self.core, self.pool, 0))
         self.validator = BlockValidator(self.core, self.pool, self._fetch_transactions)
 
     async def _fetch_transactions(
@@ -201,7 +201,7 @@ async def test_a_built_block_is_valid_on_another_node() -> None:
         follower_pool = BlockPool(must_retain=lambda *_: True)
         certificate = chain.certify(parent, VoteKind.NOTARIZE) if header.view > 1 else None
         request = RequestProposal(header.view, parent, certificate, header.proposer, True)
-        built = BlockBuilder(core, leader_pool, Pacing(core, 0)).build(request)
+        built = BlockBuilder(core, leader_pool, Pacing(core, leader_pool, 0)).build(request)
         assert built.header is not None
         proposal = RequestVerification(digest, built.header, built.payload, None, certificate)
         validator = BlockValidator(core, follower_pool, fetch_transactions=AsyncMock())

@@ -14,9 +14,9 @@ from ledger.execution import BlockOutcome, execute_genesis
 from ledger.instruments.assets import Transfer
 from ledger.values import ZERO_DIGEST
 from node.blocks import executor as executor_module
-from node.blocks.executor import SLICE_TRANSACTIONS, Executor, block_batch
+from node.blocks.executor import STEP_WEIGHT, Executor, block_batch
 from node.blocks.pacing import Pacing
-from node.blocks.pool import PoolBlock, assemble
+from node.blocks.pool import BlockPool, PoolBlock, assemble
 from node.core.threads import Writer
 from tests.world.chain import Chain, make_header
 from tests.world.genesis import make_genesis
@@ -33,7 +33,7 @@ class Harness:
         chain = Chain()
         self.core = make_core(chain)
         self.writer = Writer(chain.store, self.core.cpu_timers, self.core.metrics)
-        self.pacing = Pacing(self.core, min_block_interval_ms=0)
+        self.pacing = Pacing(self.core, BlockPool(lambda *_: False), min_block_interval_ms=0)
         self.executor = Executor(self.core, self.writer, self.pacing, self._on_executed)
         self._reports: list[tuple[int, int, str]] = []
 
@@ -46,7 +46,7 @@ class Harness:
         source = Chain()
         for _ in range(count):
             wires = [
-                source.wire("alice", pay("bob", 1)) for _ in range(SLICES * SLICE_TRANSACTIONS)
+                source.wire("alice", pay("bob", 1)) for _ in range(SLICES * STEP_WEIGHT // 150)
             ]
             step = source.add(source.next_block(wires))
             self.executor.enqueue(PoolBlock(step.digest, step.block, source.decoded(wires)), None)
@@ -70,9 +70,9 @@ async def test_blocks_are_reported_in_order_and_after_they_are_stored(harness: H
 
 
 async def test_pacing_receives_the_execution_time_of_each_block(harness: Harness) -> None:
-    with patch.object(harness.pacing, "record_execution_time") as recorded:
+    with patch.object(harness.pacing, "record_execution") as recorded:
         await harness.execute(2)
-    first_s, second_s = (call.args[0] for call in recorded.call_args_list)
+    first_s, second_s = (call.args[1] for call in recorded.call_args_list)
     assert first_s + second_s > harness.core.cpu_timers.seconds["tree"]
 
 

@@ -9,20 +9,23 @@ import pytest
 from prometheus_client import generate_latest
 
 from consensus.ports import Broadcast, Effect, Finalize, RequestVerification, Store, Timing
-from ledger.genesis import DEFAULT_PARAMETERS
+from ledger.block import block_hash
 from ledger.values import ZERO_DIGEST, View
+from ledger.weight import BLOCK_WEIGHT_MAX
 from node.blocks import pacing
+from node.blocks.builder import BlockBuilder
 from node.blocks.pacing import (
     EXECUTIONS_KEPT,
     FAST_BLOCK_S,
     SLOW_BLOCK_S,
-    TRANSACTIONS_INITIAL,
-    TRANSACTIONS_MIN,
+    SLOW_EXECUTION_S,
+    WEIGHT_INITIAL,
+    WEIGHT_MIN,
     Pacing,
 )
+from node.blocks.pool import BlockPool, assemble
 from tests.world.chain import Chain, make_header
 from tests.world.engine import Net
-from tests.world.genesis import make_genesis
 from tests.world.node import make_core
 
 SLOW = SLOW_BLOCK_S + 0.1
@@ -34,14 +37,15 @@ NET = Net()
 class Leader:
     """The pacing of a leader, with a manual clock."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, network_limit: int = 4096) -> None:
-        """Use a network that allows ``network_limit`` transactions per block."""
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now_s = 100.0
         self.view = 1
         monkeypatch.setattr(pacing, "time", SimpleNamespace(monotonic=lambda: self.now_s))
-        limits = msgspec.structs.replace(DEFAULT_PARAMETERS, block_transactions_max=network_limit)
-        self.core = make_core(Chain(make_genesis(parameters=limits)))
-        self.pacing = Pacing(self.core, INTERVAL_MS)
+        self.core = make_core(Chain())
+        self.pool = BlockPool(must_retain=lambda *_: False)
+        self.pacing = Pacing(self.core, self.pool, INTERVAL_MS)
+        self.block = assemble(ZERO_DIGEST, make_header(0), None, [])
+        """The most recently proposed block."""
         self.validator_count = 4
         self.admission_idle_s = 0.0
 
@@ -49,11 +53,13 @@ class Leader:
         return self.pacing.delay_s(self.validator_count, self.admission_idle_s)
 
     def run_view(
-        self, seconds: float, transactions: int, *, is_own: bool = True, fails: bool = False
+        self, seconds: float, weight: int, *, is_own: bool = True, fails: bool = False
     ) -> int:
         """Simulate a view that lasts ``seconds``, and return the new size limit."""
         header = make_header(self.view)
-        header = msgspec.structs.replace(header, transaction_count=transactions)
+        self.block = assemble(block_hash(self.core.chain_id, header), header, None, [])
+        self.block.weight = weight
+        self.pool.add(self.block)
         started: list[Effect] = [RequestVerification(ZERO_DIGEST, header, b"", None)]
         if is_own:
             started = [Broadcast(NET.proposal(NET.block(self.view), header=header))]
@@ -62,12 +68,12 @@ class Leader:
         ended: list[Effect] = [Store((NET.nullification(self.view),))] if fails else []
         self.view += 1
         self.pacing.on_effects(ended, View(self.view))
-        return self.pacing.transactions_max
+        return self.pacing.target_weight
 
     def batching_delay_s(self, execution_s: float) -> float:
         """Record this execution time for several blocks, and return the resulting delay."""
         for _ in range(EXECUTIONS_KEPT):
-            self.pacing.record_execution_time(execution_s)
+            self.pacing.record_execution(self.block, execution_s)
         self.run_view(0.0, 1)
         began_s = self.now_s
         while (wait_s := round(self.delay_s(), 3)) > 0:
@@ -81,35 +87,27 @@ def leader(monkeypatch: pytest.MonkeyPatch) -> Leader:
 
 
 def test_slow_blocks_shrink_the_size_limit_down_to_a_minimum(leader: Leader) -> None:
-    assert leader.run_view(SLOW, 1) == TRANSACTIONS_INITIAL // 2
-    assert [leader.run_view(SLOW, 0) for _ in range(20)][-1] == TRANSACTIONS_MIN
+    assert leader.run_view(SLOW, 1) == WEIGHT_INITIAL // 2
+    assert [leader.run_view(SLOW, 0) for _ in range(20)][-1] == WEIGHT_MIN
 
 
 def test_fast_full_blocks_raise_the_size_limit_up_to_the_network_limit(leader: Leader) -> None:
-    sizes = [leader.pacing.transactions_max]
-    while sizes[-1] < 4096:
+    sizes = [leader.pacing.target_weight]
+    while sizes[-1] < BLOCK_WEIGHT_MAX:
         sizes.append(leader.run_view(FAST, sizes[-1]))
         assert sizes[-1] > sizes[-2]
-    assert leader.run_view(FAST, 4096) == 4096
+    assert leader.run_view(FAST, BLOCK_WEIGHT_MAX) == BLOCK_WEIGHT_MAX
 
 
 def test_fast_small_blocks_do_not_raise_the_size_limit(leader: Leader) -> None:
     """A burst after hours of light traffic must not start with an untested block size."""
     for _ in range(1000):
-        leader.run_view(FAST, TRANSACTIONS_INITIAL // 2)
-    assert leader.pacing.transactions_max == TRANSACTIONS_INITIAL
+        leader.run_view(FAST, WEIGHT_INITIAL // 2)
+    assert leader.pacing.target_weight == WEIGHT_INITIAL
 
 
-def test_a_block_that_is_neither_fast_nor_slow_leaves_the_limit_unchanged(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    assert Leader(monkeypatch, 1000).run_view((FAST_BLOCK_S + SLOW_BLOCK_S) / 2, 1000) == 1000
-
-
-def test_a_network_limit_below_the_minimum_size_is_respected(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    assert Leader(monkeypatch, 10).run_view(10.0, 10) == 10
+def test_a_block_that_is_neither_fast_nor_slow_leaves_the_limit_unchanged(leader: Leader) -> None:
+    assert leader.run_view((FAST_BLOCK_S + SLOW_BLOCK_S) / 2, WEIGHT_INITIAL) == WEIGHT_INITIAL
 
 
 def test_the_leader_waits_for_the_rest_of_the_minimum_block_interval(leader: Leader) -> None:
@@ -158,13 +156,13 @@ def test_a_view_is_timed_from_this_nodes_proposal(leader: Leader) -> None:
 
 @pytest.mark.parametrize("fails", [False, True])
 def test_only_this_nodes_own_slow_blocks_lower_its_limit(leader: Leader, fails: bool) -> None:
-    full = TRANSACTIONS_INITIAL
+    full = WEIGHT_INITIAL
     assert leader.run_view(SLOW, full, is_own=False, fails=fails) == full
     assert leader.run_view(SLOW, full, is_own=True, fails=fails) == full // 2
 
 
 def test_a_view_that_fails_quickly_does_not_raise_the_limit(leader: Leader) -> None:
-    full = TRANSACTIONS_INITIAL
+    full = WEIGHT_INITIAL
     assert leader.run_view(FAST, full, is_own=False, fails=True) == full
     assert leader.run_view(FAST, full, is_own=False) > full
 
@@ -173,3 +171,35 @@ def test_a_failed_proposal_does_not_delay_the_next_block(leader: Leader) -> None
     leader.run_view(INTERVAL_MS / 1000, 1)
     leader.run_view(0.001, 1, is_own=False, fails=True)
     assert leader.delay_s() <= 0
+
+
+@pytest.mark.parametrize(
+    ("weight", "is_own", "expected"),
+    [
+        (WEIGHT_INITIAL, True, WEIGHT_INITIAL // 2),
+        (WEIGHT_INITIAL, False, WEIGHT_INITIAL),
+        (100, True, WEIGHT_INITIAL),
+    ],
+)
+def test_only_a_large_own_block_that_executes_slowly_shrinks_the_limit(
+    leader: Leader, weight: int, is_own: bool, expected: int
+) -> None:
+    leader.run_view((FAST_BLOCK_S + SLOW_BLOCK_S) / 2, weight, is_own=is_own)
+    leader.pacing.record_execution(leader.block, 2 * SLOW_EXECUTION_S)
+    assert leader.pacing.target_weight == pytest.approx(expected, abs=1)
+    limit = leader.pacing.target_weight
+    assert leader.run_view(FAST, limit) == limit, "the limit does not grow while execution is slow"
+
+
+def test_the_leader_waits_while_more_than_one_block_of_weight_is_unexecuted(leader: Leader) -> None:
+    builder = BlockBuilder(leader.core, leader.pool, leader.pacing)
+    leader.run_view(0.0, WEIGHT_INITIAL)
+    first = leader.block
+    second_header = msgspec.structs.replace(make_header(2), parent_hash=first.block_hash)
+    second = assemble(block_hash(leader.core.chain_id, second_header), second_header, None, [])
+    second.weight = WEIGHT_INITIAL
+    leader.pool.add(second)
+    leader.now_s += 0.1
+    assert 0 < builder.delay_s(second_header, 4, 1.0) < Timing().lead_ms / 1000
+    leader.pool.prune(first.header.height)
+    assert builder.delay_s(second_header, 4, 1.0) <= 0

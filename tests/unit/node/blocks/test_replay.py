@@ -31,7 +31,7 @@ class Validator:
         self.core = make_core(self.chain)
         self.core.now_ms = lambda: TimeMs(GENESIS_TIME_MS + 10_000)
         pool = BlockPool(must_retain=lambda *_: True)
-        self.builder = BlockBuilder(self.core, pool, Pacing(self.core, 0))
+        self.builder = BlockBuilder(self.core, pool, Pacing(self.core, pool, 0))
         self._block_validator = BlockValidator(self.core, pool, self._fetch_transactions)
         self._body: Sequence[DecodedTransaction] = ()
 

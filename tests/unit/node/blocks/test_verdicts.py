@@ -49,7 +49,7 @@ class Voter:
         """Add transactions to the mempool, build a block, and return its payload."""
         for transaction in pending:
             self.core.mempool.add(transaction, "bank", self.now_ms)
-        builder = BlockBuilder(self.core, self.pool, Pacing(self.core, 0))
+        builder = BlockBuilder(self.core, self.pool, Pacing(self.core, self.pool, 0))
         return builder.build(RequestProposal(View(1), self.chain.base, None, 0, True)).payload
 
 

@@ -32,89 +32,97 @@ def mempool_with(*transactions: DecodedTransaction) -> Mempool:
     return made
 
 
+WEIGHT = payment().weight
+"""The weight of a payment."""
+
+
 def rejection_code(
-    pool: Mempool, transaction: DecodedTransaction, organisation: str, *, from_peer: bool = False
+    pool: Mempool, sender: str, organisation: str | None, *, is_new_request: bool = False
 ) -> str | None:
-    found = pool.capacity_rejection(transaction, organisation, from_peer=from_peer)
+    found = pool.capacity_rejection(address(sender), organisation, is_new_request=is_new_request)
     return None if found is None else found.code
 
 
-@pytest.mark.parametrize(
-    ("bound", "code"),
-    [
-        ("TRANSACTIONS_MAX", "mempool_full"),
-        ("BYTES_MAX", "mempool_full"),
-        ("SENDER_TRANSACTIONS_MAX", "sender_quota"),
-    ],
-)
-def test_each_limit_is_enforced_with_headroom_for_gossip(
-    monkeypatch: pytest.MonkeyPatch, bound: str, code: str
-) -> None:
-    """The headroom keeps nodes from rejecting transactions that their peers have admitted."""
-    size = len(payment().wire) if bound == "BYTES_MAX" else 1
-    monkeypatch.setattr(module, bound, 4 * size)
-    monkeypatch.setattr(module, "SMALL_TRANSACTION_BYTES", 0)
-    pool = Mempool({})
-    for pending in range(6):
-        assert rejection_code(pool, payment(), "bank") == (code if pending >= 4 else None)
-        assert pending < 4 or not pool.has_room([address("bob"), address("alice")])
-        from_peer_code = rejection_code(pool, payment(), "bank", from_peer=True)
-        assert from_peer_code == (code if pending >= 5 else None)
-        pool.add(payment(), "bank", NOW)
-    assert (rejection_code(pool, payment("bob"), "bank") is None) == (code == "sender_quota")
+def select(
+    pool: Mempool, target_weight: int = 10**6, time_ms: TimeMs = NOW, **limits: int
+) -> list[DecodedTransaction]:
+    parameters = msgspec.structs.replace(DEFAULT_PARAMETERS, **limits)
+    return pool.select(parameters, target_weight, [], time_ms)
 
 
-def test_large_transactions_cannot_crowd_out_small_payments(
+def test_the_sender_quota_counts_weight_and_has_headroom_for_gossip(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(module, "BYTES_MAX", 4_000)
-    large = payment(payments=100)
-    pool = mempool_with(large, payment(payments=100))
-    assert rejection_code(pool, large, "bank") == "mempool_full"
-    assert rejection_code(pool, payment("bob"), "bank") is None
+    """The headroom keeps nodes from rejecting transactions that their peers have admitted."""
+    monkeypatch.setattr(module, "SENDER_WEIGHT_MAX", payment(payments=100).weight - 10)
+    pool = mempool_with(*(payment("bob") for _ in range(10)))
+    for pending in range(4):
+        request_code = rejection_code(pool, "alice", "bank", is_new_request=True)
+        assert request_code == ("sender_quota" if pending >= 1 else None)
+        assert rejection_code(pool, "alice", "bank") == ("sender_quota" if pending >= 3 else None)
+        assert pool.has_ample_room(0) == (pending < 3)
+        pool.add(payment(payments=100), "bank", NOW)
+    assert rejection_code(pool, "bob", "bank", is_new_request=True) is None
 
 
 def test_an_organisation_above_its_share_leaves_room_for_the_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(module, "TRANSACTIONS_MAX", 8)
+    monkeypatch.setattr(module, "SHARED_WEIGHT", 8 * WEIGHT)
     pool = Mempool({"greedy": 1, "modest": 1})
-    for _ in range(5):
-        pool.add(payment(), "greedy", NOW)
-    assert rejection_code(pool, payment(), "greedy", from_peer=True) == "mempool_full"
-    assert rejection_code(pool, payment(), "modest", from_peer=True) is None
+    pool.add(payment(payments=100), "greedy", NOW)
+    assert rejection_code(pool, "bob", "greedy") == "mempool_full"
+    assert rejection_code(pool, "bob", None) == "mempool_full"
+    assert rejection_code(pool, "bob", "modest") is None
+    monkeypatch.setattr(module, "WEIGHT_MAX", pool.weight)
+    assert rejection_code(pool, "bob", "modest") == "mempool_full"
 
 
-def test_blocks_are_filled_by_weighted_round_robin(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "TURN_TRANSACTIONS", 1)
+def test_organisations_share_a_block_by_their_throughput_weights() -> None:
     pool = Mempool({"big": 2, "small": 1})
-    organisation_of = {}
-    for organisation, count in (("big", 20), ("small", 20)):
-        for _ in range(count):
-            transaction = payment()
-            pool.add(transaction, organisation, NOW)
-            organisation_of[transaction.id] = organisation
-    chosen = [organisation_of[item.id] for item in pool.select(12, 10**6, [], NOW)]
-    assert chosen.count("big") == 8
-    assert chosen.count("small") == 4
-    first = {organisation_of[pool.select(1, 10**6, [], NOW)[0].id] for _ in range(2)}
-    assert first == {"big", "small"}, "each block starts with the next organisation"
+    for sender, organisation in (("alice", "big"), ("bob", "small")):
+        for _ in range(20):
+            pool.add(payment(sender), organisation, NOW)
+
+    def chosen_from_big() -> int:
+        chosen = select(pool, block_transactions_max=12)
+        assert len(chosen) == 12
+        return sum(item.transaction.sender == address("alice") for item in chosen)
+
+    assert chosen_from_big() == 8
     pool.set_weights({"big": 3, "small": 1})
-    chosen = [organisation_of[item.id] for item in pool.select(12, 10**6, [], NOW)]
-    assert (chosen.count("big"), chosen.count("small")) == (9, 3)
+    assert chosen_from_big() == 9
 
 
-def test_selection_is_oldest_first_and_skips_excluded_transactions() -> None:
+@pytest.mark.parametrize("organisation", ["bank", "another"])
+def test_earlier_heavy_transactions_do_not_keep_payments_out_of_a_block(organisation: str) -> None:
+    heavy = [payment(payments=100) for _ in range(10)]
+    light = [payment("bob") for _ in range(10)]
+    pool = mempool_with(*heavy)
+    for transaction in light:
+        pool.add(transaction, organisation, NOW)
+    assert select(pool, 2 * heavy[0].weight) == [*heavy[:2], *light]
+    assert select(pool, 11 * WEIGHT) == [heavy[0], *light], "the oldest may exceed the target"
+
+
+def test_a_transaction_does_not_overtake_an_earlier_one_of_its_sender() -> None:
+    first, heavy, last = payment(), payment(payments=100), payment()
+    assert select(mempool_with(first, heavy, last), 10 * WEIGHT) == [first]
+
+
+def test_selection_obeys_the_network_limits_and_skips_excluded_transactions() -> None:
     transactions = [payment() for _ in range(5)]
     pool = mempool_with(*transactions)
     excluded = {transactions[0].wire_hash, transactions[2].wire_hash}
-    assert pool.select(10, 10**6, [excluded], NOW) == [
+    assert pool.select(DEFAULT_PARAMETERS, 10**6, [excluded], NOW) == [
         transactions[1],
         transactions[3],
         transactions[4],
     ]
-    assert pool.select(1, 10**6, [excluded], NOW) == [transactions[1]]
-    assert pool.select(10, len(transactions[1].wire), [excluded], NOW) == [transactions[1]]
+    first = transactions[0]
+    assert select(pool, block_transactions_max=1) == [first]
+    assert select(pool, block_bytes_max=len(first.wire)) == [first]
+    assert select(pool, block_weight_max=first.weight) == [first]
 
 
 def test_a_pending_transaction_outside_the_given_blocks_is_detected() -> None:
@@ -136,7 +144,7 @@ def test_finalized_transactions_are_removed_and_their_latency_is_returned() -> N
     pool = mempool_with(transaction)
     assert pool.remove_finalized([transaction], TimeMs(NOW + 250)) == [0.25]
     assert len(pool) == 0
-    assert pool.bytes == 0
+    assert (pool.bytes, pool.weight) == (0, 0)
     assert pool.drop_reason(transaction.id) is None
 
 
@@ -177,7 +185,7 @@ def test_a_transaction_past_its_expiry_is_not_selected_but_calls_for_a_later_blo
     ended, lasting = payment(), payment()
     pool = mempool_with(ended)
     later = TimeMs(NOW + 60_001)
-    assert pool.select(10, 10**6, [], later) == []
+    assert select(pool, time_ms=later) == []
     assert pool.has_pending_outside([], NOW)
     assert pool.has_pending_outside([], NOW, later)
     assert not pool.has_pending_outside([{ended.wire_hash}], NOW, later)
@@ -240,9 +248,8 @@ def test_the_admission_limit_is_the_best_recent_throughput(
     for block in range(10):
         pool.remove_finalized(transactions, TimeMs(NOW + 100 * block))
         pool.remove_finalized([], TimeMs(NOW + 100 * block))
-    assert pool.admission_limit == 50
-    monkeypatch.setattr(module, "TRANSACTIONS_MAX", 6)
-    assert pool.admission_limit == 3
+    assert pool.admission_limit == 10 * sum(item.weight for item in transactions)
+    monkeypatch.setattr(module, "ADMISSION_LIMIT_MAX", 3)
     pool.remove_finalized([], TimeMs(NOW + 1_000 * module.THROUGHPUT_WINDOW_S - 1))
     assert pool.admission_limit == 3
     pool.remove_finalized([], TimeMs(NOW + 1_000 * module.THROUGHPUT_WINDOW_S))

@@ -176,7 +176,7 @@ def test_request_is_cancelled_when_its_connection_closes(
     """Only connections are limited, so a client that keeps reconnecting must not pile up work."""
     waiting: list[object] = []
 
-    async def wait(wires: object, **_options: object) -> None:
+    async def wait(wires: object, *_: object, **__: object) -> None:
         waiting.append(wires)
         try:
             await asyncio.Event().wait()
@@ -192,7 +192,7 @@ def test_request_is_cancelled_when_its_connection_closes(
 async def test_running_post_is_answered_before_the_server_stops(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def submit(wires: object, **_options: object) -> list[SubmitResult]:
+    async def submit(*_: object, **__: object) -> list[SubmitResult]:
         serving.cancel()
         assert await idle_reader.read() == b"", "an idle connection must be closed without waiting"
         return [SubmitResult(None, "rejected", "mempool_full")]

@@ -457,3 +457,13 @@ def test_responses_never_exceed_the_size_of_a_frame(
     monkeypatch.setattr(server, "BLOCK_BYTES_MAX", 100)
     assert respond(GetBlock(1, steps[0].digest)) == BlockResponse(1, None)
     assert respond(GetTransactions(1, steps[0].digest, (0, 1))) == Transactions(1, ())
+
+
+async def test_a_chain_fetch_pauses_while_the_unexecuted_blocks_are_heavy(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fetches, "BACKLOG_WEIGHT_MAX", 0)
+    monkeypatch.setattr(fetches, "BACKLOG_WAIT_MS_MAX", 0)
+    harness.executes_blocks = False
+    harness.peers[HONEST] = lambda request: harness.honest(replace(request, count=1))
+    assert await harness.sync() == [1]

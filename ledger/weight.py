@@ -1,0 +1,50 @@
+"""The constants from which a transaction's *weight* is computed (protocol section 2.7).
+
+The weight estimates the work that a transaction causes on one node, from decoding to storage. It
+depends only on the transaction's bytes, so work that depends on the state is charged at its worst
+case. Each operation adds up its own weight from these constants in ``Operation.weight``.
+
+One unit is about a microsecond of CPU time on the machine of ``docs/performance.md``. The constants
+are part of the protocol and do not follow the hardware. ``python -m tests.pipeline.weights``
+compares them with measured CPU time.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+BASE_WEIGHT: Final = 20
+"""Queuing one transaction, and storing its receipt, its location and its nonce."""
+BYTES_PER_WEIGHT: Final = 8
+"""The number of bytes that add one unit. They are decoded, sent, stored and held in memory."""
+SIGNATURE_WEIGHT: Final = 50
+"""Verifying one signature on its own, which is necessary if its batch contains a forgery."""
+SIGNED_BYTES_PER_WEIGHT: Final = 256
+"""The number of bytes that add one unit to each signature, whose verification hashes them."""
+KEY_WEIGHT: Final = 60
+"""Validating one new public key."""
+
+EVENT_WEIGHT: Final = 10
+"""One step of an operation, with the event that it emits and the index entries of that event."""
+UPDATE_WEIGHT: Final = 10
+"""Reading and writing a record that must already exist."""
+INSERT_WEIGHT: Final = 40
+"""Writing a record that may be new, and must then be linked into the state tree."""
+AUTHORITY_WEIGHT: Final = 15
+"""Reading an account with 16 keys, and looking for them among 32 signers."""
+
+TRANSACTION_WEIGHT_MAX: Final = 250_000
+"""The limit on a transaction's weight, and the lowest limit on a block's weight. It fits 100
+operations with 16 keys each."""
+BLOCK_WEIGHT_MAX: Final = 750_000
+"""The highest limit on a block's weight that a network may set. It fits 4,096 payments."""
+
+
+def size_weight(size_bytes: int) -> int:
+    """Return the part of a transaction's weight that is known before it is decoded."""
+    return BASE_WEIGHT + size_bytes // BYTES_PER_WEIGHT
+
+
+def signature_weight(size_bytes: int) -> int:
+    """Return the weight of each signature of a transaction with this size."""
+    return SIGNATURE_WEIGHT + size_bytes // SIGNED_BYTES_PER_WEIGHT

@@ -1,0 +1,38 @@
+"""Validates the public keys in operations without blocking the event loop.
+
+One transaction can hold 1,600 keys, and validating them takes over 100 ms. Admission therefore does
+this last, in a queue of its own, so that transactions without keys do not wait for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from msgspec.structs import replace
+
+from ledger.transaction import DecodedTransaction
+from node.core.clock import CpuTimers
+
+
+class KeyValidator:
+    """Validates operations with keys, and yields to the event loop after each slice of weight."""
+
+    def __init__(self, cpu_timers: CpuTimers, slice_weight: int) -> None:
+        self._cpu_timers = cpu_timers
+        self._slice_weight = slice_weight
+        self._weight_since_yield = 0
+
+    async def validate(self, decoded: DecodedTransaction) -> DecodedTransaction:
+        """Finish the validation that ``validate_keys=False`` skipped, or raise ``LedgerError``."""
+        if not decoded.has_unvalidated_keys:
+            return decoded
+        for operation in decoded.transaction.operations:
+            if not operation.validates_keys:
+                continue
+            if self._weight_since_yield >= self._slice_weight:
+                self._weight_since_yield = 0
+                await asyncio.sleep(0)
+            self._weight_since_yield += operation.weight()
+            with self._cpu_timers.measure("checks"):
+                operation.validate()
+        return replace(decoded, has_unvalidated_keys=False)
