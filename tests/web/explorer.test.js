@@ -320,6 +320,27 @@ for (const origin of [nodeUrl, remoteUrl]) {
   });
 }
 
+test("a page recovers when its requests and its event stream are rate limited", async () => {
+  const errorsBefore = pageErrors.length;
+  const page = await openPage(`${nodeUrl}/healthz`);
+  const headers = { "Retry-After": "1" };
+  const rejection = { status: 429, headers, json: { code: "rate_limited" } };
+  for (const path of ["**/v1/status", "**/v1/events?*"]) {
+    await page.route(path, (route) => route.fulfill(rejection), { times: 1 });
+  }
+  const responseWith = (status, path) =>
+    page.waitForResponse((each) => each.status() === status && each.url().includes(path));
+  async function rejectedAndRetried(path) {
+    await responseWith(429, path);
+    await responseWith(200, path);
+  }
+  const retries = ["/v1/status", "/v1/events"].map(rejectedAndRetried);
+  await Promise.all([...retries, page.goto(nodeUrl)]);
+  await page.close();
+  // The browser logs each rejection as an error, and also the missing icon of the first page.
+  for (const error of pageErrors.splice(errorsBefore)) assert.match(error, /status of (429|404)/);
+});
+
 test("every page is accessible on a phone and on a desktop", async () => {
   const [alice, bob] = accounts;
   const pay = (amount) =>
