@@ -16,10 +16,10 @@ vote:
 * NULLIFY: the view may be skipped, usually because it has timed out.
 * FINALIZE: the voter has seen a quorum notarize the block and has not voted NULLIFY in the view.
 
-A *quorum* is more than two thirds of all validators and at least half of each chamber (government
-and commercial). Matching votes from a quorum form a *certificate*, which is called a notarization,
-a nullification or a finalization. Any certificate ends its view. A finalization also makes its
-block and all ancestors of that block final.
+The validators form two *chambers*, government and commercial. A *quorum* is more than two thirds of
+all validators and at least half of each chamber. Matching votes from a quorum form a *certificate*,
+which is called a notarization, a nullification or a finalization. Any certificate ends its view. A
+finalization also makes its block and all ancestors of that block final.
 
 An epoch ends with a *boundary block*, which names the next validator set. That block is the *base*
 of the next epoch; the base of epoch 0 is the genesis block. A node outside the validator set is an

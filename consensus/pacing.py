@@ -1,13 +1,15 @@
 """The idle policy, which decides when the chain needs a block, and the jitter of retries.
 
-An idle chain changes no views, produces no blocks and runs no timers except for the beacon. It
-becomes active for one of these reasons, which are labeled as in protocol section 8.9:
+An idle chain changes no views, produces no blocks and runs only the timer for the *beacon*, an
+occasional empty block that shows that the chain is live. The chain becomes active for one of these
+reasons, which are labeled as in protocol section 8.9:
 
 (a) Transactions are waiting.
 (b) A change of the validator set is waiting.
-(c) A notarized block has not become final in time.
+(c) A block that a quorum has notarized (voted valid) has not become final in time.
 (d) The latest state root is not in any finalized header. A header carries the state root of an
-    earlier height, so the last transactions need a further, empty *seal block* to publish theirs.
+    earlier height, so the last transactions need a further, empty *seal block* that publishes the
+    state root after them.
 
 :class:`Activity` tracks these four reasons. The engine adds the remaining ones, (e) to (g): the
 beacon, and messages which show that other validators are active.
@@ -58,8 +60,8 @@ class Activity:
         self.has_pending_work = False
         """Whether the application has reported transactions (a) or a validator set change (b)."""
         self.abandoned_view = View(0)
-        """The highest nullified view whose proposal had transactions. They count as waiting (a)
-        until the finalized view reaches this view."""
+        """The highest skipped (nullified) view whose proposal had transactions. Those transactions
+        count as waiting (a) until the finalized view reaches this view."""
         self.unfinalized_since_ms: int | None = None
         """The monotonic time since which a notarized block has been waiting to become final (c), or
         None if there is no such block."""
@@ -67,8 +69,9 @@ class Activity:
         """Whether the SEAL timer has expired and a seal block is still needed (d)."""
         self._sealed_height = head.executed_height
         """The height whose state root is in the highest finalized header."""
-        # An empty head does not show whether its ancestors still need a seal block. This node
-        # assumes not, because a node that wrongly expects one would stay active on its own.
+        # If the head (the latest block) is empty, it does not show whether an earlier block still
+        # needs a seal block. This node assumes that none does, because a node that wrongly expected
+        # a seal block would stay active while all other nodes are idle.
         # If a seal block is needed, the other validators produce it. If they have all restarted,
         # the next beacon block serves as the seal block.
         self._last_change_height = head.height if _changes_state(head) else Height(0)

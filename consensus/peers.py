@@ -34,7 +34,8 @@ class ResponseKind(Enum):
     OUTDATED_MESSAGE = auto()
     """The peer sent a vote or proposal for a view that has ended, and gets certificates."""
     PEER_AHEAD = auto()
-    """The peer appears to be far ahead, and gets this node's status so that it can help."""
+    """The peer appears to be far ahead. It gets this node's status, and replies with the
+    certificates that this node lacks."""
     PEER_BEHIND = auto()
     """The peer's status shows that it is behind, and it gets the certificates that it lacks."""
     STATUS_REQUEST = auto()
@@ -74,7 +75,6 @@ class PeerBook:
 
     def __init__(self, validators: ValidatorSet, own_index: int | None) -> None:
         self._validators = validators
-        self._me = own_index
         self._own_mask = 0 if own_index is None else 1 << own_index
         self._peers: dict[PeerId, _PeerState] = {}
         self._response_windows: dict[PeerId, _ResponseWindow] = {}
@@ -140,10 +140,10 @@ class PeerBook:
         return connected or self.all
 
     def unreachable(self, now_ms: int, inactive_ms: int) -> int:
-        """Return the validators that are disconnected or quiet while a quorum is not, as a mask.
+        """Return the validators that are disconnected or have gone quiet, as a bit mask.
 
-        Without a reachable quorum, the fault may be in this node's own network, and no validator
-        counts as unreachable.
+        Disconnected validators count only if a quorum is connected, and quiet validators only if a
+        quorum has recently been active. Otherwise the fault may be in this node's own network.
 
         Args:
             now_ms: The monotonic time.

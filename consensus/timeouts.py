@@ -1,14 +1,20 @@
 """Decides how long this node waits for the leader of a view (protocol section 8.10).
 
-A view can fail because of its leader or because of the network, and the two need opposite
-responses. A faulty leader should be skipped quickly, and a slow network needs longer timeouts. A
-node tells them apart by comparing the recent *turns* of the leaders, which are the views that they
-led. A *rotation* is a run of views in which every validator has one turn.
+A view is one leader's chance to propose a block. It can fail because of its leader or because of
+the network, and the two causes need opposite responses. A faulty leader should be skipped quickly,
+and a slow network needs longer timeouts. A node tells them apart by comparing the recent *turns* of
+the leaders, which are the views that they led. A *rotation* is a run of views in which every
+validator has one turn.
 
 * If the leaders with better turns form a quorum, the fault is the leader's. The leader is then a
   *suspect*, and the node waits only briefly for it. The timeouts for other leaders do not change.
-* If so many leaders fail that the rest are no quorum, or if no block becomes final in a whole
-  rotation, the fault is the network's. The :class:`Backoff` then lengthens the timeouts for all.
+* If so many leaders fail that the rest do not form a quorum, or if no block becomes final in a
+  whole rotation, the fault is the network's. The :class:`Backoff` then lengthens the timeouts for
+  all.
+
+Every leader has a *fault score*, which rises with its failed and slow turns. A *good turn* is
+neither failed nor slow. In an occasional *trial* rotation, suspects get more time, so that they can
+recover. The labels TI1 to TI3 cite the rules in the protocol.
 
 These are local decisions about timers. They change neither the leader of a view nor the validity of
 a block, so they cannot endanger safety. Protocol section 8.15 argues that they preserve liveness,
@@ -32,8 +38,8 @@ chain resumes quickly even after a long outage."""
 
 BAD_TURN_SCORE: Final = 32
 """The amount that a failed or slow turn adds to its leader's fault score. A good turn subtracts 1,
-so a leader cannot clear its record by alternating good and bad turns. A suspect has a higher score
-than this, because a single bad turn happens to healthy leaders too."""
+so a leader cannot clear its record by alternating good and bad turns. A leader becomes a suspect
+only with a score above this amount, because healthy leaders also have an occasional bad turn."""
 
 SCORE_MAX: Final = 4 * BAD_TURN_SCORE
 """The highest fault score. It bounds the number of good turns in which a leader recovers."""
@@ -45,8 +51,8 @@ SLOW_TURN_FACTOR: Final = 2
 """A turn is slow if it takes this many times longer than a quorum of the leaders has needed."""
 
 TRIAL_ROTATIONS: Final = 64
-"""A suspect that keeps failing gets the time for a good turn once in this many rotations. These
-rotations follow from the view number, so all nodes wait in the same ones."""
+"""A suspect that keeps failing is given as much time as a good turn may take once in this many
+rotations. The view number determines these trial rotations, so all nodes agree on them."""
 
 FULL_TRIAL_ROTATIONS: Final = 1024
 """A suspect gets the normal timeouts once in this many rotations, so even a very distant validator
@@ -184,7 +190,8 @@ class Timeouts:
                 failed |= 1 << turn.leader
         failed &= ~current.unavailable
         others = ((1 << size) - 1) & ~failed
-        # One failure is never enough, although some sets have no quorum without a certain member.
+        # In some validator sets, a single member is needed for every quorum. Even then, one failed
+        # leader is not taken as a sign of a failing network.
         have_many_failed = failed.bit_count() > 1 and not self._validators.has_quorum(others)
         return have_many_failed or self._is_stalled(current)
 
@@ -208,8 +215,8 @@ class Timeouts:
     def _is_suspect(self, current: CurrentView) -> bool:
         """Return whether the leader has a high score, and an available quorum has lower ones (TI2).
 
-        The quorum that is better than the best suspect contains no suspect, so the validators that
-        are not suspects always form a quorum.
+        Consider the suspect with the lowest score. A quorum has still lower scores, so none of its
+        members is a suspect. The validators that are not suspects therefore always form a quorum.
         """
         leader_score = self._scores[current.leader]
         if leader_score <= BAD_TURN_SCORE:

@@ -2,7 +2,7 @@
 
 Every heartbeat measures the offset of a peer's clock. A peer can report any time that it likes, so
 the offsets never adjust a clock and never affect consensus. They only tell operators which clock is
-wrong, and make a node not ready if it is the one that disagrees with the validators.
+wrong, and fail this node's readiness check if its own clock disagrees with the validators' clocks.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from node.blocks.validation import TIME_AHEAD_MS_MAX
 from p2p.network import Network
 
 OFFSET_MS_MAX: Final = TIME_AHEAD_MS_MAX
-"""Largest acceptable offset between two clocks. Beyond it, rule V2 delays votes."""
+"""Largest acceptable offset between two clocks. A validator delays its vote for a block whose
+timestamp is further ahead of its own clock than this (rule V2 of the protocol)."""
 
 log = logging.getLogger("node")
 
@@ -34,7 +35,8 @@ class ClockComparison:
     def own_offset_ms(self, validators: ValidatorSet) -> int:
         """Return how far this node's clock is certainly ahead of the validators' median clock.
 
-        The result is negative if the clock is behind.
+        The result is negative if the clock is behind. Any difference that network delays could
+        explain is left out.
         """
         offsets_ms = [
             peer.clock_offset.certain_ms
@@ -64,13 +66,18 @@ class ClockComparison:
 def median_offset_ms(offsets_ms: Sequence[int], validators: ValidatorSet) -> int:
     """Return the median of the validators' offsets, in a way that resists false reports.
 
-    If too few validators have been measured to outvote the faulty ones, zeros take their place. Of
-    two middle values, the one closer to zero counts. A result other than zero therefore always has
-    the support of an honest validator, and of at least two validators.
+    If there are too few measurements for the honest validators to be a majority, the list is padded
+    with zeros. If there are two middle values, the one closer to zero is used, or zero if their
+    signs differ. A result other than zero therefore always has the support of an honest validator,
+    and of at least two validators.
     """
     faulty_max = validators.size - quorum_size(validators.size)
     count_min = 2 * max(1, faulty_max) + 1
     padded = [*offsets_ms, *[0] * (count_min - len(offsets_ms))]
     low = median_low(padded)
     high = median_high(padded)
-    return low if low > 0 else min(0, high)
+    if low > 0:
+        return low
+    if high < 0:
+        return high
+    return 0

@@ -79,7 +79,7 @@ class HttpConfig(Section, frozen=True):
     connections_max: Annotated[int, Meta(ge=2, le=10_000)] = 1000
     """Limit on open connections. The default leaves file descriptors for the database and peers."""
     client_connections_max: Annotated[int, Meta(ge=1, le=10_000)] = 64
-    """Limit on the connections on which one untrusted client has a request in progress."""
+    """Limit on the requests, including event streams, that one untrusted client has in progress."""
     buffer_mib: Annotated[int, Meta(ge=4, le=65_536)] = 64
     """Limit on the memory for the requests and unsent responses of untrusted clients."""
 

@@ -22,8 +22,8 @@ from p2p.network import Network
 RESEND_AFTER_MS: Final = 1_000
 """Age at which a pending transaction is sent again."""
 RESEND_TRANSACTIONS: Final = 20
-"""Number of transactions that are sent again. A few are enough to give the next leader work,
-which keeps the views advancing."""
+"""Number of transactions that are sent again. A few are enough to make the next leader propose a
+block, so consensus does not go idle while transactions are pending."""
 RECONNECT_TRANSACTIONS: Final = 1_000
 """Number of pending transactions that are sent to a newly connected peer."""
 RECONNECT_BYTES: Final = 256 * 1024

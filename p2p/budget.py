@@ -15,7 +15,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 BURST_S: Final = 1.0
-"""Period for which a budget can save its unused share."""
+"""Period for which a budget can accumulate unused CPU time, which it may then spend at once."""
 
 CHARGE_S_MAX: Final = 0.1
 """Largest single charge. No message takes this long, so the rest of a longer measurement is a pause
@@ -53,7 +53,9 @@ class CpuShare(NamedTuple):
     """The fractions of the event loop's time that one kind of peer may use."""
 
     each: float
+    """The fraction that a single peer may use."""
     together: float
+    """The fraction that all peers of this kind may use together."""
 
 
 class BudgetGroup:
@@ -66,7 +68,10 @@ class BudgetGroup:
         self._bucket = TokenBucket(share.together, share.together * BURST_S)
 
     def charge(self, cpu_s: float, now_s: float) -> float:
-        """Record a member's CPU time, and return the seconds in which its share earns that time."""
+        """Record a member's CPU time, and return the elapsed time that it takes to pay for it.
+
+        For example, a member with a share of 0.2 needs 50 ms to pay for 10 ms of CPU time.
+        """
         member_share = self.share.each
         if self._bucket.wait_s(now_s) > 0:
             equal_part = self.share.together / max(1, self.connected_count)
@@ -84,6 +89,7 @@ class CpuBudget:
         self.used_s = 0.0
         """Total CPU time that was charged to the peer."""
         self._bucket = TokenBucket(rate=1.0, burst=BURST_S)
+        """A balance in seconds of elapsed time, the unit that ``BudgetGroup.charge`` returns."""
 
     def charge(self, cpu_s: float, now_s: float) -> None:
         """Charge the CPU time of work that this node has done for the peer."""

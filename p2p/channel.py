@@ -3,7 +3,8 @@
 A :class:`Channel` passes received bytes to a :class:`p2p.protocol.Connection` and acts on the
 resulting events. Outgoing frames wait in a :class:`SendQueue`, and the frames queued during one
 iteration of the event loop are written together. The buffers of asyncio and of the kernel are kept
-small, so a backlog builds up only in the send queue, where a vote can still overtake gossip.
+small, so a backlog builds up only in the send queue, where an urgent message, such as a vote, can
+still be sent ahead of gossiped transactions.
 
 A channel makes no policy decisions. Its :class:`ChannelOwner` decides which nodes may connect, and
 handles their messages.
@@ -48,7 +49,7 @@ TURN_FRAMES_MAX: Final = 8
 
 CLOSING_FRAMES_MAX: Final = 64
 """Number of buffered frames that are still processed after the socket has closed. The last of them
-may be a Goodbye with the reason."""
+may be a Goodbye message that says why the peer closed the connection."""
 
 BACKLOG_POLL_S: Final = 0.005
 """Interval at which a channel checks whether the node has caught up with the peer's messages."""
@@ -167,7 +168,8 @@ class Channel(asyncio.Protocol):
         dialed: The peer that this node dialed, or None for an inbound connection.
     """
 
-    # The transport exists after the TLS handshake; the others exist once the peer is authorized.
+    # The transport is set after the TLS handshake. The other three attributes are set once the peer
+    # is authorized.
     _transport: asyncio.Transport
     connection: Connection
     _traffic: Traffic

@@ -58,7 +58,11 @@ class HandshakeLimiter:
 
 
 def choose_eviction(sources: Mapping[Handshake, str]) -> Handshake:
-    """Return the oldest handshake of the source that has the most, given all of them in order."""
+    """Return the oldest handshake of the source that has the most handshakes in progress.
+
+    Args:
+        sources: The source of every handshake in progress, oldest handshake first.
+    """
     [(busiest, _)] = Counter(sources.values()).most_common(1)
     return next(handshake for handshake, source in sources.items() if source == busiest)
 

@@ -54,8 +54,8 @@ STABLE_CONNECTION_S: Final = 5.0
 """Time for which a connection must last in order to reset the redial backoff."""
 
 FIRST_DIAL_DELAY_S: Final = 0.25
-"""Delay before a node first dials a peer with a smaller node id. If both sides dial, the peer's
-connection is the one that is kept, so the delay usually avoids a duplicate."""
+"""Delay before a node first dials a peer with a smaller node id. If both sides dial, the connection
+from the smaller id is kept, so waiting for that connection usually avoids a duplicate."""
 
 REJECTION_COUNTERS_MAX: Final = 256
 """Maximum number of separate rejection counters, so that clients cannot exhaust memory."""
@@ -69,13 +69,15 @@ BATCH_TRANSACTIONS: Final = 1024
 block the receiver's event loop for more than a millisecond."""
 
 BATCH_INTERVAL_S: Final = 0.04
-"""Minimum time between two timer-driven flushes of gossip, which is less than the block interval.
-Under load it gives fewer and larger batches, which wake the peers less often and make their batch
-signature verification cheaper. On an idle network, a transaction is sent without delay."""
+"""Minimum time between two sends of gossip batches that are not full. It is shorter than the block
+interval. Under load, this delay gives fewer and larger batches, which wake the peers less often and
+make their batch signature verification cheaper. On an idle network, a transaction is sent without
+delay."""
 
 SENT_BYTE_CPU_S: Final = 1e-8
-"""CPU time that a peer is charged for each byte that is sent to it alone. It covers encryption, and
-limits the responses to all observers together to 20 MB per second."""
+"""CPU time that a peer is charged for each byte that is sent to it alone. It covers encryption.
+With the observers' joint CPU share of 0.2, it limits the responses to all observers to 20 MB per
+second."""
 
 Arguments = TypeVarTuple("Arguments")
 
@@ -248,7 +250,7 @@ class Network:
         return [peer.peer_id for peer in peers]
 
     def charge(self, peer_id: PeerId, cpu_s: float) -> None:
-        """Charge a peer for work outside the handler's callbacks, which are charged already."""
+        """Charge CPU time to a peer's budget. ``Handler.on_message`` is charged automatically."""
         peer = self._peers.get(peer_id)
         if peer is not None:
             peer.traffic.cpu_budget.charge(cpu_s, monotonic())

@@ -7,7 +7,8 @@ points, and points decay over time. A peer that reaches :data:`BAN_POINTS` is ba
 The safety of consensus does not depend on them.
 
 A banned observer is disconnected. A banned validator stays connected and only its gossip is
-ignored, because a quorum may need its votes and blocks. Its CPU budget still applies.
+ignored, because a quorum may need its votes and blocks. The limit on the CPU time that it may use
+still applies (see :mod:`p2p.budget`).
 """
 
 from __future__ import annotations
@@ -181,7 +182,7 @@ class Peer:
 
     @property
     def excluded_for_s(self) -> float:
-        """Seconds until the peer may connect again. A ban never excludes a validator."""
+        """Seconds until the peer may connect again. A validator may connect even while banned."""
         return 0.0 if self.config.is_validator else self.banned_for_s
 
     def on_connected(self, channel: PeerChannel) -> None:

@@ -5,9 +5,10 @@
     waiting for Hello ──valid Hello──► established ──Goodbye, violation, silence──► closed
             └───────────────────── any other message, or timeout ─────────────────────▲
 
-TLS has already authenticated the peer's key, and the peer's Hello must state the same key. A peer
-counts as connected only after its Hello, because in TLS 1.3 a client completes the handshake before
-it learns whether the server accepted its certificate.
+Each side starts by sending a Hello message. TLS has already authenticated the peer's key, and the
+peer's Hello must state the same key. A peer counts as connected only after its Hello, because in
+TLS 1.3 a client completes the handshake before it learns whether the server accepted its
+certificate.
 
 Each message is sent as a frame: a 4-byte big-endian length followed by the payload. An invalid
 length closes the connection, because the start of the next frame is then unknown. Once the
@@ -96,15 +97,15 @@ class Limits:
     tls_close_s: float = 1.0
     """Timeout for the peer to acknowledge a TLS shutdown. The socket is then closed regardless."""
     handshakes_max: int = 128
-    """Maximum number of concurrent inbound TLS handshakes. A further one evicts the oldest one of
-    the source that has the most."""
+    """Maximum number of concurrent inbound TLS handshakes. At this limit, a new handshake cancels
+    the oldest handshake of the source (IP address or IPv6 /64) that has the most in progress."""
     source_handshakes_per_s: float = 10.0
     """Sustained rate of inbound TLS handshakes from one source. A peer that cannot connect dials
     about once in four seconds, so this is enough for 40 peers behind one address."""
     source_handshakes_burst: float = 128.0
     handshakes_per_s: float = 20.0
     """Sustained rate of inbound TLS handshakes in total. At 6 ms each, which was measured in a
-    virtual machine, they use an eighth of the event loop."""
+    virtual machine, they use an eighth of the event loop's time."""
     handshakes_burst: float = 256.0
     peer_channels_max: int = 4
     """Maximum number of one peer's open connections, including those that have sent no Hello."""
@@ -127,8 +128,9 @@ class Limits:
     request_cost: float = 10.0
     """Number of messages that a request counts as, because its response can be a whole block."""
     connection_cost: float = 250.0
-    """Number of messages that a new connection counts as, because the node then sends the peer its
-    pending transactions. This allows a burst of eight connections and then four per second."""
+    """Number of messages that a new connection counts as, because this node sends its pending
+    transactions to every newly connected peer. This allows a burst of eight connections and then
+    four per second."""
     validator_cpu: CpuShare = VALIDATOR_CPU
     observer_cpu: CpuShare = OBSERVER_CPU
     requests_max: int = 32
@@ -238,7 +240,7 @@ ChannelEvent = bytes | Message | ChannelError
 
 
 class Connection:
-    """Protocol state of this node's side of one connection. Discard it after its last event.
+    """Protocol state of this node's side of one connection. It cannot be reused after closing.
 
     Args:
         own_hello: The Hello that this node sends. The peer's Hello must be compatible with it.

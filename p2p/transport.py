@@ -24,8 +24,9 @@ if TYPE_CHECKING:
     from p2p.peers import Peer
 
 UNSENT_BYTES_MAX: Final = 128 * 1024
-"""Limit on unsent data in the kernel (TCP_NOTSENT_LOWAT), which a vote cannot overtake. Data that
-is sent but unacknowledged does not count, so links with high latency keep their throughput."""
+"""Limit on unsent data in the kernel (TCP_NOTSENT_LOWAT). It is small because an urgent message,
+such as a vote, has to wait behind that data. Data that is sent but unacknowledged does not count,
+so links with high latency keep their throughput."""
 
 ACCEPT_RETRY_DELAY_S: Final = 0.1
 """Delay before accepting again after the process has run out of file descriptors or memory."""
@@ -54,7 +55,8 @@ async def accept_connections(
     handshakes: dict[asyncio.Task[None], str] = {}  # The source of each one, oldest first.
     async with asyncio.TaskGroup() as group:
         while True:
-            # Accepting does not yield while clients are waiting, so a flood could block the loop.
+            # sock_accept returns without suspending while clients are waiting. Without this sleep,
+            # a flood of connections could block the event loop.
             await asyncio.sleep(0)
             try:
                 sock, remote = await loop.sock_accept(listener)

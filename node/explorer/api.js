@@ -1,7 +1,7 @@
 // Requests to the node's HTTP API, and Preact hooks that load data for a page.
 import { useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
 
-/** The errors with which a node rejects a request of any kind without processing it. */
+/** Error codes that mean that the node did not process the request, so it is safe to retry. */
 const RATE_LIMIT_CODES = ["rate_limited", "too_many_connections"];
 const RATE_LIMIT_RETRIES = 3;
 const RETRY_AFTER_S_MAX = 10;

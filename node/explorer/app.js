@@ -142,8 +142,8 @@ function Footer() {
 // --- Routing -------------------------------------------------------------------------------------
 
 /**
- * The whole document. For the path /asset/issuer/MYR, the page gets pageName "asset" and id
- * "issuer/MYR".
+ * The whole document. The page component receives the parts of the path as properties: for
+ * /asset/issuer/MYR, `pageName` is "asset" and `id` is "issuer/MYR".
  */
 function App({ path, Page }) {
   const { isStale } = useLive();

@@ -15,7 +15,7 @@ import {
 // --- Values and links ----------------------------------------------------------------------------
 
 /**
- * An amount with its asset code. The amount of a title is a number of shares.
+ * An amount with its asset code. For a title (unique property), the amount is a number of shares.
  * `decimals` maps asset ids to their decimal places, as in API responses.
  */
 export function Amount({ amount, asset, decimals }) {
@@ -27,7 +27,7 @@ export function Amount({ amount, asset, decimals }) {
 
 const DAY_MS = 86_400_000;
 const EXPIRY_NOTICE_MS = 60 * DAY_MS;
-/** The ledger writes "never" as 2^53 - 1 ms, which is too large for a Date. */
+/** Later times mean "never". The ledger writes that as 2^53 - 1, which is too large for a Date. */
 const NEVER_AFTER_MS = 8e15;
 
 /** An expiry date, with the remaining time if the date is near. */

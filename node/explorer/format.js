@@ -22,7 +22,7 @@ export function asSentence(text) {
 
 // --- Assets and amounts --------------------------------------------------------------------------
 
-/** The asset classes that are registers of titles, such as land, rather than divisible assets. */
+/** The asset classes of registers. A register lists unique items (titles), such as land plots. */
 export const REGISTER_CLASSES = ["land", "property", "receivable", "goods"];
 
 /** Return whether an asset id names a title. Title ids have the form REGISTER:REFERENCE. */
@@ -77,7 +77,8 @@ const TIME_UNITS = [
 ];
 
 /**
- * Split a duration of at least one second into its largest unit and, unless it is zero, the next.
+ * Split a duration of at least one second into its two largest units, such as ["2 h", "5 min"].
+ * The second part is left out if it is zero.
  */
 function durationParts(ms) {
   const seconds = Math.round(ms / 1000);

@@ -73,7 +73,7 @@ function update(changes) {
 
 function redraw() {
   redrawTimer = null;
-  // Redraws before the status has arrived do not count, so the first complete page is not delayed.
+  // Throttling starts only once the status has arrived, so the first complete page is not delayed.
   if (live.status) lastRedrawMs = performance.now();
   for (const subscriber of subscribers) subscriber();
 }

@@ -99,7 +99,8 @@ const EVENT_SENTENCES = {
     event.is_charge ? "holds a charge on" : "has a caveat on",
     assetLink(event.asset),
   ],
-  // The subject is the sender, because a registrar or two agencies can also remove an encumbrance.
+  // The subject is the sender and not the holder of the charge or caveat, because a registrar or
+  // two agencies can also remove it.
   title_discharged: (event, transaction) => [
     account(transaction.sender),
     "removed a charge or caveat from",
@@ -126,7 +127,7 @@ const OPERATION_PHRASES = {
 };
 const AUXILIARY_VERBS = { pending: "is waiting to", finalized: "did" };
 
-/** Stand for an account in a sentence. The link is rendered once the account names are known. */
+/** Return a placeholder for an account: a function that renders its link from `parties`. */
 function account(address) {
   return (parties) => html`<${Account} address=${address} parties=${parties} />`;
 }

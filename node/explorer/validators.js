@@ -48,7 +48,8 @@ export const describeQuorum = ({ present, total, needed }) =>
   `${present} of ${total} online, ${needed} needed`;
 
 /**
- * One filled seat per online validator of a chamber, with a mark after the number that is needed.
+ * One seat per validator of a chamber, with as many seats filled as there are validators online.
+ * A mark shows how many validators a quorum needs.
  */
 export function QuorumMeter({ chamber, rule }) {
   if (rule.total > SEATS_MAX) return null; // The text next to the meter gives the same numbers.

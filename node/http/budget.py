@@ -5,8 +5,12 @@ parses one piece of its input. Its duration is charged to two token buckets, one
 one for all clients together. While either bucket is empty, the next turn waits. Only one turn runs
 at a time, so concurrent requests cannot all start before the first of them has been charged.
 
-The next turn goes to the waiting client that has used the least time recently, and within that
-client to the job that has used the least. Cheap requests therefore overtake expensive ones.
+A *job* is a sequence of turns for one client, such as the requests on one connection. The next turn
+goes to the waiting client that has used the least time recently, and within that client to the job
+that has used the least. Cheap requests therefore overtake expensive ones.
+
+A turn starts a little later than it is granted. In between, its estimated duration is charged as a
+*deposit*, so that the scheduler does not grant more turns than the buckets can pay for.
 
 A turn is measured in elapsed time and not with the CPU clock. A request that waits for the disk, or
 runs on an overloaded machine, keeps consensus off the event loop for all of that time.
@@ -29,7 +33,8 @@ TOTAL_BURST_S: Final = 0.025
 CLIENT_BURST_S: Final = 1.0
 """Time that one client may use above its rate. It covers loading dozens of explorer pages."""
 CLIENT_DEBT_S_MAX: Final = 1.0
-"""Limit on a client's debt, so that its address is usable again soon after a flood has ended."""
+"""Limit on a client's negative balance, so that its address is usable again soon after a flood has
+ended."""
 TURN_OVERHEAD_S: Final = 0.000_05
 """Charge for the part of a turn that cannot be measured, such as waking its task."""
 SLICE_S: Final = 0.002
@@ -51,8 +56,9 @@ C = TypeVar("C", bound=Consumer)
 class FairQueue(Generic[C]):
     """Serves the consumer that has used the least time.
 
-    This is start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996). A consumer that joins the
-    queue is moved forward to the virtual clock, so it cannot save up time while it is idle.
+    This is start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996). The *virtual clock* is
+    the ``used_s`` of the consumer that was served last. When a consumer joins the queue, its
+    ``used_s`` is raised to at least that value, so it cannot save up time while it is idle.
     """
 
     def __init__(self) -> None:
@@ -90,7 +96,7 @@ class ClientBudget(Consumer):
         self.last_turn_s = SLICE_S
         """The duration of the client's latest turn, which is the estimate for its next one."""
         self.deposits_s = 0.0
-        """The sum of ``deposit_s`` over the client's jobs."""
+        """The deposits for this client's turns that have been granted but have not started."""
         self.is_paused = False
         """Whether the client is out of the queue until its bucket has refilled."""
 
@@ -187,9 +193,9 @@ class Scheduler:
     async def run(self, job: Job, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in turns, and return its result. The first turn must have started.
 
-        This takes the place of ``await work``. It passes on everything that the coroutine awaits,
-        but waits for a turn before it lets the coroutine continue. The coroutine must therefore not
-        hold a lock that other clients need.
+        This takes the place of ``await work``. Whenever the coroutine awaits a future, this method
+        waits for that future, and then also for a turn, before it resumes the coroutine. The
+        coroutine must therefore not hold a lock that other clients need.
         """
         error: BaseException | None = None
         try:
@@ -223,7 +229,7 @@ class Scheduler:
         budget.jobs.on_served(job)
 
     def _has_time_left(self, budget: ClientBudget) -> bool:
-        """Return whether neither the client nor the total is in debt, apart from deposits."""
+        """Return whether neither the client's nor the total balance is negative before deposits."""
         now_s = perf_counter()
         self._bucket.take(0, now_s)
         budget.bucket.take(0, now_s)

@@ -48,7 +48,7 @@ class ClientTable:
 
     def __init__(self, config: HttpConfig) -> None:
         self.proxies = Client("proxies", budget=None, is_trusted=False)
-        """The owner of the connections from trusted proxies while they carry no request."""
+        """A placeholder client that owns the idle connections from trusted proxies."""
         self._client_share = config.client_cpu_percent / 100
         self._trusted_networks = [ip_network(text) for text in config.trusted_clients]
         self._proxy_networks = [ip_network(text) for text in config.trusted_proxies]
@@ -82,8 +82,9 @@ class ClientTable:
         """Return the client of a request that may have passed through trusted proxies.
 
         Each proxy appends the address from which it received the request. The client is therefore
-        the rightmost address that is not a trusted proxy, and could have written everything to the
-        left of it. If an entry is missing or is not an address, the last proxy is the client.
+        the rightmost address that is not a trusted proxy. Entries further to the left are ignored,
+        because the client could have forged them. If an entry is missing or is not an address, the
+        last proxy is the client.
 
         Args:
             peer: The address at the other end of the connection.

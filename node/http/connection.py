@@ -3,8 +3,11 @@
 aiohttp accepts any number of connections, parses whatever arrives, and waits forever for a client
 that does not read its response. ``HttpConnection`` passes input to aiohttp within the client's CPU
 budget, and counts the memory that the connection occupies. ``ConnectionTable`` bounds the number of
-connections and their memory. When either is exhausted, it closes a connection of the client that
-uses the most, so a newcomer always gets in (ADR 0038).
+connections and their memory. When either limit is reached, it closes a connection of the client
+that uses the most, so a new client can always connect (ADR 0038).
+
+A *turn* is a short piece of work that the scheduler in ``node.http.budget`` allows a client to do,
+and a *job* is a sequence of such turns.
 """
 
 from __future__ import annotations
@@ -25,14 +28,15 @@ from node.http.clients import Client, ClientTable, parse_ip_address
 WRITE_STALL_S: Final = 30.0
 """A connection is closed if output stays in its send buffer for this long."""
 SMALL_INPUT_BYTES: Final = 2048
-"""The first input of a request is parsed without waiting for a turn if it is at most this long. The
-node could otherwise not recognize a health probe."""
+"""The first input of a request is parsed without waiting for a turn if it is at most this long.
+Health probes skip the queue, and the node has to parse a request to see that it is a probe."""
 CONNECTION_COST_S: Final = 0.000_2
 """Charge for accepting and closing a connection."""
 PARSED_SIZE_FACTOR: Final = 64
 """Worst ratio between the memory of parsed headers and their size on the wire."""
 PIPELINE_BYTES_MAX: Final = 1024 * 1024
-"""Upper bound on that additional memory, because aiohttp parses at most 32 requests ahead."""
+"""Upper bound on the memory of pipelined requests, which a client sends before the previous
+response. aiohttp parses at most 32 of them ahead."""
 
 CONNECTION: Final = web.RequestKey["HttpConnection"]("connection")
 """The key under which a request stores its connection."""
@@ -55,7 +59,7 @@ class HttpConnection(asyncio.Protocol):
         self._input_bytes = 0
         """The bytes received for requests that have not ended yet."""
         self._request_bytes = 0
-        """The part of ``_input_bytes`` that the request in progress has, or will have."""
+        """The full size of the request in progress, including any body that has yet to arrive."""
         self._header_bytes = 0
         """The size of the latest request's headers, which aiohttp keeps until the next one."""
         self._reserved_bytes = 0
@@ -229,7 +233,8 @@ class ConnectionTable:
         connections = self._by_client.setdefault(client, {})
         connections[connection] = None
         self._count += 1
-        # The connections above the client's limit can still carry a probe or receive an error.
+        # A client may open twice as many connections as it may have requests in progress, so that
+        # the extra connections can carry a health probe or receive an error response.
         is_client_full = len(connections) > 2 * self.config.client_connections_max
         if client.budget is not None and is_client_full:
             self._evict_oldest(client, spare=connection)
@@ -276,7 +281,11 @@ class ConnectionTable:
         return connection in self._by_client.get(connection.client, ())
 
     def _client_with_most_connections(self, spare: HttpConnection) -> Client:
-        """Return the client that has to give up a connection. On a tie, it is the oldest client."""
+        """Return the client that has to give up a connection. On a tie, it is the oldest client.
+
+        A trusted client is exempt unless it has more than half of all connections. The connection
+        ``spare`` must stay open, so it is not counted.
+        """
 
         def evictable_count(client: Client) -> int:
             connections = self._by_client[client]

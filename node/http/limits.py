@@ -1,7 +1,11 @@
 """Runs every request within the limits of its client (ADR 0038).
 
-This wraps the whole aiohttp application and is not one of its middlewares. aiohttp resolves the
-route and handles ``Expect`` before it calls a middleware, and that work must be charged too.
+A client may have only a limited number of requests in progress. Each request runs in *turns*, short
+pieces of work that are charged to the client's CPU budget (see ``node.http.budget``).
+
+``RequestLimiter`` wraps the whole aiohttp application and is not one of its middlewares. aiohttp
+resolves the route and handles ``Expect`` before it calls a middleware, and that work must be
+charged too.
 """
 
 from __future__ import annotations
@@ -57,8 +61,9 @@ class RequestLimiter:
     async def _run_probe(
         self, request: web.BaseRequest, connection: HttpConnection
     ) -> web.StreamResponse:
-        # The event loop accepts new connections one at a time, which bounds the work of their
-        # first probes. Further probes on a connection have no such bound, so they take turns.
+        # The first request on a connection skips the queue. That is safe because the event loop
+        # accepts connections one at a time, which limits the rate of such probes. Later probes on
+        # the same connection could arrive at any rate, so they wait for a turn.
         if connection.responses == 0 and not request.body_exists:
             return await self._respond(request)
         if not self._scheduler.try_turn(connection.job):
@@ -121,7 +126,8 @@ class RequestLimiter:
 
 async def _send(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
     """Send a response now. If aiohttp sent it later, no client would be charged for that."""
-    # The connection's memory accounting cannot tell the rest of a body from the next request.
+    # Close the connection if the request's body is incomplete or chunked. The memory accounting in
+    # HttpConnection could not tell where that body ends and the next request begins.
     if not request.content.is_eof() or "Transfer-Encoding" in request.headers:
         response.force_close()
     try:

@@ -218,8 +218,8 @@ class TooLongAgo(Problem):
 class NotProvableYet(Problem):
     """Proof not available yet.
 
-    The data is final, but a proof needs a later block that certifies it. Retry after the next
-    block, which follows within seconds even on an idle network.
+    The data is final, but a proof needs a later block whose header includes the result. Retry after
+    the next block, which follows within seconds even on an idle network.
     """
 
     status = 404

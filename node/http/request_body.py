@@ -29,8 +29,9 @@ The largest batch has 2,000. Parsing half a million tiny values would block the 
 async def read_body(request: web.Request) -> bytes:
     """Return the whole request body. The declared length is checked before anything is read.
 
-    This can be called only once per request. ``request.read`` would keep a copy of the body for as
-    long as the connection stays idle afterwards.
+    This can be called only once per request, because it consumes the stream. It avoids aiohttp's
+    ``request.read``, which would keep a copy of the body for as long as the connection stays idle
+    afterwards.
 
     Raises:
         LengthRequired: The request has no Content-Length header.

@@ -422,9 +422,9 @@ class Route:
         if self._request_argument is not None:
             arguments[self._request_argument] = request
 
-        # A block becomes readable in the database just before the event loop learns that it was
-        # written. An earlier response may already have shown that block, so wait for the loop to
-        # catch up. Otherwise a client could see the height decrease.
+        # A new block becomes readable in the database (node.chain) just before node.progress is
+        # updated. An earlier response may already have shown that block, so wait for node.progress
+        # to catch up. Otherwise a client could see the height decrease.
         node = request.app[NODE]
         if node.chain.head().height > node.progress.height:
             await node.progress.wait_above(node.progress.height)

@@ -72,8 +72,8 @@ class Party(ResponseModel):
     """The id of the organisation that sponsors the account."""
     organisation_name: str
     name: str | None
-    """The account's name from this node's `http.names` setting. Without that, an organisation's
-    admin account has the name of the organisation, and other accounts have null."""
+    """The display name that this node's operator has given the account (`http.names`). If there is
+    none, the name is the organisation's name for its admin account, and null for other accounts."""
 
 
 class Transaction(Outcome):

@@ -64,7 +64,8 @@ class Fetcher:
         self._chain_fetch: ChainFetch | None = None
         """The latest chain fetch, which may be done."""
         self._response_processed = asyncio.Event()
-        """An event that is set and then replaced after each response."""
+        """Event that wakes all waiting fetches after a response. It is then replaced by a new
+        one."""
 
     async def fetch_transactions(
         self, request: RequestVerification, missing: Mapping[int, Digest]
@@ -97,8 +98,9 @@ class Fetcher:
     async def fetch_chain(self, request: FetchChain) -> None:
         """Fetch final blocks from height ``request.first``, as far as peers can prove them.
 
-        One chain fetch runs at a time. A request with a certified target replaces the running
-        fetch, and a request that only follows a peer's claim never does.
+        One chain fetch runs at a time. If the request has a ``target``, which is a certificate
+        proving that later blocks exist, it replaces the running fetch. A request without a target
+        rests only on a peer's claim to be ahead, and is ignored while a fetch is running.
         """
         running = self._chain_fetch
         if running is not None and not running.is_done:

@@ -4,6 +4,10 @@ A fetch obtains the missing transactions of a proposal, one block, or the chain 
 It has no socket, clock or event loop. ``node.sync.fetcher`` sends its requests and passes the
 responses back, and the simulator does the same on virtual time.
 
+In one *round*, a fetch asks each connected peer in turn. A *segment* is a run of consecutive blocks
+from one peer, and a *page* is the part of a segment that fits into one response. Fetched blocks go
+into the *pool*, which holds the blocks that are not executed yet.
+
 No response is trusted. The hashes of a block are recomputed, every signature is verified, and a
 chain segment is accepted only when a finalization certificate covers it. A peer that sends invalid
 data is penalized, and the next peer is asked. The height that a peer claims decides nothing.
@@ -45,17 +49,18 @@ ROUND_PAUSE_MS: Final = 200
 """Pause between two rounds."""
 
 TRANSACTIONS_TIMEOUT_MS: Final = 2_500
-"""Time limit for fetching a proposal's transactions, however many peers fail to respond. If the
-block is certified, it can be fetched in full only after that."""
+"""Time limit for fetching a proposal's transactions, however many peers fail to respond. The limit
+is short because a certified block can be fetched in full only after this fetch has ended."""
 
 SEGMENT_PAGES_MAX: Final = 32
-"""Number of responses that are collected from one peer before a certificate must cover them. Only
-the first few blocks without one can contain transactions (rule V4), so they use little memory."""
+"""Number of responses that are collected from one peer before a certificate must cover them. These
+pages use little memory: in a run of blocks without a finalization, only the first few may contain
+transactions (rule V4 of the protocol)."""
 SEGMENT_TIMEOUT_MS: Final = 10_000
 """Time limit for all pages of one segment."""
 REJOIN_INTERVAL_MS: Final = 2_000
-"""Interval at which a running chain fetch adds all connected peers to its round again. Otherwise a
-slow peer could outlast the others, and then set the pace alone."""
+"""Interval at which a running chain fetch adds all connected peers to its round again. Otherwise
+the other peers could drop out one by one, and a slow peer would be left as the only source."""
 PREFERENCE_FACTOR: Final = 10
 """A chain fetch gives a preferred peer this many times as much time as another peer."""
 BACKLOG_BLOCKS_MAX: Final = 64
@@ -370,11 +375,12 @@ class ChainFetch(Fetch):
     """Fetches final blocks from a given height, as far as peers can prove them.
 
     The chain arrives in segments. A segment is a run of blocks from one peer, in one or more pages,
-    that ends with a finalization certificate. The next segment is requested from the peer that has
-    taken the least time so far, so a slow peer gets no more time than a fast one. A peer that
+    that ends with a finalization certificate. The next segment is requested from the peer for which
+    the fetch has waited the least in total, so fast peers supply most of the segments. A peer that
     times out, sends invalid data or has no more blocks is dropped from the round.
 
-    A request without a certified target rests only on a claim. Its fetch has a single round.
+    If the request has no ``target`` certificate, only a peer's claim suggests that more blocks
+    exist. The fetch then has a single round.
     """
 
     stagger_ms = 60_000  # Longer than any segment takes, so only one peer is asked at a time.
@@ -429,7 +435,7 @@ class ChainFetch(Fetch):
         return min(self._peers_to_ask, key=self._rank)
 
     def _rank(self, peer: PeerId) -> int:
-        """Return the time that a peer has taken, with a handicap if it is not a preferred peer."""
+        """Return the total wait for a peer, inflated unless it is preferred. The lowest is next."""
         taken_ms = self._time_taken_ms[peer]
         if peer in self._preferred_peers:
             return taken_ms
@@ -521,7 +527,8 @@ class ChainFetch(Fetch):
             return
         self._first_height = Height(max(last_block.header.height, self._core.progress.height) + 1)
         if last_block.next_validators:
-            # The next segment is verified with the new set, which execution of this block installs.
+            # The next segment is signed by a new validator set, which this node knows only after it
+            # has executed this block.
             self._required_height = last_block.header.height
         else:
             self._required_height = self._first_height - BACKLOG_BLOCKS_MAX

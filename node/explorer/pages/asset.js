@@ -1,5 +1,7 @@
 // The page of an asset. The ledger stores three things as assets, and this page shows all of them:
 // divisible assets such as money, registers such as a land register, and the titles in a register.
+// A title is one unique item, owned in shares. An encumbrance restricts its sale, and is either a
+// charge, which secures a debt, or a caveat, which records a dispute.
 import { html, useState } from "../vendor/preact-htm.js";
 import { usePagedList, useResource } from "../api.js";
 import { hashFile, hex } from "../client/mbi.js";
@@ -87,7 +89,8 @@ function describeTitleStatus(title, encumbrances, holders) {
     return { tone: "bad", text: `Sale restricted by a caveat${period}` };
   }
 
-  // Locked shares are not in any holding, so the holdings then add up to less than the supply.
+  // No owner's balance includes locked shares. If the balances add up to less than the supply,
+  // the difference is therefore locked.
   const heldShares = holders.items.reduce((sum, holder) => sum + BigInt(holder.amount), 0n);
   const areAllHoldersLoaded = holders.loadMore === null;
   if (areAllHoldersLoaded && heldShares < BigInt(title.supply)) {

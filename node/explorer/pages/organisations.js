@@ -52,7 +52,7 @@ export default function OrganisationsPage() {
 
 const formatClasses = (names) => names.map((name) => name.replaceAll("_", "-")).join(", ");
 
-/** List an organisation's powers. A long list is summarized, so that the short ones stand out. */
+/** List an organisation's powers. The full list is summarized, to keep the table readable. */
 function describePowers(powers) {
   const hasAllPowers = powers.includes("enforcement") && powers.length > 9;
   return hasAllPowers ? "all licences, and enforcement" : formatClasses(powers);

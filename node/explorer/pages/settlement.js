@@ -93,7 +93,8 @@ function describeStatus(settlement) {
 }
 
 /**
- * The ledger deletes the legs of an ended settlement, so they are read from its last transaction.
+ * The transfers of a delivered settlement. The ledger deletes the legs when a settlement ends, so
+ * they are read from the events of the settlement's last transaction.
  */
 function CompletedTransfers({ id, transaction }) {
   const legs = (transaction?.events ?? [])

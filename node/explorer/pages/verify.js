@@ -1,4 +1,5 @@
-// The page on which anyone can check a certificate: who attested this file, and is it still valid?
+// The page on which anyone can check a document, such as a degree. It shows which organisations
+// have attested the file (declared it genuine), and whether their attestations are still valid.
 import { html, useRef, useState } from "../vendor/preact-htm.js";
 import { verifyDocument } from "../client/attestations.js";
 import { Client, hashFile } from "../client/mbi.js";
@@ -11,7 +12,8 @@ const client = new Client();
 async function checkFile(file) {
   const hash = await hashFile(file);
   const { chain_id: chainId } = await client.request("/v1/status");
-  // The first epoch has the validators of the genesis, whose file can be too large to download.
+  // Verification starts from the network's initial validators. They are read from the first epoch,
+  // because the genesis file can be too large to download.
   const [{ validators }] = (await client.request("/v1/epochs?limit=1&order=asc")).items;
   const result = await verifyDocument(client, hash, { chainId, validators });
   return { hash, chainId, ...result };
@@ -79,7 +81,8 @@ function Outcome({ fileName, result, error }) {
         different file, so ask for the original.
       </p>`;
   } else if (result) {
-    // Warnings come first, so that the attestations of strangers cannot push one out of sight.
+    // Revoked and expired attestations come first, so that valid attestations from unrelated
+    // organisations cannot push a warning out of sight.
     const attestations = ["revoked", "expired", "valid"].flatMap((status) =>
       result.attestations.filter((attestation) => attestation.status === status),
     );
@@ -95,7 +98,7 @@ function Outcome({ fileName, result, error }) {
   return html`<${Section} title="Result" note=${fileName}>${content}<//>`;
 }
 
-/** The words before the attester's name for each status. A verdict never appears without it. */
+/** The verdict for each status. It is always followed by the name of the attesting organisation. */
 const VERDICTS = {
   valid: "Valid: attested by",
   expired: "Expired: was attested by",

@@ -85,14 +85,15 @@ class AccountDetail(ResponseModel):
 
     address: Address
     name: str | None
-    """The account's name from this node's `http.names` setting."""
+    """The display name that this node's operator has given the account (`http.names`), or null."""
     organisation_name: str
     """The name of the organisation that sponsors the account."""
     height: Height
     """The height of the block after which the account had this state."""
     account: Account
     is_frozen: bool
-    """Whether a freeze is in force by this node's clock. It ends at `account.frozen_until_ms`."""
+    """Whether an enforcement agency has frozen the account, so that it can receive but not act. The
+    freeze ends at `account.frozen_until_ms`, which is compared with this node's clock."""
     balances: tuple[Balance, ...]
     """The first 100 balances. `/v1/accounts/{address}/balances` lists all of them."""
     locked: tuple[LockedAmount, ...]
@@ -156,7 +157,8 @@ async def account_balances(
 async def _wait_durable(node: Node) -> None:
     """Wait until the block that produced the current state is stored.
 
-    Until then, the state is ahead of the history index, and the two would not add up.
+    Until then, the balances include transactions that the stored history does not list yet, so past
+    balances would be computed wrongly.
     """
     while node.state.height > node.progress.height:
         await node.progress.wait_above(node.progress.height)
@@ -189,7 +191,7 @@ def _read_locked_amounts(node: Node, address: Address) -> list[LockedAmount]:
         settlement = node.state.record(Settlement.key(settlement_id))
         assert isinstance(settlement, Settlement)
         if address in settlement.waiting:
-            continue  # The account has not affirmed yet, so its legs are not locked.
+            continue  # The account has not agreed yet, so none of its assets are locked.
         locked += [
             LockedAmount(
                 settlement=Digest(settlement_id),
@@ -240,8 +242,9 @@ class StatementEntry(Transaction):
     """A transaction in an account's statement."""
 
     balance: Amount | None = None
-    """The account's balance of the requested asset after this transaction. It is null without the
-    `asset` parameter, with `order=asc`, or if too many transactions follow the requested period."""
+    """The account's balance of the requested asset after this transaction. It is null if the
+    request has no `asset` parameter or uses `order=asc`, or if the account has had about 1,000 or
+    more transactions since the end of the requested period."""
 
 
 class _StatementPosition(NamedTuple):
@@ -320,7 +323,7 @@ async def account_transactions(
 async def _first_statement_position(
     node: Node, address: Address, asset: str | None, heights: range, page: PageRequest
 ) -> _StatementPosition:
-    """Return the position just outside the period, at the end from which the statement starts."""
+    """Return the position just after the period, or just before it for an ascending list."""
     if not page.newest_first:
         after = None
         if heights.start > 0:

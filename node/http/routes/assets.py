@@ -36,7 +36,8 @@ class AssetDetail(ResponseModel):
 
     asset: Asset
     parties: dict[str, Party]
-    """The issuer and the holders of charges and caveats, by address."""
+    """The issuer and the holders of claims that block a title's transfer, by address. Such a claim
+    is a charge, which secures a debt, or a caveat, which records a dispute."""
 
 
 # An asset id contains slashes, so the route for a single asset would also match this path. This

@@ -39,8 +39,10 @@ async def document_attestations(
 ) -> Page[AttestationDetail]:
     """List the attestations of a document, ordered by organisation id.
 
-    Any member can attest any document, so look for the organisation that should have issued it.
-    The list is empty for an unknown document. It is current only if `/v1/status` reports `ready`.
+    An attestation is an organisation's statement that a document is genuine. Any member
+    organisation can attest any document, so look for the organisation that should have issued the
+    document. The list is empty for an unknown document. The list is up to date only if `/v1/status`
+    reports `ready`.
 
     Args:
         document: The SHA-256 hash of the document, as 64 hex digits.
@@ -49,7 +51,7 @@ async def document_attestations(
     all_keys = node.state.keys(prefix, page.after, descending=page.descending)
     keys = list(islice(all_keys, page.limit))
     has_more = next(all_keys, None) is not None
-    # On an idle chain, the latest block can be older than an expiry.
+    # On an idle chain, an attestation may have expired since the latest block, so check the clock.
     time_ms = max(now_ms(), node.chain.head().header.time_ms)
     items = [_describe(node, key, key.removeprefix(prefix).decode(), time_ms) for key in keys]
     return Page(items, keys[-1].removeprefix(prefix) if has_more else None)

@@ -76,9 +76,11 @@ class Block(ResponseModel):
     epoch: int
     """The epoch of the block. The validators and network parameters are fixed within an epoch."""
     view: int
-    """The view in which the block was proposed, counted within the epoch."""
+    """The view (one validator's turn to propose) in which the block was proposed. Views are counted
+    within the epoch."""
     state_root: Digest
-    """The Merkle root of the state after this block. The header of a later block certifies it."""
+    """The Merkle root of the state after this block. Blocks are executed after they become final,
+    so this root appears in the header of a later block."""
 
 
 class Signer(ResponseModel):
@@ -148,7 +150,8 @@ class Epoch(ResponseModel):
     height: Height
     """The height of the block that opened the epoch."""
     hash: Digest
-    """The hash of the block that opened the epoch. Verifiers can use it as a checkpoint."""
+    """The hash of the block that opened the epoch. A verifier that trusts this hash can use it as a
+    checkpoint, which protects against a chain forged with the keys of former validators."""
     time_ms: TimeMs
     """The time of the block that opened the epoch."""
     validators: tuple[Validator, ...]

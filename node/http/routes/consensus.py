@@ -43,7 +43,7 @@ class ValidatorStatus(ResponseModel):
     signed: int
     """The number of certificates of final blocks that include the validator's vote."""
     missed: int
-    """The number of views that were skipped while the validator was the leader."""
+    """The number of the validator's turns to propose a block that were skipped."""
 
 
 class QuorumRule(ResponseModel):
@@ -78,7 +78,8 @@ class Consensus(ResponseModel):
     epoch: int
     """The current epoch, starting at 0. A change of validators or parameters starts a new epoch."""
     view: int
-    """The current view, counted within the epoch."""
+    """The current view, which is one validator's turn to propose a block. Views are counted within
+    the epoch."""
     leader: str
     """The name of the validator that may propose a block in the current view."""
     active: bool
@@ -93,7 +94,8 @@ class Consensus(ResponseModel):
     missing: tuple[str, ...]
     """The names of the validators that are not connected."""
     votes: dict[str, tuple[str, ...]]
-    """The names of the validators that have voted in the current view, by kind of vote."""
+    """The names of the validators that have voted in the current view, by kind of vote: `notarize`
+    (the block is valid), `nullify` (skip the view) or `finalize` (make the block final)."""
     quorum: Quorum
     validators: tuple[ValidatorStatus, ...]
     changes: int

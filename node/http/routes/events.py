@@ -2,11 +2,12 @@
 
 Every item has a position (height, transaction index, event index) that is the same on every node.
 A stream is only a position that moves forward through the stored chain. Nothing is queued for a
-client, so a slow client occupies at most one slice of output, and a client that reconnects to any
-node can continue from its last position. The format is defined in section 9.2 of the HTML standard.
+client, so a slow client occupies little memory, and a client that reconnects to any node can
+continue from its last position. The format is defined in section 9.2 of the HTML standard.
 
-Blocks are encoded in slices, without a lock. A stream that replays old blocks is charged for each
-slice like any other request, so it does not delay the streams that follow the latest block.
+Blocks are encoded in *slices*, which are the messages of a few consecutive transactions. No lock is
+held between slices, and each slice is charged to the client's CPU budget. A stream that replays old
+blocks therefore does not delay the streams that follow the latest block.
 """
 
 from __future__ import annotations
@@ -169,7 +170,8 @@ async def events(
     try:
         async for message in _stream_messages(node, feed, cursor, topics):
             await response.write(message)
-            # The connection counts only the write that filled the send buffer, so none may follow.
+            # HttpConnection measures buffered output only when the buffer first fills. Wait until
+            # the buffer is empty, because further writes would use memory that is not counted.
             await request.writer.drain()
     finally:
         feed.streams.discard(task)
@@ -262,7 +264,10 @@ class Feed:
     def read(
         self, start: Position, after: Position, topics: frozenset[str]
     ) -> tuple[bytes, Position, int]:
-        """Select messages from one slice. A waiting stream thus never keeps a slice in memory.
+        """Select messages from one slice.
+
+        Only the messages are returned, so a stream that waits for a slow client does not keep the
+        whole slice in memory.
 
         Args:
             start: The position of the slice's first transaction, which must exist.

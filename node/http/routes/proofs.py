@@ -31,14 +31,14 @@ async def transaction_proof(
 ) -> web.Response:
     """Download a proof that a transaction is final, and of its outcome.
 
-    Verify the file with `mbi audit check`. A proof needs a later block that certifies the result,
-    so the request can wait up to 10 seconds.
+    Verify the file with `mbi audit check`. A proof needs a later block whose header includes the
+    result, so the request can wait up to 10 seconds.
 
     Args:
         id: The transaction id, as 64 hex digits.
         until: The block at which the proof ends. `first` is the earliest block that certifies the
             result. `latest` extends the proof to the current epoch, so that it can be verified
-            against a recent checkpoint.
+            against a recent checkpoint (the trusted hash of the block that opened an epoch).
     """
     if node.chain.locate_transaction(id) is None:
         raise NotFound(f"transaction {id.hex()} is not in a final block, so it has no proof")
@@ -50,8 +50,8 @@ async def transaction_proof(
 async def state_proof(node: Node, key: StateKey) -> web.Response:
     """Download a proof of the current value of a state key, or of its absence.
 
-    Verify the file with `mbi audit check`. A proof needs a later block that certifies the state, so
-    the request can wait up to 10 seconds.
+    Verify the file with `mbi audit check`. A proof needs a later block whose header includes the
+    root of the current state, so the request can wait up to 10 seconds.
 
     Args:
         key: The state key in hex: one byte for the type of record, followed by the record's id

@@ -1,7 +1,7 @@
 """Routes that return the records of the state.
 
-Every collection in the ledger's registry gets a list route automatically, such as ``/v1/assets``.
-This module also has the routes for single organisations, licences and anchors.
+Every record type in ``ledger.registry.COLLECTIONS`` gets a list route automatically, such as
+``/v1/assets``. This module also has the routes for single organisations, licences and anchors.
 """
 
 from __future__ import annotations
@@ -35,7 +35,9 @@ def read_records(node: Node, record_type: type[Record], page: PageRequest) -> Pa
     keys = list(islice(all_keys, page.limit))
     has_more = next(all_keys, None) is not None
     items: list[Any] = [node.state.record(key) for key in keys]
-    if record_type is Asset:  # A title's stored record may name an earlier registrar and policy.
+    if record_type is Asset:
+        # The stored record of a title may have an outdated issuer and policy. state.asset returns
+        # the title with the current ones.
         items = [node.state.asset(asset.id) for asset in items]
     if record_type.key_only_fields:
         items = [KeyedRecord(key, record) for key, record in zip(keys, items, strict=True)]

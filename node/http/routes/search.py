@@ -123,7 +123,8 @@ def _named_accounts(node: Node, query: str) -> Iterator[SearchResult]:
 
 
 def _assets(node: Node, query: str) -> Iterator[SearchResult]:
-    # A title's reference has only one spelling, so convert the query to it.
+    # The reference in a title's id is stored in upper case with single spaces, so normalize the
+    # query in the same way.
     register, separator, reference = " ".join(query.split()).partition(TITLE_SEPARATOR)
     query = register + separator + reference.upper()
     exact_match = [Asset.key(query)] if node.state.asset(query) else []

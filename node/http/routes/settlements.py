@@ -34,13 +34,14 @@ class SettlementDetail(ResponseModel):
 
 
 class OrderTransaction(Transaction, kw_only=True):
-    """A transaction in which an enforcement agency ordered holds, freezes or recoveries."""
+    """A transaction in which an enforcement agency ordered holds, freezes or key recoveries."""
 
     orders: dict[str, Settlement]
-    """The current state of each hold that it placed, by order id."""
+    """The current state of each hold that the transaction placed, by order id."""
     frozen_until_ms: dict[str, TimeMs]
-    """The end of the latest freeze of each account that it froze or unfroze, by address. This
-    differs from the time in the event if the freeze has since been lifted or replaced."""
+    """The end of the latest freeze of each account that the transaction froze or unfroze, by
+    address. This differs from the time in the event if the freeze has since been lifted or
+    replaced."""
 
 
 @get("/v1/settlements/{id}")
@@ -66,8 +67,9 @@ async def settlement(node: Node, id: Digest) -> SettlementDetail:
 async def orders(node: Node, page: PageRequest) -> Page[OrderTransaction]:
     """List the public log of orders: all holds, freezes, lifted freezes and account recoveries.
 
-    Each item is a transaction with `hold_ordered`, `freeze_ordered` or `account_recovered` events.
-    Its operations state the legal basis.
+    A hold locks an amount, a freeze stops an account from acting, and a recovery replaces an
+    account's keys. Each item is a transaction with `hold_ordered`, `freeze_ordered` or
+    `account_recovered` events. Its operations state the legal basis.
     """
     transactions = await read_history(node, ORDER_TOPICS, page)
     items = []

@@ -102,7 +102,7 @@ async def genesis(node: Node, request: web.Request) -> dict[str, Any]:
 
 
 def _read_chunk(path: Path, offset: int) -> bytes:
-    """Read a part of a file. Keeping it open would cost one descriptor for each slow reader."""
+    """Read a part of a file. It is reopened each time, so slow clients do not keep files open."""
     with path.open("rb") as file:
         file.seek(offset)
         return file.read(GENESIS_CHUNK_BYTES)
@@ -202,7 +202,7 @@ class Peer(ResponseModel):
     """Points that the peer has received for protocol violations. Too many lead to a ban."""
     banned_seconds: float
     """The remaining time of a ban, or 0 if the peer is not banned. A banned validator stays
-    connected, and only its gossip is ignored."""
+    connected, and only the transactions and evidence that it relays are ignored."""
     bytes_in: int
     """The number of bytes received from the peer."""
     bytes_out: int

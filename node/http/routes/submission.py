@@ -115,8 +115,8 @@ async def submit_transaction(
     """Submit a signed transaction.
 
     The response has status 202 while the transaction is pending, and status 200 once its outcome is
-    known. Status 200 does not imply success, so check the `status` field. Submitting the same
-    transaction again is always safe, because it is executed at most once.
+    known. HTTP status 200 does not imply success, so check the `status` field of the body.
+    Submitting the same transaction again is always safe, because it is executed at most once.
 
     Args:
         body: The signed transaction, either wrapped in JSON or as raw bytes.
@@ -172,7 +172,8 @@ async def submit_batch(
 
 async def wait_for_outcome(node: Node, transaction_id: Digest, timeout_s: float) -> Outcome:
     """Return the outcome of a submitted transaction once it is known, or after a timeout."""
-    # The request may have waited for its turn since admission, and the block may have passed.
+    # The CPU budget may have delayed this request since the transaction was admitted, so the
+    # transaction may already be final. Wait only if it is still pending.
     if node.mempool.get_by_id(transaction_id) is not None:
         await node.progress.wait_transaction(transaction_id, timeout_s)
     return find_outcome(node, transaction_id)
