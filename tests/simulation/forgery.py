@@ -91,7 +91,13 @@ def _shifted(name: str, *steps: int) -> Forgery:
 
 def _random_hash(name: str) -> Forgery:
     """Return a forgery that replaces a hash in the header with random bytes."""
-    return lambda draft, world: _with_header(draft, **{name: world.random.randbytes(32)})
+
+    def forge(draft: Draft, world: World) -> Draft:
+        # A draft may repeat a final transaction, which would be a second reason to reject it.
+        empty = _with_transactions(draft, [])
+        return _with_header(empty, **{name: world.random.randbytes(32)})
+
+    return forge
 
 
 FORGERIES: Final[dict[str, Forgery]] = {

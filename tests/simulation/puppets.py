@@ -313,7 +313,8 @@ class Puppet:
         epoch = self.conspiracy.epoch
         if (epoch, view) not in self._led_views and self.world.leader(epoch, view) == self.index:
             self._led_views.add((epoch, view))
-            self._schedule_within(300, self.lead, view)
+            # Once the puppet is a suspect, only a prompt proposal is validated.
+            self._schedule_within(self.random.choice((10, 300)), self.lead, view)
 
     def _serve_request(self, source: int, message: Message) -> None:
         if self.random.random() < 0.5:
@@ -382,10 +383,14 @@ class Forger(Puppet):
 
     def lead(self, view: View) -> None:
         if self.random.random() < 0.5:
-            self._propose_to(view, self.peers)
+            self.propose_to_all(view)
             return
         for peer in self.peers:
             self._propose_to(view, (peer,))
+
+    def propose_to_all(self, view: View) -> None:
+        """Send the same block to every peer."""
+        self._propose_to(view, self.peers)
 
     def _propose_to(self, view: View, targets: tuple[int, ...]) -> None:
         skipping = self.draft(view, forbidden=True) if self.random.random() < 0.3 else None
