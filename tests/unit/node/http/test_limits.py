@@ -88,6 +88,20 @@ def test_malformed_requests_are_charged(served: Served) -> None:
         assert limited.table.scheduler.charged_s > 0
 
 
+def test_validation_is_charged_only_for_rejected_transactions(served: Served) -> None:
+    valid = served.alice.transfer("issuer/NONE", served.bob, 1).wire
+    forged = served.alice.transfer("issuer/NONE", served.bob, 1).wire[:-64] + bytes(64)
+    with (
+        limited_server(served) as limited,
+        patch.object(budget.Job, "charge_later", autospec=True) as charge_later,
+    ):
+        assert limited.request(HONEST, "/v1/transactions?wait=finalized", valid).status < 300
+        assert limited.request(ATTACKER, "/v1/transactions", forged).status == 422
+        ((job, seconds),) = (call.args for call in charge_later.call_args_list)
+        assert job.budget is limited.client(ATTACKER).budget
+        assert seconds > 0
+
+
 def test_trusted_client_is_never_charged_or_limited(served: Served) -> None:
     with limited_server(served, client_connections_max=1) as limited:
         polls = [limited.connect(TRUSTED, LONG_POLL) for _ in range(5)]
