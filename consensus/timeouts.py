@@ -56,7 +56,7 @@ rotations. The view number determines these trial rotations, so all nodes agree 
 
 FULL_TRIAL_ROTATIONS: Final = 1024
 """A suspect gets the normal timeouts once in this many rotations, so even a very distant validator
-never loses its turn for good. On a busy chain, these turns take less than 1% of the time."""
+never loses its turn permanently. On a busy chain, these turns take less than 1% of the time."""
 
 
 class Backoff:

@@ -78,7 +78,7 @@ function headline({ network, status, isUnused, height }) {
       title: "Your network is ready",
       lead:
         `It has ${formatCount(online.length, "validator")} online. ` +
-        "Blocks are created only when there are transactions.",
+        "An idle network creates only an occasional empty block.",
     };
   }
   const operators = new Set(network.validators.map((validator) => validator.organisation));
