@@ -91,10 +91,11 @@ class RecordReader:
 
 
 def _with_register_settings(title: Asset, register: Asset) -> Asset:
-    """Apply a register's settings to a title, because ``set_asset`` cannot rewrite every title."""
+    """Return a title with its register's current settings. The stored title may have older ones."""
     encumbrances = []
     for encumbrance in title.encumbrances:
-        # Only the registrar can hold a caveat without an expiry, so it passes on with the office.
+        # A caveat without an expiry always belongs to the current registrar, which is the
+        # register's issuer, even if an earlier registrar entered the caveat.
         belongs_to_registrar = not encumbrance.is_charge and encumbrance.until_ms is None
         holder = register.issuer if belongs_to_registrar else encumbrance.holder
         encumbrances.append(replace(encumbrance, holder=holder))

@@ -57,7 +57,7 @@ View = NewType("View", Annotated[int, Meta(ge=0)])
 to the block that opened the epoch."""
 
 Epoch = NewType("Epoch", Annotated[int, Meta(ge=0)])
-"""The number of a period in which the validator set and the parameters are fixed, from 0."""
+"""The number of a period with a fixed validator set and fixed parameters. The first epoch is 0."""
 
 Nonce = NewType("Nonce", Annotated[int, Meta(ge=0)])
 """A 64-bit number that a sender chooses to make a transaction unique within the validity window."""
@@ -87,10 +87,11 @@ ORGANISATION_PATTERN: Final = r"[a-z][a-z0-9-]{1,31}"
 ASSET_CODE_PATTERN: Final = r"[A-Z][A-Z0-9.]{0,11}"
 REFERENCE_BYTES_MAX: Final = 64
 ANCHOR_REFERENCE_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9./-]{0,63}"
-"""The reference of an anchor. It is an idempotency key, so it is compared byte for byte."""
+"""The reference under which an account records (*anchors*) a document's hash. It is an idempotency
+key, so it is compared byte for byte."""
 TITLE_REFERENCE_PATTERN: Final = r"[A-Z0-9]( ?[A-Z0-9.()/-])*"
-"""The reference of a title. Lower case, extra spaces and Unicode look-alikes are excluded, so that
-they cannot be used to register the same thing twice."""
+"""The reference of a title, such as a plot of land, in its register. Lower case, extra spaces and
+Unicode look-alikes are excluded, so that they cannot be used to register the same thing twice."""
 
 TITLE_SEPARATOR: Final = ":"
 """The character between the register's asset id and the reference in the id of a title."""

@@ -5,8 +5,8 @@ depends only on the transaction's bytes, so work that depends on the state is ch
 case. Each operation adds up its own weight from these constants in ``Operation.weight``.
 
 One unit is about a microsecond of CPU time on the machine of ``docs/performance.md``. The constants
-are part of the protocol and do not follow the hardware. ``python -m tests.pipeline.weights``
-compares them with measured CPU time.
+are part of the protocol and stay the same on faster or slower hardware. To compare them with
+measured CPU time, run ``python -m tests.pipeline.weights``.
 """
 
 from __future__ import annotations
@@ -16,11 +16,12 @@ from typing import Final
 BASE_WEIGHT: Final = 20
 """Queuing one transaction, and storing its receipt, its location and its nonce."""
 BYTES_PER_WEIGHT: Final = 8
-"""The number of bytes that add one unit. They are decoded, sent, stored and held in memory."""
+"""The number of transaction bytes that add one unit, for decoding, sending and storing them."""
 SIGNATURE_WEIGHT: Final = 50
 """Verifying one signature on its own, which is necessary if its batch contains a forgery."""
 SIGNED_BYTES_PER_WEIGHT: Final = 256
-"""The number of bytes that add one unit to each signature, whose verification hashes them."""
+"""The number of transaction bytes that add one unit per signature. Verifying a signature hashes the
+transaction, so it takes longer for a large transaction."""
 KEY_WEIGHT: Final = 60
 """Validating one new public key."""
 
@@ -31,11 +32,11 @@ UPDATE_WEIGHT: Final = 10
 INSERT_WEIGHT: Final = 40
 """Writing a record that may be new, and must then be linked into the state tree."""
 AUTHORITY_WEIGHT: Final = 15
-"""Reading an account with 16 keys, and looking for them among 32 signers."""
+"""Checking that an account has signed. At worst, its 16 keys are looked up among 32 signers."""
 
 TRANSACTION_WEIGHT_MAX: Final = 250_000
-"""The limit on a transaction's weight, and the lowest limit on a block's weight. It fits 100
-operations with 16 keys each."""
+"""The limit on a transaction's weight, which is enough for 100 operations with 16 keys each. A
+network may not set its limit on a block's weight below this value."""
 BLOCK_WEIGHT_MAX: Final = 750_000
 """The highest limit on a block's weight that a network may set. It fits 4,096 payments."""
 

@@ -4,8 +4,9 @@ Examples are degrees, halal certificates and certificates of origin. The ledger 
 document's hash. The hash comes first in the state key, so the attestations of one document are
 adjacent, and a person who has the file can find all of them and prove that none is missing.
 
-Any member can attest any hash. Each organisation therefore has its own record, which no other
-organisation can create, block or revoke, and a record means nothing without the attester's name.
+Any member organisation can attest any hash, so a verifier must check which organisation made an
+attestation. Each organisation has its own record for a document, which no other organisation can
+create, block or revoke.
 
 See protocol section 4.10.
 """
@@ -28,7 +29,7 @@ AttestationStatus = Literal["valid", "expired", "revoked"]
 
 
 class Attestation(Record, frozen=True):
-    """An organisation's statement that a document is genuine. It remains after a revocation."""
+    """An organisation's statement that a document is genuine. Revoking does not delete it."""
 
     prefix = b"\x0e"
     key_only_fields = (("document", Digest), ("organisation", str))

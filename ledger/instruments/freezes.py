@@ -1,12 +1,15 @@
 """Orders about a whole account: freezing it, and recovering it with new keys.
 
-A hold (``ledger.instruments.orders``) reaches only the balance that is available at that moment. A
-*freeze* also covers value that arrives later and value that is locked in settlements. A frozen
-account can receive, but it cannot act or co-sign, and no settlement in which it is a giver is
-delivered. As with holds, a single agency can act only briefly, and cannot repeat its order soon.
+A hold (``ledger.instruments.orders``) locks only the balance that is available when the hold is
+ordered. A *freeze* also covers value that arrives later and value that is locked in settlements. A
+frozen account can receive, but it cannot act or co-sign, and no settlement in which it is a giver
+is delivered. Orders come from *agencies*, which are organisations with the enforcement power. One
+agency alone can freeze an account for at most three days, and not within 30 days after another
+freeze of that account.
 
 A *recovery* replaces the keys of an account after a loss, a theft or a death. It hands over
-everything that the account owns, so it needs three organisations: two agencies and the sponsor.
+everything that the account owns, so it needs three organisations: two agencies and the *sponsor*,
+which is the organisation that the account belongs to.
 
 See protocol section 4.7 and ADR 0036.
 """
@@ -45,8 +48,8 @@ JOINT_FREEZE_MS_MAX: Final = 366 * DAY_MS
 """The longest freeze that two agencies can order. They must then review it and order it again."""
 
 LIFT_FREEZE: Final = 0
-"""The value of ``until_ms`` that lifts a freeze. Any other past time is rejected, so that a freeze
-that reaches a block late cannot turn into its opposite."""
+"""The value of ``until_ms`` that lifts a freeze. Any other past time is rejected, so that an order
+to freeze cannot lift a freeze by reaching a block after its own expiry."""
 
 
 class FreezeOrdered(Event, frozen=True, tag=23):

@@ -1,13 +1,14 @@
 """Court orders: an enforcement agency locks an account's assets without the owner's consent.
 
-Such a *hold* is stored as a settlement with one leg from the owner to a beneficiary. A second
-agency, named in the order, can confirm it with ``affirm_settlement``, which pays the beneficiary.
-Either agency can lift it with ``cancel_settlement``. An expired hold is not released automatically,
-but any account, including the owner, can then cancel it.
+Such a *hold* is stored as a settlement (``ledger.instruments.settlements``): a pending transfer
+from the owner to a beneficiary. A second agency, named in the order, can confirm it with
+``affirm_settlement``, which pays the beneficiary. Either agency can lift it with
+``cancel_settlement``. An expired hold is not released automatically, but any account, including the
+owner, can then cancel it.
 
 Orders are public, and the power of a single agency is limited. Unless the second agency also signs
-the order, the hold expires within three days, and no single agency can hold the same asset of the
-same account again for 30 days. See protocol section 4.7.
+the order, the hold expires within three days, and for the next 30 days any further hold on the same
+asset of the same account needs two agencies. See protocol section 4.7.
 """
 
 from __future__ import annotations
@@ -107,7 +108,7 @@ class OrderHold(Operation, frozen=True, tag=20):
     days if both agencies sign."""
 
     def weight(self) -> int:
-        # The order and the record of a single-agency hold are new.
+        # Two records may be inserted: the order's Settlement and a LoneOrder.
         return 2 * (EVENT_WEIGHT + AUTHORITY_WEIGHT + INSERT_WEIGHT) + UPDATE_WEIGHT
 
     def validate(self) -> None:
