@@ -3,6 +3,6 @@
 - ``queue`` holds the transactions that wait for validation, and is fair between their sources.
 - ``control`` decides whether the node has the capacity for a transaction, before decoding it.
 - ``keys`` validates the public keys in operations, which is the most expensive step.
-- ``pipeline`` validates them in groups and adds them to the mempool. Its ``Admission`` class is the
-  entry point of this package.
+- ``pipeline`` validates transactions in groups and adds them to the mempool. Its ``Admission``
+  class is the entry point of this package.
 """

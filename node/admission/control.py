@@ -1,14 +1,17 @@
 """Admission control decides which queued transaction is validated next, if any (ADR 0022).
 
-Clients and peers follow the same rules, which are all measured in weight:
+A *source* is the client or peer that sent a transaction. *Weight* is an estimate of the CPU time
+that a transaction needs (``ledger.weight``). The same rules apply to all sources:
 
-- Sources take turns, and each is served the same weight (``queue``).
+- Sources take turns, and an equal weight of transactions is validated for each (``queue``).
 - A transaction is validated only if the mempool has room for it. The mempool counts only verified
-  transactions, so a forgery never uses the quota or the share of the account that it names.
-- Work that admits nothing is charged to its source, and a source that wastes too much is paused.
+  transactions, so a forgery never uses up the mempool space of the account that it names.
+- Validating a transaction that is then not admitted is *wasted* work. A source that causes too much
+  wasted work is paused.
 
-A client's request waits briefly when it cannot continue, and is then rejected. Gossip is dropped at
-once, and is fetched if it is proposed. Neither is decoded, so overload costs little CPU time.
+A client's request waits briefly when it cannot continue, and is then rejected. Gossiped
+transactions are dropped at once; the node fetches them later if a block contains them. In both
+cases the transactions are never decoded, so overload costs little CPU time.
 """
 
 from __future__ import annotations
@@ -35,8 +38,9 @@ TURN_WEIGHT: Final = 5_000
 WAIT_S: Final = 1.0
 """Time for which a new request waits for capacity before it is rejected."""
 WAIT_S_MAX: Final = 8.0
-"""Longest wait, for a request that keeps advancing or is retried after its ``Retry-After``. It
-outlasts the new requests ahead of it, and stays below the usual client timeout of 10 s."""
+"""Longest wait for capacity. It applies to a request that keeps making progress, and to a request
+that is retried after its ``Retry-After``. Such a request can wait until the new requests ahead of
+it have been served or rejected. The value stays below the usual client timeout of 10 s."""
 RETRY_AFTER_S: Final = 1
 """Delay after which a client should retry. Several blocks free capacity in that time."""
 RETRY_TIMES_MAX: Final = 100_000
@@ -46,10 +50,10 @@ fixed size, and take 9 MB together."""
 WASTE_ALLOWANCE: Final = 100_000
 """Wasted weight above which a source is paused: 2,400 expired payments, or 650 forged ones."""
 WASTE_PER_S: Final = 100_000
-"""Wasted weight that is forgiven per second, divided among the sources that owe any. All clients
-together can therefore waste about a tenth of a core, and so can all peers."""
+"""Weight that is subtracted per second from the recorded waste, in equal parts for all sources that
+have any. All clients together can therefore waste about a tenth of a core, and so can all peers."""
 WASTE_INTERVAL_S: Final = 0.1
-"""Shortest interval at which wasted weight is forgiven."""
+"""Shortest interval between two subtractions of ``WASTE_PER_S``."""
 WASTE_SOURCES_MAX: Final = 4_096
 """Number of sources whose wasted weight is remembered. The oldest is evicted first."""
 
@@ -63,7 +67,7 @@ SOURCE_PAUSED: Final = CapacityRejection(
 
 
 class WasteBudget:
-    """The weight that each source has recently made the node validate in vain."""
+    """Tracks each source's *debt*: the weight of the validation work that it recently wasted."""
 
     def __init__(self) -> None:
         self._debts: dict[Hashable, float] = {}
@@ -148,8 +152,8 @@ class AdmissionControl:
         return request, batch
 
     def _schedule_request(self, request: ClientRequest, batch: Batch) -> None:
-        # A small request is always queued, so that bulk work from the same address cannot lock it
-        # out. The limit on connections bounds the number of such requests.
+        # A small request is always queued, so that bulk work from the same IP address cannot lock
+        # it out. The limit on connections bounds the number of such requests.
         if not batch.is_reserved and (batch.weight <= TURN_WEIGHT or self.local.has_room(batch)):
             self.local.reserve(batch)
         if batch.is_reserved:
@@ -213,8 +217,9 @@ class AdmissionControl:
             queue.release(batch)
         elif request is not None:
             if served and self._core.mempool.weight < self._core.mempool.admission_limit:
-                # A request that advances while the node has capacity is held up only by its own
-                # limits. Rejecting it would leave the network idle until the client retries.
+                # The request made progress and the mempool still has room, so extend its deadline.
+                # Only the request's own limits hold it up, and rejecting it would leave the network
+                # idle until the client retries.
                 deadline_s = min(monotonic() + WAIT_S, request.arrived_s + WAIT_S_MAX)
                 request.deadline_s = max(request.deadline_s, deadline_s)
             if must_wait:
@@ -249,7 +254,8 @@ class AdmissionControl:
             return None  # The transaction needs no room, and validation reports it as pending.
         sender = submission.wire[SENDER_SLICE]
         account = self._core.state.record(Account.prefix + sender)
-        # Unverified weight counts only against the batch that brought it.
+        # Transactions with unverified signatures may be forged, so their weight counts only against
+        # later transactions of the same batch.
         return mempool.capacity_rejection(
             sender,
             None if account is None else account.organisation,
@@ -260,7 +266,7 @@ class AdmissionControl:
     # ------------------------------------------------------------------ results
 
     def charge_waste(self, batch: Batch, weight: int) -> None:
-        """Charge work that admitted nothing to the source of a batch."""
+        """Charge the source of a batch for validating a transaction that was not admitted."""
         request = batch.request
         if request is None:
             self._peer_waste.charge(batch.source, weight)

@@ -1,7 +1,8 @@
 """Validates the public keys in operations without blocking the event loop.
 
-One transaction can hold 1,600 keys, and validating them takes over 100 ms. Admission therefore does
-this last, in a queue of its own, so that transactions without keys do not wait for it.
+One transaction can hold 1,600 keys, and validating them takes over 100 ms. Admission therefore
+validates keys last and in a separate queue, so that transactions without keys are not delayed. Work
+is measured in *weight*, an estimate of CPU time (``ledger.weight``).
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from node.core.clock import CpuTimers
 
 
 class KeyValidator:
-    """Validates operations with keys, and yields to the event loop after each slice of weight."""
+    """Validates operations with keys. It yields to the event loop after each ``slice_weight``."""
 
     def __init__(self, cpu_timers: CpuTimers, slice_weight: int) -> None:
         self._cpu_timers = cpu_timers

@@ -1,7 +1,8 @@
 """Validates transactions from clients and peers, and adds them to the mempool.
 
-Transactions wait in the validation queue undecoded. They leave it in groups of bounded weight, and
-each group passes through these steps, cheapest first:
+Transactions wait in the validation queue undecoded. They leave it in groups of bounded *weight*,
+which is an estimate of their CPU time (``ledger.weight``). Each group passes through these steps,
+cheapest first:
 
 1. Decode and weigh each transaction, and check its nonce, expiry and sender's authority.
 2. Verify the signatures of the whole group together.
@@ -41,13 +42,15 @@ GROUP_WEIGHT: Final = 150_000
 """Weight that is validated together: about 1,000 payments. Batch verification costs a quarter less
 per signature at this size than in groups of 128."""
 FULL_GROUP_SIZE_WEIGHT: Final = GROUP_WEIGHT // 4
-"""The ``size_weight`` of the undecoded payments that fill a group."""
+"""The queued weight that is expected to fill a group. The queues count only the weight of a
+transaction's size, which for a payment is about a quarter of its full weight."""
 SLICE_WEIGHT: Final = 25_000
 """Weight that is decoded before yielding to the event loop. It takes 2 ms for payments."""
 GOSSIP_KEY_SLICE_WEIGHT: Final = 4_000
 """Weight of the gossiped public keys that are validated before yielding to the event loop."""
 LOCAL_KEY_SLICE_WEIGHT: Final = 1_000
-"""The same for clients. It is smaller so that the node keeps up with what its peers propose."""
+"""The same limit for the public keys in clients' transactions. It is smaller, which gives gossip
+more CPU time, so that the node has validated a transaction by the time a peer proposes it."""
 RESUME_INTERVAL_S: Final = 0.1
 """Longest interval between the turns of a request that waits for capacity."""
 CONCURRENT_GROUPS_MAX: Final = 2
@@ -92,8 +95,8 @@ class Admission:
         self._in_flight = self._control.in_flight
         self._local_keys: asyncio.Queue[Candidate] = asyncio.Queue()
         self._gossip_keys: asyncio.Queue[Candidate] = asyncio.Queue()
-        """Verified transactions that wait for step 3. The mempool has reserved their weight, so its
-        limits bound both queues."""
+        """These two queues hold verified transactions whose public keys are not validated yet. The
+        mempool has reserved their weight, so its limits bound both queues."""
         self._active_groups = 0
         self._queue_changed = asyncio.Event()
         self._admitted = asyncio.Event()
@@ -196,8 +199,9 @@ class Admission:
     def _serve_slice(self, begin: Callable[[Submission], int]) -> int:
         """Serve the queues until a slice is full, and return its weight.
 
-        Gossip goes first, because peers will propose it. Clients get at least one turn, so that a
-        flood of gossip cannot starve them.
+        A *slice* is the work between two yields to the event loop. Gossip goes first, because peers
+        will soon propose those transactions. Clients get at least one turn, so that a flood of
+        gossip cannot starve them.
         """
         control = self._control
         gossip_weight = 0
@@ -307,7 +311,11 @@ class Admission:
             self._on_admitted()
 
     def _add_to_mempool(self, candidates: Sequence[Candidate]) -> dict[PeerId | None, list[bytes]]:
-        """Add the transactions that fit, or queue them for step 3. Return the added by source."""
+        """Add the transactions that fit, or queue them if their public keys need validation.
+
+        Returns:
+            The wire bytes of the added transactions by sending peer. The key None means clients.
+        """
         mempool = self._core.mempool
         added: defaultdict[PeerId | None, list[bytes]] = defaultdict(list)
         with self._core.cpu_timers.measure("checks"):
@@ -432,7 +440,8 @@ class Admission:
         if batch.request is not None:
             batch.request.set_result(submission.index, result)
         elif batch.peer is not None:
-            # Gossip often arrives after the block, and the peer cannot know this node's capacity.
+            # The peer is not at fault if the transaction is already pending or finalized, or if
+            # this node has no room for it.
             is_late = result.status != "rejected"
             if is_late or result.code in (MEMPOOL_FULL.code, SENDER_QUOTA.code):
                 return
@@ -461,7 +470,8 @@ class Admission:
                 candidates += self._validate(decoded)
             if queued:
                 await asyncio.sleep(0)
-        # Only the proposal of an invalid block can leave any transactions over.
+        # Transactions remain only if they exceed the weight limit of a block, which makes the
+        # proposal invalid. They are dropped.
         self._in_flight.difference_update(submission.wire_hash for submission in queued)
         await self._verify_and_admit(candidates, urgent=True)
 

@@ -2,7 +2,9 @@
 
 Transactions arrive in *batches*: a client's request, or a peer's gossip message. The client or peer
 is the batch's *source*. The source is the only thing that is known for certain before signatures
-are verified, so the queue is shared between sources and not between the senders that they name.
+are verified, so the queue divides its capacity between sources, and not between the sender accounts
+that the transactions name. Work is measured in *weight*, an estimate of CPU time
+(``ledger.weight``).
 """
 
 from __future__ import annotations
@@ -21,8 +23,8 @@ from consensus.ports import PeerId
 from ledger.values import Digest, Height
 
 QUEUE_WEIGHT_MAX: Final = 500_000
-"""Capacity of a queue, in the weight that is known before decoding (``size_weight``). It is 12,000
-payments or 4 MB."""
+"""Capacity of a queue, which is about 12,000 payments or 4 MB. Queued transactions are not decoded
+yet, so only the part of their weight that depends on their size counts (``size_weight``)."""
 
 
 class SubmitResult(Struct, array_like=True, frozen=True, gc=False):
@@ -97,10 +99,11 @@ class Submission(Struct, gc=False):
 
 
 class FairQueue:
-    """Batches that wait for validation. Every source is served the same weight.
+    """Batches that wait for validation. Every source gets an equal share of the work.
 
-    This is start-time fair queuing (Goyal et al., SIGCOMM 1996): the next turn goes to the source
-    that has been served least, and a new source starts level with it.
+    This is start-time fair queuing (Goyal et al., SIGCOMM 1996): the queue adds up the weight that
+    it has released for each source, and the next turn goes to the source with the lowest total. A
+    new source starts with the current lowest total, not with zero.
     """
 
     def __init__(self) -> None:
@@ -167,7 +170,7 @@ class FairQueue:
         elif batch.request is None:
             batches.appendleft(batch)  # Gossip keeps the order in which the peer admitted it.
         else:
-            batches.append(batch)  # Requests take turns, because users may share an address.
+            batches.append(batch)  # Requests take turns, as users may share an IP address.
         if batches:
             served = self._least_served + served_weight
             heappush(self._turns, (served, next(self._sequence), batch.source))

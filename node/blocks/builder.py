@@ -34,7 +34,7 @@ class BlockBuilder:
 
         Returns:
             The header and the proposal's payload. The header is None if no block is needed, if this
-            node has not executed as far as the parent certifies, or if the pool is full.
+            node has not yet executed the parent's ``executed_height``, or if the pool is full.
         """
         core = self._core
         parent = request.parent
@@ -50,7 +50,8 @@ class BlockBuilder:
         epoch = core.epochs.current
         next_set = core.epochs.next_set(executed_height)
 
-        # A boundary block is empty, and so is a block that is too far ahead of execution.
+        # Two kinds of block must be empty: a boundary block, which ends the epoch and names the
+        # next validator set, and a block that is too far ahead of execution.
         transactions: list[DecodedTransaction] = []
         if height - executed_height <= EXECUTION_LAG_MAX and next_set is None:
             transactions = self._select_transactions(parent_hash, time_ms)
@@ -103,8 +104,9 @@ class BlockBuilder:
         Returns:
             The remaining delay in seconds. Zero or less means that the block is due.
         """
-        # Blocks are executed in order, so a backlog of them delays every new transaction. In the
-        # mempool, the same backlog delays only the senders that cause it.
+        # Blocks are executed in order, so unexecuted blocks delay every new transaction. It is
+        # better to leave transactions in the mempool, where fair selection makes a backlog delay
+        # only the senders that cause it.
         if self.is_execution_behind(parent):
             return self._pacing.longest_delay_s()
         if self.would_be_full(parent):
@@ -112,7 +114,7 @@ class BlockBuilder:
         return self._pacing.delay_s(validator_count, admission_idle_s)
 
     def is_execution_behind(self, parent: Header) -> bool:
-        """Return whether several ancestors are unexecuted, and weigh more than one block should."""
+        """Return whether two or more unexecuted ancestors together exceed the target weight."""
         ancestors = self._unexecuted_ancestors(parent)
         weight = sum(block.weight for block in ancestors)
         return len(ancestors) > 1 and weight > self._pacing.target_weight
@@ -183,8 +185,9 @@ class BlockBuilder:
     ) -> bool:
         """Return whether a block with this timestamp would expire a pending transaction.
 
-        A transaction expires only when a later block is final. An idle network must therefore
-        produce an empty block, or the client would wait for the next idle block to hear the result.
+        A transaction counts as expired only when a block dated after its expiry is final. An idle
+        network therefore produces an empty block for it. Otherwise the client would learn of the
+        expiry only with the next periodic empty block.
         """
         included = [block.wire_hashes for block in self._pool.ancestors(parent_hash)]
         return self._core.mempool.has_pending_outside(included, parent.time_ms, time_ms)

@@ -1,8 +1,10 @@
 """Runs the consensus engine: queues its inputs, persists its votes, and handles its block effects.
 
+The engine performs no I/O. It returns *effects*, which are instructions such as "send this vote".
 Like the engine, the driver has no event loop, timer or socket. ``node.node`` calls it in
 production, and the simulator calls it on virtual time. The caller runs the engine in turns of three
-steps. Their order makes a crash at any point safe (``docs/protocol.md``, rules P1 to P4):
+steps. Their order makes a crash at any point safe (see the persistence rules P1 to P4 in
+``docs/protocol.md``):
 
 1. :meth:`Driver.turn` passes the queued inputs to the engine and returns its effects.
 2. :meth:`Driver.prepare_write` returns the batch that must be durable before any of these effects
@@ -242,7 +244,7 @@ class Driver:
         self.report_work()
 
     def finalize(self, effect: ports.Finalize) -> None:
-        """Queue newly final blocks for execution. Only the certified block gets the certificate."""
+        """Queue newly final blocks for execution. Ancestors are queued without a certificate."""
         certified_hash = effect.certificate.value.block_hash
         for digest in effect.blocks:
             block = self._pool.require(digest)

@@ -34,7 +34,7 @@ T = TypeVar("T")
 SLICE_SECONDS: Final = 0.004
 """Time after which execution yields to the event loop. It bounds the delay that a vote suffers."""
 STEP_WEIGHT: Final = 4_000
-"""Weight that is applied between two readings of the clock: about 26 payments."""
+"""Transaction weight (estimated work) to execute between clock readings: about 26 payments."""
 
 log = logging.getLogger("executor")
 
@@ -90,7 +90,7 @@ class Executor:
         await self._run_in_slices("execute", _apply_in_steps(execution, block.transactions))
         defects = execution.defects
         if defects:
-            # A bug in a rule fails the transaction on every node alike, so the chain continues.
+            # A bug in an operation fails the transaction on every node, so the chain continues.
             fields = {"height": block.header.height, "transactions": len(defects)}
             log.error("rule_defect", exc_info=defects[0], extra=fields)
         return await self._run_in_slices("tree", execution.finish_steps())

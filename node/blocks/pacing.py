@@ -1,21 +1,23 @@
 """Chooses the size of this node's proposals, and how long to collect transactions for them.
 
 **Block size.** A block is notarized only after a quorum has validated its transactions. If that
-takes longer than the view's timeout, the view is nullified and the work is repeated, just when the
-load is highest. The size limit therefore adapts like a TCP congestion window (RFC 5681): it is
-halved after a slow block and grows by a quarter after a fast one. A small block says nothing about
-large ones, so only a block that uses more than half of the limit raises it (RFC 7661). Only
+takes longer than the view's timeout, the view is nullified (skipped) and the work is repeated, just
+when the load is highest. The size limit therefore adapts like a TCP congestion window (RFC 5681):
+it is halved after a slow block and grows by a quarter after a fast one. A small block says nothing
+about large ones, so only a block that uses more than half of the limit raises it (RFC 7661). Only
 this node's own blocks lower the limit, because a faulty leader can make its blocks as slow as it
 likes. Another leader's nullified view has no effect on the size or the delay.
 
-The size is measured in transaction weight. It also shrinks when an own block is slow to execute,
-because every later transaction has to wait for that execution.
+The size is measured in transaction *weight*, an estimate of CPU time (``ledger.weight``). The limit
+also shrinks when a block that this node proposed is slow to execute, because every later
+transaction has to wait for that execution.
 
-**Batching delay.** Every block has a fixed cost on each validator, equal to 50 or 60 transactions.
-That cost matters only on a busy machine, where blocks are slow to execute. The leader therefore
-waits in proportion to recent execution times before it builds the next block (ADR 0022).
+**Batching delay.** Every block has a fixed cost on each validator, about that of 50 to 60
+transactions. That cost matters only on a busy machine, where blocks are slow to execute. The leader
+therefore waits in proportion to recent execution times before it builds the next block (ADR 0022).
 
-Both are local choices of the leader within the network's limits. They are not protocol rules.
+Size and delay are local choices of the leader within the network's limits. They are not protocol
+rules.
 """
 
 from __future__ import annotations
@@ -40,7 +42,8 @@ SLOW_BLOCK_S: Final = 0.4
 """Time from proposal to notarization above which the size limit shrinks. A validator that is twice
 as slow can still validate the block and propose the next one within the leader timeout of 0.8 s."""
 SLOW_EXECUTION_S: Final = 0.17
-"""Execution time above which the size limit shrinks. A new transaction waits for up to three."""
+"""Execution time above which the size limit shrinks. A new transaction may have to wait for the
+execution of up to three blocks."""
 WEIGHT_INITIAL: Final = 150_000
 """Initial size limit, 1,000 payments. A small machine notarizes them within ``SLOW_BLOCK_S``."""
 WEIGHT_MIN: Final = 10_000
@@ -49,7 +52,8 @@ TRACKED_VIEWS_MAX: Final = 64
 """Number of recent views whose proposal time is remembered."""
 
 EXECUTIONS_KEPT: Final = 4
-"""Number of execution times that are averaged. It is small so that the delay ends with a burst."""
+"""Number of execution times that are averaged. It is small so that the batching delay falls soon
+after a burst of load has ended."""
 DELAY_PER_EXECUTION: Final = 2
 """Batching delay as a multiple of the execution time. It leaves half of the time for admission."""
 DELAY_S_MAX: Final = 0.45
@@ -102,7 +106,8 @@ class Pacing:
         """
         elapsed_s = self._since_last_proposal_s()
         interval_left_s = self._min_block_interval_s - elapsed_s
-        # A lone validator exchanges no votes, so larger blocks save little and waiting idles it.
+        # A lone validator exchanges no votes, so larger blocks would save little work, and a
+        # batching delay would only leave it idle.
         if validator_count == 1:
             return interval_left_s
         batching_s = min(DELAY_S_MAX, DELAY_PER_EXECUTION * fmean(self._execution_times_s))

@@ -16,13 +16,13 @@ from ledger.values import Digest, Height
 
 BLOCKS_MAX: Final = 1_280
 """Capacity of the pool: the 1,024 blocks that consensus may track above the finalized block, plus a
-fetched chain segment. A block shares its pending transactions with the mempool, so it costs little
-more than a list of references."""
+fetched chain segment. A block refers to the same transaction objects as the mempool, so it costs
+little more than a list of references."""
 
 
 @dataclass(slots=True, eq=False)
 class PoolBlock:
-    """A block with its decoded transactions, indexed for the checks of protocol rule V6."""
+    """A block with its decoded transactions, indexed to detect repeated transactions and nonces."""
 
     block_hash: Digest
     wire_block: Block

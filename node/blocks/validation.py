@@ -1,12 +1,13 @@
 """Decides whether this node may vote for a proposed block.
 
 The consensus engine checks the rules that need only headers and certificates. This module checks
-the rules that need a clock, execution results or transactions (``docs/protocol.md``, rules V2, V3,
-V5 and V6). A block is valid, invalid, or cannot be validated yet.
+the rules that need a clock, execution results or transactions (``docs/protocol.md``): the block's
+time (rule V2), its state and history roots (V3), its next validator set (V5) and its body (V6). A
+block is valid, invalid, or cannot be validated yet.
 
 A proposal does not contain its transactions. Its payload lists their wire hashes, and the node
-looks them up in its mempool and fetches the missing ones. The payload of a boundary block is the
-next validator set instead.
+looks them up in its mempool and fetches the missing ones. The payload of a *boundary block*, the
+last block of an epoch, is the next validator set instead.
 """
 
 from __future__ import annotations
@@ -31,8 +32,9 @@ TIME_AHEAD_MS_MAX: Final = 500
 block that is further ahead (rule V2)."""
 
 CLOCK_WAIT_MS_MAX: Final = 2_000
-"""Longest wait for the local clock to approach a block's timestamp. It exceeds the interval at
-which the engine repeats a deferred validation, so one of those repetitions falls into the wait."""
+"""Longest wait for the local clock to approach a block's timestamp. For a block that is even
+further ahead, the verdict is ``NOT_YET`` and the engine retries. The engine's retry interval is
+shorter than this limit, so one retry comes while the remaining time is short enough to wait."""
 
 FetchTransactions = Callable[
     [RequestVerification, Mapping[int, Digest]], Awaitable[dict[Digest, DecodedTransaction]]
@@ -147,7 +149,7 @@ class BlockValidator:
             return assemble(request.block_hash, header, certificate, transactions)
 
     def _validate_body(self, block: PoolBlock) -> None:
-        """Raise ``LedgerError`` unless the body matches the header and obeys rule V6."""
+        """Raise ``LedgerError`` unless the body matches the header and obeys the block rules."""
         header = block.header
         ancestor_nonces = [ancestor.nonces for ancestor in self._pool.ancestors(header.parent_hash)]
         used = AncestorNonces(header.time_ms, [self._core.used_nonces, *ancestor_nonces])

@@ -50,8 +50,8 @@ class CurrentEpoch:
 class Epochs:
     """Caches the current epoch and the scheduled validator sets.
 
-    Both are needed for every group of admitted transactions, which is too often to read them from
-    the database.
+    Both are needed for every group of admitted transactions, so reading them from the database each
+    time would be too slow.
     """
 
     def __init__(self, chain: ChainStore, state: State) -> None:
@@ -77,8 +77,8 @@ class Epochs:
     def next_set(self, executed_height: Height) -> ValidatorSet | None:
         """Return the next validator set that a block must carry (protocol rule V5).
 
-        This is the latest set that was scheduled above the ``executed_height`` of the epoch's base
-        block, and at or below the given height.
+        A set is due once a block certifies the height at which the set was scheduled. Sets that
+        were already due when the epoch began do not count. If several are due, the latest applies.
 
         Args:
             executed_height: The height whose roots the block certifies. This node must have

@@ -4,9 +4,11 @@ A transaction enters after its encoding, its sender's authority and its signatur
 checked. It leaves when its block is final, or when no block can include it any more. In the second
 case, the mempool remembers the reason so that the client can look it up by transaction id.
 
-All limits are in transaction weight, which also bounds bytes. Organisations share the mempool and
-the space in a block in proportion to their *throughput weights*, and the senders of an organisation
-share its part of a block equally. The mempool reads no clock and does no I/O.
+All limits are in transaction *weight*, an estimate of CPU time that also grows with size
+(``ledger.weight``). Separately, the validators give each organisation a *throughput weight*.
+Organisations share the mempool and the space in a block in proportion to their throughput weights,
+and the senders of an organisation share its part of a block equally. The mempool reads no clock and
+does no I/O.
 """
 
 from __future__ import annotations
@@ -28,7 +30,8 @@ from ledger.weight import BLOCK_WEIGHT_MAX
 WEIGHT_MAX: Final = 4_000_000
 """Limit on the total weight: 26,000 payments, or at most 32 MB of encoded transactions."""
 SHARED_WEIGHT: Final = WEIGHT_MAX // 2
-"""Total weight above which only the organisations below their share of it may add transactions."""
+"""Below this total weight, any organisation may add transactions. Above it, an organisation may add
+them only while it uses less than its share of this weight."""
 ADMISSION_LIMIT_MIN: Final = BLOCK_WEIGHT_MAX
 """Lower bound of :attr:`Mempool.admission_limit`: one full block. An idle or briefly slow network
 has a low measured throughput, which must not throttle the next burst."""
@@ -36,7 +39,8 @@ ADMISSION_LIMIT_MAX: Final = 1_500_000
 """Upper bound of :attr:`Mempool.admission_limit`. It is below ``SHARED_WEIGHT``, so that peers have
 room for the transactions that this node admits."""
 SENDER_WEIGHT_MAX: Final = BLOCK_WEIGHT_MAX // 2
-"""The pending weight of one account at which its new requests wait: 2,500 payments."""
+"""The quota of one account, about 2,500 payments. While its pending transactions have this weight,
+its new requests wait."""
 SENDER_HEADROOM: Final = 3
 """Factor by which an account may exceed that quota when it submits to several nodes at once."""
 DROP_REASONS_MAX: Final = 50_000
@@ -106,11 +110,11 @@ class Mempool:
         self._finalized_by_second: Counter[int] = Counter()
         """The weight that was finalized in each second of the throughput window."""
         self.admission_limit = ADMISSION_LIMIT_MIN
-        """The total weight at which new requests wait, unless they are within their share.
+        """The total weight at which new requests wait, if their organisation has used its share.
 
-        It is the weight that the network can finalize in one second (ADR 0022). A longer queue adds
-        latency but no throughput. The estimate uses the best second in the window, because the
-        other seconds may have had little load.
+        The limit is the weight that the network can finalize in one second (ADR 0022). A longer
+        queue adds latency but no throughput. The estimate uses the best second in the window,
+        because the other seconds may have had little load.
         """
         self.weight = 0
         """Total weight of the pending transactions, and of those reserved with :meth:`reserve`."""
@@ -174,9 +178,9 @@ class Mempool:
     # ------------------------------------------------------------------ capacity
 
     def has_ample_room(self, weight: int) -> bool:
-        """Return whether this much more weight passes :meth:`capacity_rejection` from any sender.
+        """Return whether the mempool is so empty that this much more weight fits from any sender.
 
-        If so, the caller can skip that check, except for a new request.
+        If so, the caller can skip :meth:`capacity_rejection`, except with ``is_new_request``.
         """
         return self.weight + weight < min(SHARED_WEIGHT, SENDER_HEADROOM * SENDER_WEIGHT_MAX)
 
@@ -190,8 +194,9 @@ class Mempool:
     ) -> CapacityRejection | None:
         """Check whether a sender may add a transaction.
 
-        A limit that is not reached yet admits a transaction of any weight. The check therefore
-        needs no decoding, and the heaviest transaction fits every unused quota and share.
+        The check asks only whether a limit is already reached, and ignores the weight of the new
+        transaction. The transaction therefore need not be decoded, and even the heaviest
+        transaction is admitted while its sender and organisation are below their limits.
 
         Args:
             sender: The sender's address.
@@ -199,7 +204,8 @@ class Mempool:
             unverified_weight: Weight that counts as if it were already pending from this sender.
             is_new_request: Whether to apply the lower limits for a client's transaction that is not
                 verified yet. Gossip has higher limits, because this node would otherwise have to
-                fetch it for the peer's next proposal, at the time when it is busiest.
+                fetch the rejected transactions for the peer's next proposal, at the time when it is
+                busiest.
 
         Returns:
             The reason for a rejection, or None if there is room.
@@ -371,8 +377,8 @@ class Mempool:
 
         Args:
             parameters: The network's limits, which the block never exceeds.
-            target_weight: The weight to fill. The oldest transaction is chosen in addition, so that
-                a heavy one neither waits forever nor keeps all others out of its block.
+            target_weight: The weight to fill. The weight of the oldest transaction is added to this
+                target, so that a heavy transaction neither waits forever nor fills its block alone.
             excluded: Sets of wire hashes to skip, one for each unexecuted ancestor of the block.
             time_ms: The block's timestamp. Transactions that expire before it are skipped.
 
@@ -418,9 +424,10 @@ class Mempool:
     def _fair_order(self, entries: Sequence[Entry]) -> list[int]:
         """Return the indexes of the entries in the order in which they get space in a block.
 
-        Transactions are first ranked by the weight that their sender has ahead of them. In that
-        order, they are ranked by the weight that their organisation has ahead of them, relative to
-        its throughput weight. Sorting is stable, so ties go to the older transaction.
+        There are two sorts. The first makes senders take turns: a transaction's rank is the total
+        weight of its sender's older transactions. The second makes organisations take turns: the
+        rank is the total weight of the organisation's transactions that come earlier in the first
+        order, divided by its throughput weight. Both sorts are stable, so ties keep their order.
         """
         ranks: list[float] = []
         sender_weights: defaultdict[bytes, int] = defaultdict(int)
@@ -452,7 +459,8 @@ class Mempool:
         """
         excluded_count = sum(len(hashes) for hashes in excluded)
         if until_ms is None:
-            if since_ms <= self._earliest_expiry_ms and len(self) > excluded_count:
+            are_all_unexpired = since_ms <= self._earliest_expiry_ms
+            if are_all_unexpired and len(self) > excluded_count:
                 return True
             until_ms = TimeMs(TIME_MS_MAX + 1)
         # Search from the newest transaction, which is the least likely to be in a block.

@@ -20,7 +20,8 @@ Spawn = Callable[[object, Coroutine[Any, Any, None]], None]
 """Takes a key and a coroutine, and starts a task unless a task with that key is running."""
 
 Charging = Callable[[PeerId], AbstractContextManager[object]]
-"""Takes a peer, and returns a context manager that charges its block's CPU time to that peer."""
+"""Takes a peer, and returns a context manager that charges that peer for the CPU time that is used
+inside the ``with`` statement."""
 
 
 class Core:

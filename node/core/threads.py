@@ -104,8 +104,8 @@ class Writer:
 class Verifier:
     """Verifies the signatures of transactions.
 
-    Native code verifies a whole group and releases the GIL meanwhile. Urgent groups, which a block
-    is waiting for, have their own thread so that they never queue behind gossip.
+    Native code verifies a whole group and releases the GIL meanwhile. Urgent groups, which are
+    needed to validate a block, have their own thread so that they never queue behind gossip.
     """
 
     def __init__(self, cpu_timers: CpuTimers) -> None:
