@@ -31,6 +31,7 @@ from ledger.records import (
 from ledger.registry import RECORDS
 from ledger.transaction import Receipt
 from ledger.values import DAY_MS, Amount, Digest, StrictDecoder, TimeMs, encode
+from node.home import Database
 from tests.world.chain import Chain, proven_value
 from tests.world.genesis import INVOICES, LAND, MYR, THB, address, key_weight, make_economy
 from tests.world.operations import (
@@ -415,7 +416,7 @@ def test_open_settlements_do_not_add_reads_to_later_blocks(chain: Chain) -> None
     for count in (1, 99):
         sale = propose_settlement(chain.until(), leg("alice", "bob", LOT, 1), witnesses=("carol",))
         chain.expect_ok("alice", *(replace(sale, salt=number) for number in range(count)))
-        chain.restart()  # with an empty cache
+        chain.state = Database(chain.store, chain.chain_id, cache_bytes=0).state
         with patch.object(chain.store, "get", wraps=chain.store.get) as read:
             step = chain.apply(chain.next_block([chain.wire("carol", pay("bob", 1))]))
         chain.save(step)
