@@ -96,8 +96,7 @@ def _with_register_settings(title: Asset, register: Asset) -> Asset:
     for encumbrance in title.encumbrances:
         # A caveat without an expiry always belongs to the current registrar, which is the
         # register's issuer, even if an earlier registrar entered the caveat.
-        belongs_to_registrar = not encumbrance.is_charge and encumbrance.until_ms is None
-        holder = register.issuer if belongs_to_registrar else encumbrance.holder
+        holder = register.issuer if encumbrance.belongs_to_registrar else encumbrance.holder
         encumbrances.append(replace(encumbrance, holder=holder))
     return replace(
         title,

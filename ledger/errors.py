@@ -189,7 +189,7 @@ class LicenceMissing(ExecutionError):
 
 
 class AdminLockout(ExecutionError):
-    """An admin account is protected against this change, or the new admin is suspended."""
+    """An admin account is protected against this change."""
 
 
 class AssetUnknown(ExecutionError):

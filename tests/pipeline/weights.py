@@ -253,7 +253,7 @@ def sales_of_charged_titles(bench: Bench) -> bytes:
         titles += bench.titles(["alice"], encumbrances=0)
     for number in range(12):
         charges = [charge("bob", "alice", title=id_, document=document(number)) for id_ in titles]
-        bench.chain.block(bench.chain.wire("alice+bob", *charges))
+        bench.chain.block(*(bench.chain.wire("alice+bob", each) for each in charges))
     legs = [leg("alice", "carol", title_id, 100) for title_id in titles[:LEGS_MAX]]
     offer = propose_settlement(bench.chain.until(), *legs, witnesses=("bob",))
     settlement = bench.chain.propose("carol", offer)

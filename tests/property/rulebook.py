@@ -65,6 +65,7 @@ class Rulebook:
         self.now = now
         self.signers = transaction.signers
         self.has_memo = bool(transaction.memo)
+        self.is_alone = len(transaction.operations) == 1
         self.state = dict(before)
         try:
             sources = (operation.source for operation in transaction.operations)
@@ -210,6 +211,12 @@ class Rulebook:
             if self.now <= encumbrance.until and encumbrance.owner in (None, owner):
                 has_signed = not agreed and self.has_signed(self.account(encumbrance.holder))
                 require(has_signed or encumbrance.holder in agreed, "consent_missing")
+                if encumbrance.is_charge:
+                    require(agreed or self.is_alone, "consent_missing")
+                elif encumbrance.until == NEVER:
+                    self.licence(organisation_of(name), self.asset(name).kind)
+                    sponsor = self.account(encumbrance.holder).organisation
+                    require(sponsor == organisation_of(name), "foreign_issuer")
 
     def debit(self, name: str, to: bytes, amount: int) -> None:
         policy, holding = self.asset(name).policy, self.holding(self.actor_address, name)
@@ -298,6 +305,7 @@ class Rulebook:
         sandbox = self.licence(organisation_of(op.asset), asset.kind).sandbox
         limit = sandbox.supply_max if sandbox and sandbox.asset == op.asset else 0
         require(not sandbox or self.asset(op.asset).supply <= limit, "sandbox_exceeded")
+        require(not sandbox or asset.policy.holder_authorisation, "sandbox_exceeded")
         self.require_receiver(op.to, op.asset)
         self.add(op.to, op.asset, op.amount)
 
@@ -566,9 +574,7 @@ class Rulebook:
         """Apply a change of an organisation (4.9). The model assumes that it is duly approved."""
         change = op.change
         admin = self.account(change.admin)
-        if admin.organisation == change.organisation:
-            require(admin.is_active, "admin_lockout")
-        else:
+        if admin.organisation != change.organisation:
             former = self.state["organisation", admin.organisation]
             require(former.admin != change.admin, "admin_lockout")
         self.change("account", change.admin, organisation=change.organisation, is_active=True)

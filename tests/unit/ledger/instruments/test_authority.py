@@ -264,6 +264,33 @@ def test_a_registrar_without_a_licence_cannot_remove_a_caveat(chain: Chain) -> N
     chain.expect_ok("bob", discharge(OTHER_DOCUMENT))
 
 
+@pytest.mark.parametrize(
+    ("signers", "loss", "code"),
+    [
+        ("central", RevokeLicence(None, "land", AssetClass.LAND), "licence_missing"),
+        ("bank+clerk", AdoptAccount(None, "bank", address("clerk")), "foreign_issuer"),
+    ],
+)
+def test_a_registrar_that_has_lost_its_authority_cannot_waive_its_own_caveat(
+    chain: Chain, signers: str, loss: Operation, code: str
+) -> None:
+    chain.expect_ok("land", register("clerk", "land"), set_asset(LAND, "clerk"))
+    chain.expect_ok("clerk", title(alice=3), caveat("clerk", None))
+    chain.expect_ok("alice+clerk", pay("bob", 1, LOT))
+    chain.expect_ok(signers, loss)
+    chain.expect_failure(code, "alice+clerk", pay("bob", 1, LOT))
+    gift = propose_settlement(chain.until(), leg("alice", "bob", LOT, 1), witnesses=("clerk",))
+    chain.expect_failure(code, "clerk", affirm(chain.propose("alice", gift)))
+
+
+def test_a_sandbox_that_replaces_a_full_licence_ends_minting_to_the_public(chain: Chain) -> None:
+    sandbox = Sandbox(MYR, Amount(1_000_000), holders_max=1)
+    chain.expect_ok("central", grant("bank", AssetClass.E_MONEY, chain.until(), sandbox))
+    chain.expect_failure("sandbox_exceeded", "issuer", mint("dave", 1))
+    chain.expect_ok("bank", set_asset(policy=RESTRICTED))
+    chain.expect_ok("issuer", AuthoriseHolder(None, MYR, address("dave"), True), mint("dave", 1))
+
+
 def test_a_sponsor_without_a_licence_can_reactivate_but_not_suspend(chain: Chain) -> None:
     suspend = SetStatus(None, address("alice"), AccountStatus.SUSPENDED)
     chain.expect_ok("bank", suspend)

@@ -255,11 +255,16 @@ def test_a_joining_validator_needs_a_unique_identity_and_a_known_organisation(
     assert simulate_change(chain, chain.sign_change(SetValidators(tuple(ordered))))[0] == code
 
 
-def test_a_new_admin_must_be_active_and_not_the_admin_of_another_organisation(chain: Chain) -> None:
-    """A suspended admin could never be reactivated, because only the admin can do that."""
-    chain.send("com-2", SetStatus(None, address("com-2 clerk"), AccountStatus.SUSPENDED))
+def test_the_thief_of_an_admin_key_cannot_keep_the_office_by_suspending_the_successor(
+    chain: Chain,
+) -> None:
+    chain.expect_ok("com-2", SetStatus(None, address("com-2 clerk"), AccountStatus.SUSPENDED))
+    assert chain.submit_change(SetOrganisation("com-2", 1, (), address("com-2 clerk"))).code == "ok"
+    chain.expect_ok("com-2 clerk", SetStatus(None, address("com-2"), AccountStatus.SUSPENDED))
+
+
+def test_a_new_admin_must_exist_and_not_be_the_admin_of_another_organisation(chain: Chain) -> None:
     for organisation, admin, code in (
-        ("com-2", "com-2 clerk", "admin_lockout"),
         ("nobody", "gov-1", "organisation_unknown"),
         ("com-1", "gov-1", "admin_lockout"),
         ("com-1", "nobody", "account_unknown"),

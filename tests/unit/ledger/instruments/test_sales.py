@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.instruments.titles import TitleDischarged
+from ledger.operation import Operation
 from ledger.records import Asset
 from ledger.values import Digest
 from tests.world.chain import Chain
@@ -13,12 +14,15 @@ from tests.world.genesis import MYR, address, make_economy
 from tests.world.operations import (
     DOCUMENT,
     LOT,
+    OTHER_DOCUMENT,
     affirm,
     cancel,
     caveat,
     charge,
+    discharge,
     freeze,
     leg,
+    pay,
     propose_settlement,
     title,
 )
@@ -49,6 +53,21 @@ def test_delivery_discharges_a_charge_that_the_seller_gave_to_the_witness(chain:
     assert TitleDischarged(LOT, address("carol"), DOCUMENT) in receipt.events
     assert chain.balance("bob", LOT) == 2
     assert encumbrance_count(chain) == 0
+
+
+@pytest.mark.parametrize(
+    "alices_part",
+    [pay("bob", 2, LOT, source="alice"), charge("bob", "alice", document=OTHER_DOCUMENT)],
+    ids=["sale", "loan"],
+)
+def test_an_owner_cannot_slip_a_charge_in_before_an_exchange_that_both_sides_have_signed(
+    chain: Chain, alices_part: Operation
+) -> None:
+    """Alice's signature on the exchange would also count as the consent of the charge's holder."""
+    exchange = pay("alice", 900, source="bob"), alices_part
+    chain.expect_ok("alice", charge("alice", "alice"))
+    chain.expect_failure("consent_missing", "bob+alice", *exchange)
+    chain.expect_ok("alice+bob", discharge(), *exchange)
 
 
 def test_delivery_keeps_the_buyers_charge_and_a_witnesss_caveat(chain: Chain) -> None:

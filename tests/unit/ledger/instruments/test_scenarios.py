@@ -217,7 +217,8 @@ def test_owners_cannot_block_a_caveat_by_adding_charges(chain: Chain) -> None:
     """Charges may fill only twelve of the sixteen slots."""
     chain.expect_ok("land", title(alice=1))
     charges = [charge("alice", "alice", document=Digest(bytes([n]) * 32)) for n in range(13)]
-    chain.expect_ok("alice", *charges[:12])
+    for accepted in charges[:12]:
+        chain.expect_ok("alice", accepted)
     chain.expect_failure("encumbrance_exists", "alice", charges[12])
     chain.expect_ok("land", caveat("dave", chain.until()))
 
