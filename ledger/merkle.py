@@ -270,9 +270,9 @@ def _require_page(read_page: ReadPage, level: int, page_number: int) -> bytes:
 def history_path(read_page: ReadPage, count: int, height: Height) -> tuple[bytes, ...]:
     """Return a block's Merkle path in the history tree as it was when it had ``count`` leaves.
 
-    The stored tree may have grown since then. Appending leaves can have changed only the node that
-    was the last one on each level. These nodes are recomputed from the level below, and all other
-    nodes are read from storage.
+    The stored tree may have grown since then. On each level, only the node that was last at that
+    time can have changed. This function recomputes that node from the level below, and reads all
+    other nodes from storage.
 
     Args:
         read_page: Reads the stored pages.

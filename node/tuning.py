@@ -26,11 +26,11 @@ M_TRIM_THRESHOLD: Final = -1
 """The ``mallopt(3)`` option for the amount of free heap above which glibc returns memory to the
 system."""
 M_MMAP_THRESHOLD: Final = -3
-"""The ``mallopt(3)`` option for the size from which an allocation gets its own mapping."""
+"""The ``mallopt(3)`` option for the smallest allocation that glibc serves with ``mmap``."""
 MMAP_THRESHOLD_BYTES: Final = 2 * 1024 * 1024
-"""Size from which an allocation gets its own mapping. It is larger than a full block of payments,
-so blocks come from the heap. It is smaller than the table in which a busy node records one minute's
-used nonces, so the memory of such a table returns to the system when it is freed."""
+"""Allocations of at least this size use ``mmap`` instead of the heap, so their memory returns to
+the system when they are freed. A full block of payments is smaller and comes from the heap. The
+table in which a busy node records one minute's used nonces is larger and uses ``mmap``."""
 
 THREAD_SWITCH_INTERVAL_S: Final = 0.0005
 """Python's thread switch interval when signatures are verified one by one. The default is 5 ms."""

@@ -124,7 +124,7 @@ class AttestDocument(Operation, frozen=True, tag=26):
 
 
 class RevokeDocument(Operation, frozen=True, tag=27):
-    """Revoke an attestation permanently. The organisation's admin signs at its admin threshold."""
+    """Revoke an attestation permanently. The organisation's admin must meet its admin threshold."""
 
     organisation: OrganisationField
     """Id of the organisation that attested the document."""

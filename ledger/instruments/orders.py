@@ -53,12 +53,13 @@ SINGLE_AGENCY_HOLD_MS_MAX: Final = 3 * DAY_MS
 """The longest hold or freeze that one agency can order without a second agency's signature."""
 
 SINGLE_AGENCY_INTERVAL_MS: Final = 30 * DAY_MS
-"""The minimum time between single-agency holds on the same asset of the same account, and between
-any freeze and a single-agency freeze. Without it, one agency could repeat its order forever."""
+"""The time that must pass before one agency may act alone again. It applies after a single-agency
+hold on the same asset of the same account, and after any freeze of the same account. Without it,
+one agency could repeat its order forever."""
 
 
 class LoneOrder(Record, frozen=True):
-    """The time of the latest hold on an account's asset that only one agency signed."""
+    """The time of the latest single-agency hold on one asset of one account."""
 
     prefix = b"\x0a"
     key_only_fields = (("owner", Address), ("asset", str))

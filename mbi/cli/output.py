@@ -20,7 +20,7 @@ import click
 _CONTROL_CHARACTERS: Final = re.compile(
     r"\x1b(?!\[[0-9;]*m)|[\x00-\x08\x0b-\x1a\x1c-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]"
 )
-"""Terminal control characters, except color sequences, and Unicode text direction overrides.
+"""Matches Unicode text direction overrides and terminal control characters other than colors.
 
 They are replaced before printing, because an untrusted node could use them to falsify the display.
 """

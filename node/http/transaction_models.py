@@ -87,7 +87,8 @@ class Transaction(Outcome):
     until_ms: TimeMs | None = None
     """The expiry time: the latest block time at which the transaction can be included."""
     weight: int | None = None
-    """The work that the transaction can cause, in which all capacity limits are measured."""
+    """A measure of the work that the transaction can cause. Blocks and the mempool limit the total
+    weight of their transactions."""
     operations: tuple[AnyOperation, ...] = ()
     """The operations that the sender signed."""
     events: tuple[AnyEvent, ...] = ()

@@ -36,8 +36,8 @@ class AssetDetail(ResponseModel):
 
     asset: Asset
     parties: dict[str, Party]
-    """The issuer and the holders of claims that block a title's transfer, by address. Such a claim
-    is a charge, which secures a debt, or a caveat, which records a dispute."""
+    """Display information by address, for the issuer and for each holder of a charge or caveat.
+    A charge secures a debt, and a caveat records a dispute. Both block the transfer of a title."""
 
 
 # An asset id contains slashes, so the route for a single asset would also match this path. This

@@ -29,7 +29,7 @@ StateKey = Annotated[bytes, Parser(_parse_state_key)]
 async def transaction_proof(
     node: Node, id: Digest, until: Literal["first", "latest"] = "first"
 ) -> web.Response:
-    """Download a proof that a transaction is final, and of its outcome.
+    """Download a proof of a transaction's finality and outcome.
 
     Verify the file with `mbi audit check`. A proof needs a later block whose header includes the
     result, so the request can wait up to 10 seconds.

@@ -151,9 +151,10 @@ class Mempool(ResponseModel):
     transactions: int
     """The number of pending transactions."""
     weight: int
-    """The total weight of the pending transactions."""
+    """The total weight of the pending transactions. A transaction's weight measures the work that
+    it can cause."""
     weight_max: int
-    """The capacity of the mempool, in weight."""
+    """The largest total weight that the mempool can hold."""
     bytes: int
     """The total size of the pending transactions."""
     oldest_age_ms: int | None

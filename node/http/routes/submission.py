@@ -172,8 +172,8 @@ async def submit_batch(
 
 async def wait_for_outcome(node: Node, transaction_id: Digest, timeout_s: float) -> Outcome:
     """Return the outcome of a submitted transaction once it is known, or after a timeout."""
-    # The CPU budget may have delayed this request since the transaction was admitted, so the
-    # transaction may already be final. Wait only if it is still pending.
+    # The limit on each client's CPU time may have paused this request after the transaction was
+    # admitted, so the transaction may already be final. Wait only if it is still pending.
     if node.mempool.get_by_id(transaction_id) is not None:
         await node.progress.wait_transaction(transaction_id, timeout_s)
     return find_outcome(node, transaction_id)
@@ -182,7 +182,9 @@ async def wait_for_outcome(node: Node, transaction_id: Digest, timeout_s: float)
 async def submit_for_client(
     node: Node, request: web.Request, wires: list[bytes]
 ) -> list[SubmitResult]:
-    """Pass transactions to admission, and charge the client for those that are not admitted.
+    """Pass a client's transactions to admission.
+
+    The CPU time spent on transactions that are not admitted counts against the client's CPU budget.
 
     Args:
         node: The running node.
@@ -193,7 +195,8 @@ async def submit_for_client(
         One result per transaction, in the same order.
     """
     connection = request[CONNECTION]
-    # A trusted address may serve many users, so each of its connections is a source of its own.
+    # Admission shares its capacity equally among sources. A source is normally an IP address. A
+    # trusted address may serve many users, so each of its connections counts as a separate source.
     source = connection.job if connection.client.is_trusted else connection.client.name
     return await node.admission.submit(wires, source, on_wasted=connection.job.charge_later)
 
@@ -255,8 +258,9 @@ async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     unverified = decode_transaction(node.chain_id, body, validate_keys=False)
     AdmissionRules(node.state, time_ms, node.chain.head().header.time_ms).validate(unverified)
     await asyncio.sleep(0)
-    # The signatures of one transaction are few enough to be verified on the event loop. That
-    # charges them to the client, and leaves no work queued in a thread if the client disconnects.
+    # The signatures of one transaction are few enough to be verified on the event loop. The CPU
+    # time then counts against the client's budget, and no work stays queued in a thread if the
+    # client disconnects.
     if not all(await node.verifier.verify(unverified.signature_items())):
         raise InvalidSignature(f"transaction {unverified.id.hex()}: a signature is not valid")
     await asyncio.sleep(0)
