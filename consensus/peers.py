@@ -101,11 +101,14 @@ class PeerBook:
         return mask
 
     def silent(self, view: View) -> int:
-        """Return the connected validators that claim to be unable to vote in a view, as a mask."""
+        """Return the connected validators that claim to be unable to vote in a view, as a mask.
+
+        Such a validator may still send messages, unlike one that is :meth:`unreachable`.
+        """
         mask = 0
         for state in self._peers.values():
-            is_silent = state.first_voting_view is None or state.first_voting_view > view
-            if is_silent and state.index is not None:
+            cannot_vote = state.first_voting_view is None or state.first_voting_view > view
+            if cannot_vote and state.index is not None:
                 mask |= 1 << state.index
         return mask
 
@@ -134,7 +137,10 @@ class PeerBook:
             self._last_seen_ms[index] = now_ms
 
     def select(self, mask: int) -> tuple[PeerId, ...]:
-        """Return the connected validators in a mask, or all connected peers if there are none."""
+        """Return the validators in a mask that are connected.
+
+        If none of them is connected, return all connected peers instead.
+        """
         candidates = (PeerId(self._validators[index].node_key) for index in members_of(mask))
         connected = tuple(peer for peer in candidates if peer in self._peers)
         return connected or self.all
@@ -190,7 +196,10 @@ class PeerBook:
             state.notarized_view = max(state.notarized_view, certificate.view)
 
     def may_need(self, peer: PeerId, certificate: Certificate) -> bool:
-        """Return False if a connected peer has shown that it has a certificate or is past it."""
+        """Return whether a connected peer may still need a certificate.
+
+        The peer does not need it if it has shown that it has the certificate or has left its view.
+        """
         state = self._peers[peer]
         completed_view = max(state.voted_view - 1, state.finalized_view)
         if certificate.kind is VoteKind.NOTARIZE:

@@ -47,7 +47,7 @@ def with_checksum(data: bytes) -> bytes:
 
 
 class KeySnapshot(NamedTuple):
-    """The Merkle proof of a state key at one height. It stays valid while the state moves on."""
+    """The Merkle proof of a state key at one height. Later blocks do not invalidate it."""
 
     key: bytes
     height: Height
@@ -76,10 +76,10 @@ class Prover:
 
         Args:
             transaction_id: The id of the transaction.
-            newest: Whether to end the proof at the newest certified header, so that the proof
-                passes through every epoch so far and can be checked against a trusted hash (a
-                checkpoint) of any of them. By default it ends at the first header that covers the
-                block, which gives the smallest file.
+            newest: Whether to use the newest certified header. The proof then includes every
+                epoch so far, so a verifier can check it against a checkpoint from any epoch. By
+                default the proof uses the first header that covers the block, which gives the
+                smallest file.
 
         Returns:
             The proof file, or None if the transaction is not final or no header covers it yet.
@@ -109,12 +109,12 @@ class Prover:
     def snapshot_key(self, key: bytes) -> KeySnapshot:
         """Capture the current value or absence of a state key, for :meth:`key_proof`.
 
-        If the state has not changed since the highest block that a certified header covers, the
-        snapshot gets the height of that block. The snapshot is then provable at once, even on an
-        idle network that produces no further block.
+        The snapshot normally has the current height, which no header covers yet. If the newest
+        covered block has the same state root, the snapshot uses that block's height instead. It can
+        then be proved at once, even on an idle network that produces no further block.
         """
         height = self._state.height
-        certified = self._newest_covering(Height(0))
+        certified = self._newest_covering(Height(0))  # Every header covers the genesis.
         if certified is not None:
             certified_height = certified.header.executed_height
             if self._chain.require_executed(certified_height).state_root == self._state.root:

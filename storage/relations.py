@@ -1,4 +1,4 @@
-"""Secondary indexes for two queries that the order of the state's keys cannot serve.
+"""Secondary indexes for two queries that a range scan of the state's keys cannot answer.
 
 * The holders of an asset. There is one relation from the asset to each holder's address. An account
   stays in this index when its balance falls to zero. Only an account's first balance of the asset
@@ -46,7 +46,11 @@ def put_relations(batch: Batch, outcome: BlockOutcome) -> None:
 
 
 def _put_inherited_settlements(batch: Batch, genesis: BlockOutcome) -> None:
-    """Index the open settlements of an exported genesis, for which there are no events."""
+    """Index the settlements that are already open in the genesis.
+
+    A genesis from ``mbi genesis export`` carries over the state of an earlier chain. Its open
+    settlements have no ``Locked`` events on this chain, so they are read from the state.
+    """
     for key, leaf in genesis.state_writes:
         if key.startswith(Settlement.prefix):
             settlement_id = key.removeprefix(Settlement.prefix)

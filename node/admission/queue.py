@@ -77,7 +77,7 @@ class Batch:
     peer: PeerId | None
     request: ClientRequest | None
     weight: int
-    """The ``size_weight`` of all the transactions, which the batch takes up in its queue."""
+    """The queue capacity that the batch uses: the total ``size_weight`` of its transactions."""
     queued: deque[Submission] = field(default_factory=deque)
     """The transactions whose validation has not begun."""
     unverified_weight: int = 0
@@ -101,9 +101,10 @@ class Submission(Struct, gc=False):
 class FairQueue:
     """Batches that wait for validation. Every source gets an equal share of the work.
 
-    This is start-time fair queuing (Goyal et al., SIGCOMM 1996): the queue adds up the weight that
-    it has released for each source, and the next turn goes to the source with the lowest total. A
-    new source starts with the current lowest total, not with zero.
+    This is start-time fair queuing (Goyal et al., SIGCOMM 1996): in each *turn*, the caller takes
+    some transactions from one batch. The queue adds up the weight taken from each source, and the
+    next turn goes to the source with the lowest total. A new source starts with the current lowest
+    total, not with zero.
     """
 
     def __init__(self) -> None:
@@ -162,13 +163,14 @@ class FairQueue:
         Args:
             batch: The result of :meth:`start_turn`.
             served_weight: The weight of the transactions that were taken from the batch.
-            is_ready: Whether the batch needs another turn. If not, it is no longer scheduled.
+            is_ready: Whether the batch has more transactions that can be validated now. If it is
+                empty or must wait for capacity, it gets no turn until it is scheduled again.
         """
         batches = self._batches[batch.source]
         if not is_ready:
             self.ready_weight -= batch.weight
         elif batch.request is None:
-            batches.appendleft(batch)  # Gossip keeps the order in which the peer admitted it.
+            batches.appendleft(batch)  # A peer's transactions stay in their order of arrival.
         else:
             batches.append(batch)  # Requests take turns, as users may share an IP address.
         if batches:

@@ -19,12 +19,15 @@ from storage.kv import Batch, KeyValueStore
 T = TypeVar("T")
 
 INLINE_SIGNATURES_MAX: Final = 64
-"""Largest group that is verified on the event loop. It takes about 2 ms, and a round trip to a
-thread would add noticeably to that."""
+"""Maximum number of signatures that one call verifies on the event loop. They take about 2 ms, and
+a round trip to a thread would add noticeably to that."""
 
 
 class Worker:
-    """A thread that runs jobs in order and attributes their CPU time to one stage."""
+    """A thread that runs jobs in order.
+
+    Their CPU time is reported under one *stage*, which is a kind of work such as "write".
+    """
 
     def __init__(self, cpu_timers: CpuTimers, stage: Stage) -> None:
         self._cpu_timers = cpu_timers
@@ -55,7 +58,7 @@ def _run_timed(job: Callable[[], T]) -> tuple[T, float]:
 class Writer:
     """Performs all writes to the open database, in order, in one thread.
 
-    Callers fill a batch on the event loop and pass it over complete. The thread then makes a single
+    Callers build the whole batch on the event loop and then submit it. The thread makes a single
     call, which releases the GIL while the disk works. Filling the batch in the thread would compete
     for the GIL and take thirty times as long.
     """
@@ -104,8 +107,9 @@ class Writer:
 class Verifier:
     """Verifies the signatures of transactions.
 
-    Native code verifies a whole group and releases the GIL meanwhile. Urgent groups, which are
-    needed to validate a block, have their own thread so that they never queue behind gossip.
+    Native code verifies a group of signatures in one call, and releases the GIL meanwhile. Urgent
+    groups, which are needed to validate a block, have their own thread so that they never queue
+    behind gossip.
     """
 
     def __init__(self, cpu_timers: CpuTimers) -> None:

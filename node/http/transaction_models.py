@@ -1,4 +1,4 @@
-"""The JSON form of a transaction, which lists, histories and the event stream all share.
+"""The JSON form of a transaction. It is the same in lists, in histories and in the event stream.
 
 Besides the signed contents and the outcome, the form includes the names of the accounts and the
 decimal places of the assets involved. A client can therefore display a page of transactions without
@@ -216,7 +216,10 @@ def _fields_of_type(struct_type: type[Struct], field_type: Any) -> list[str]:
 
 
 def balance_changes(events: Iterable[Any]) -> Iterator[BalanceChange]:
-    """Yield the debits and credits that the events declare, in order."""
+    """Yield the balance changes that the events record, in order.
+
+    Each event class names the fields that hold its debited and its credited account, if any.
+    """
     for event in events:
         if event.debited_field:
             account = getattr(event, event.debited_field)

@@ -280,7 +280,11 @@ class Fetch(ABC):
             self.is_done = True
 
     def _deliver(self, blocks: Sequence[PoolBlock]) -> bool:
-        """Add unexecuted blocks to the pool and tell the engine. Return False if the pool fills."""
+        """Add unexecuted blocks to the pool and tell the engine.
+
+        Returns:
+            False if the pool became full, and True otherwise.
+        """
         for block in blocks:
             if block.header.height <= self._core.progress.height:
                 continue

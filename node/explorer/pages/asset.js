@@ -89,8 +89,8 @@ function describeTitleStatus(title, encumbrances, holders) {
     return { tone: "bad", text: `Sale restricted by a caveat${period}` };
   }
 
-  // No owner's balance includes locked shares. If the balances add up to less than the supply,
-  // the difference is therefore locked.
+  // Locked shares are not counted in the owners' balances. If the balances add up to less than the
+  // supply, the missing shares are therefore locked.
   const heldShares = holders.items.reduce((sum, holder) => sum + BigInt(holder.amount), 0n);
   const areAllHoldersLoaded = holders.loadMore === null;
   if (areAllHoldersLoaded && heldShares < BigInt(title.supply)) {
