@@ -51,7 +51,8 @@ WASTE_ALLOWANCE: Final = 100_000
 """Wasted weight above which a source is paused: 2,400 expired payments, or 650 forged ones."""
 WASTE_PER_S: Final = 100_000
 """Weight that is subtracted per second from the recorded waste, in equal parts for all sources that
-have any. All clients together can therefore waste about a tenth of a core, and so can all peers."""
+have any. Once they have used their allowances, all clients together can therefore waste about a
+tenth of a core, and so can all peers. Each new client address brings a new allowance."""
 WASTE_INTERVAL_S: Final = 0.1
 """Shortest interval between two subtractions of ``WASTE_PER_S``."""
 WASTE_SOURCES_MAX: Final = 4_096

@@ -440,14 +440,17 @@ class Admission:
         if batch.request is not None:
             batch.request.set_result(submission.index, result)
         elif batch.peer is not None:
-            # The peer is not at fault if the transaction is already pending or finalized, or if
-            # this node has no room for it.
-            is_late = result.status != "rejected"
-            if is_late or result.code in (MEMPOOL_FULL.code, SENDER_QUOTA.code):
+            # The peer is not at fault if this node has no room for the transaction.
+            if result.code in (MEMPOOL_FULL.code, SENDER_QUOTA.code):
                 return
+            # Honest gossip can arrive when the transaction is already pending or finalized, so only
+            # its size is charged. If it were free, a peer could replay old transactions forever.
+            is_late = result.status != "rejected"
+            if is_late:
+                wasted_weight = 0
             # An honest peer never sends malformed bytes or a bad signature. All other rejections
             # depend on this node's clock and state, which the peer could not know.
-            if result.id is None or result.code == InvalidSignature.code:
+            elif result.id is None or result.code == InvalidSignature.code:
                 self._penalize(batch.peer, result.code or "malformed")
         self._control.charge_waste(batch, wasted_weight or size_weight(len(submission.wire)))
 

@@ -589,6 +589,29 @@ async def test_a_flood_of_expired_gossip_is_paused_without_a_penalty(harness: Ha
     assert harness.penalties == []
 
 
+@pytest.mark.parametrize("is_final", [True, False])
+async def test_a_flood_of_replayed_gossip_is_paused_without_a_penalty(
+    harness: Harness, is_final: bool
+) -> None:
+    """Any peer can repeat a final transaction, or a pending one with a changed signature."""
+    harness.set_limits(WASTE_ALLOWANCE=WEIGHT)
+    transaction = harness.chain.transaction("alice", PAY)
+    if is_final:
+        harness.finalize(transaction)
+        replayed = transaction.wire
+    else:
+        await harness.submit_one(transaction.wire)
+        replayed = with_bad_signature(transaction.wire)
+    with patch.object(pipeline, "decode_transaction", wraps=decode_transaction) as decode:
+        for _ in range(25):
+            harness.admission.on_gossip(PEER, [replayed])
+            harness.monotonic_s += 1e-6  # The idle time is then positive once nothing is in flight.
+            await until(lambda: harness.admission.idle_s > 0)
+    assert decode.call_count == WEIGHT // size_weight(len(replayed)) + 1
+    assert harness.admission.rejected == {"too_many_rejections": 25 - decode.call_count}
+    assert harness.penalties == []
+
+
 async def test_one_peer_cannot_fill_the_gossip_queue_for_the_others(harness: Harness) -> None:
     harness.set_limits(QUEUE_WEIGHT_MAX=4 * size_weight(len(harness.wire())))
     for peer, count in ((PEER, 4), (PEER, 1), (PeerId(b"q" * 32), 2)):

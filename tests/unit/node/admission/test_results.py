@@ -187,15 +187,15 @@ async def test_the_peer_that_sent_a_bad_signature_is_penalized(pipeline: Pipelin
     pipeline.penalize.assert_called_once_with(PEER, "invalid_signature")
 
 
-async def test_only_rejected_gossip_counts_towards_the_rate_limit_of_a_peer(
+async def test_only_gossip_that_is_not_admitted_counts_towards_the_rate_limit_of_a_peer(
     pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    on_rejected = Mock()
-    monkeypatch.setattr(control.WasteBudget, "charge", on_rejected)
+    charge = Mock()
+    monkeypatch.setattr(control.WasteBudget, "charge", charge)
     final = pipeline.payment(1, nonce=5)
     pipeline.finalize(final)
     await pipeline.gossip(final.wire, pipeline.payment().wire, pipeline.payment(2, nonce=5).wire)
-    on_rejected.assert_called_once_with(PEER, ANY)
+    assert [call.args for call in charge.call_args_list] == [(PEER, ANY), (PEER, ANY)]
     pipeline.penalize.assert_not_called()
 
 
