@@ -16,6 +16,8 @@ from ledger.execution import AdmissionRules, simulate
 from ledger.registry import AnyEvent
 from ledger.transaction import OK_CODE, decode_transaction
 from ledger.values import Digest, Height
+from node.admission.keys import KeyValidator
+from node.admission.pipeline import LOCAL_KEY_SLICE_WEIGHT
 from node.admission.queue import SubmitResult
 from node.core.clock import now_ms
 from node.http.connection import CONNECTION
@@ -264,7 +266,7 @@ async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     if not all(await node.verifier.verify(unverified.signature_items())):
         raise InvalidSignature(f"transaction {unverified.id.hex()}: a signature is not valid")
     await asyncio.sleep(0)
-    transaction = decode_transaction(node.chain_id, body)
+    transaction = await KeyValidator(node.cpu_timers, LOCAL_KEY_SLICE_WEIGHT).validate(unverified)
     await asyncio.sleep(0)
     receipt, detail = simulate(node.state, transaction, time_ms)
     return Simulation(

@@ -16,7 +16,7 @@ from ledger.errors import WeakPublicKey
 from ledger.json_codec import load_json
 from ledger.values import Digest, Height
 from node.core.mempool import Dropped
-from node.http import request_body
+from node.http import budget, request_body
 from node.http.request_body import BODY_BYTES_MAX
 from node.http.routes import faucet
 from node.http.routes.submission import BATCH_TRANSACTIONS_MAX
@@ -93,6 +93,24 @@ def test_public_keys_are_validated_only_for_correctly_signed_submissions(served:
         for wire, code in ((forged, "invalid_signature"), (signed.wire, "weak_public_key")):
             response = served.post("/v1/transactions/simulate", {"tx": wire.hex()})
             assert response.document["code"] == code
+
+
+def test_simulation_yields_to_the_event_loop_while_it_validates_keys(served: Served) -> None:
+    wire = served.alice.sign([register("dave")] * 100).wire
+    ended_iterations: list[None] = []
+    iteration_of_each_key: list[int] = []
+
+    def record_iteration(_key: bytes) -> None:
+        iteration_of_each_key.append(len(ended_iterations))
+        served.loop.call_soon(ended_iterations.append, None)
+
+    with (
+        patch("ledger.instruments.accounts.validate_public_key", record_iteration),
+        patch.object(budget, "SLICE_S", 0),
+    ):
+        assert served.post("/v1/transactions/simulate", {"tx": wire.hex()}).status == 200
+    assert len(iteration_of_each_key) == 100
+    assert len(set(iteration_of_each_key)) > 5
 
 
 @pytest.mark.parametrize(
