@@ -274,7 +274,7 @@ class Fetch(ABC):
         self.wake_ms = now_ms
         if self._peers_to_ask:
             return
-        if self._outstanding or self._rounds_left:
+        if self._outstanding or self._rounds_left > 0:
             self.wake_ms += ROUND_PAUSE_MS
         else:
             self.is_done = True

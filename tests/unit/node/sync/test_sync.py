@@ -310,6 +310,21 @@ def test_a_slow_peer_cannot_keep_the_fetch_to_itself(harness: Harness) -> None:
     assert asked == [HONEST, LIAR, LIAR, *[HONEST] * 4]
 
 
+def test_a_chain_fetch_ends_when_its_last_peer_has_disconnected(harness: Harness) -> None:
+    """The peer leaves while its segment is verified, just before the round is refilled."""
+    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
+    fetch = ChainFetch(context, FetchChain(Height(1), None, (HONEST,)), now_ms=0)
+    request = fetch.next_request(0)
+    assert request is not None
+    found = fetch.on_response(HONEST, harness.honest(request.message), 0)
+    assert found
+    harness.peers.clear()
+    now_ms = fetches.REJOIN_INTERVAL_MS
+    fetch.accept(HONEST, [PoolBlock(digest, block, []) for digest, block in found], now_ms)
+    assert fetch.next_request(now_ms) is None
+    assert fetch.is_done
+
+
 async def test_a_fetch_for_a_certified_block_replaces_one_that_follows_a_claim(
     harness: Harness,
 ) -> None:
