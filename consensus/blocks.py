@@ -29,8 +29,8 @@ FINAL_VIEWS_KEPT: Final = 1024
 """Minimum number of recent finalized views remembered to detect a conflicting finalization."""
 
 UNREQUESTED_HEIGHTS_MAX: Final = 1024
-"""Maximum distance above the finalized height of a block that was not requested by its hash. Such
-blocks arrive as part of a chain segment."""
+"""Limit on how far a block may be above the finalized height if it was not requested by its hash.
+Such blocks arrive in a *chain segment*, a run of consecutive blocks that is fetched by height."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -100,8 +100,8 @@ class BlockTree:
         """The ``seen_ms`` of the highest finalized block, or None if it predates this tree."""
         self._blocks: dict[Digest, KnownBlock] = {}
         self._final_hash_by_view: dict[View, Digest] = {final_view: final_hash}
-        """The hashes of the recently finalized blocks, by view. No finalized block is missing from
-        view ``_lowest_final_view`` upwards."""
+        """The hashes of the recently finalized blocks, by view. It includes every finalized block
+        whose view is at least ``_lowest_final_view``."""
         self._lowest_final_view = final_view
 
     def __len__(self) -> int:

@@ -69,11 +69,11 @@ class Activity:
         """Whether the SEAL timer has expired and a seal block is still needed (d)."""
         self._sealed_height = head.executed_height
         """The height whose state root is in the highest finalized header."""
-        # If the head (the latest block) is empty, it does not show whether an earlier block still
-        # needs a seal block. This node assumes that none does, because a node that wrongly expected
-        # a seal block would stay active while all other nodes are idle.
-        # If a seal block is needed, the other validators produce it. If they have all restarted,
-        # the next beacon block serves as the seal block.
+        # If the head (the latest block) is empty, its header does not show whether a seal block is
+        # still needed. This node assumes that it is not needed, because a node that wrongly
+        # expected a seal block would stay active while all other nodes are idle. If the assumption
+        # is wrong, the other validators produce the seal block. If they have all restarted too, the
+        # next beacon block serves as the seal block.
         self._last_change_height = head.height if _changes_state(head) else Height(0)
         """The height of the last finalized block that is known to have changed the state."""
 

@@ -6,11 +6,12 @@ and a slow network needs longer timeouts. A node tells them apart by comparing t
 the leaders, which are the views that they led. A *rotation* is a run of views in which every
 validator has one turn.
 
-* If the leaders with better turns form a quorum, the fault is the leader's. The leader is then a
-  *suspect*, and the node waits only briefly for it. The timeouts for other leaders do not change.
+* If the validators that have performed better than a leader form a quorum, that leader is at fault.
+  It becomes a *suspect*, and the node waits only briefly for it. The timeouts for other leaders do
+  not change.
 * If so many leaders fail that the rest do not form a quorum, or if no block becomes final in a
-  whole rotation, the fault is the network's. The :class:`Backoff` then lengthens the timeouts for
-  all.
+  whole rotation, the network is at fault. The :class:`Backoff` then lengthens the timeouts for all
+  leaders.
 
 Every leader has a *fault score*, which rises with its failed and slow turns. A *good turn* is
 neither failed nor slow. In an occasional *trial* rotation, suspects get more time, so that they can
@@ -48,11 +49,13 @@ ROTATIONS_KEPT: Final = 16
 """Number of recent rotations from which the duration of a good turn is derived."""
 
 SLOW_TURN_FACTOR: Final = 2
-"""A turn is slow if it takes this many times longer than a quorum of the leaders has needed."""
+"""A turn is slow if it takes more than this multiple of the time that the fastest quorum of leaders
+needed for their turns."""
 
 TRIAL_ROTATIONS: Final = 64
-"""A suspect that keeps failing is given as much time as a good turn may take once in this many
-rotations. The view number determines these trial rotations, so all nodes agree on them."""
+"""The interval, in rotations, between trial rotations. In a trial, even a suspect that keeps
+failing gets as much time as a good turn may take. The view number determines which rotations are
+trials, so all nodes agree on them."""
 
 FULL_TRIAL_ROTATIONS: Final = 1024
 """A suspect gets the normal timeouts once in this many rotations, so even a very distant validator
@@ -170,7 +173,8 @@ class Timeouts:
         has_just_failed = last_turn is not None and last_turn.duration_ms is None
         is_trial = rotation % TRIAL_ROTATIONS == 0
         if has_just_failed and not is_trial:
-            # The next leader would have to wait for the minimum block interval too.
+            # Waiting until the minimum block interval has passed costs nothing, because the next
+            # leader could not propose any earlier.
             interval_left_ms = max(0, self._timing.min_block_interval_ms - current.age_ms)
             timeout_ms = interval_left_ms + self._timing.brief_ms
         else:
@@ -198,8 +202,9 @@ class Timeouts:
     def _good_turn_ms(self) -> int:
         """Return the longest duration of a turn that does not count as slow.
 
-        It is a multiple of the time in which a quorum of the leaders completed all their successful
-        turns. The slowest leaders therefore do not influence it.
+        The leaders are ranked by their longest successful turn, and the fastest ones are selected
+        until they form a quorum. The result is a multiple of the longest turn in that quorum, so
+        the slowest leaders do not influence it.
         """
         longest_ms: dict[int, int] = {}
         for leader, duration_ms in self._turns.values():
@@ -215,8 +220,9 @@ class Timeouts:
     def _is_suspect(self, current: CurrentView) -> bool:
         """Return whether the leader has a high score, and an available quorum has lower ones (TI2).
 
-        Consider the suspect with the lowest score. A quorum has still lower scores, so none of its
-        members is a suspect. The validators that are not suspects therefore always form a quorum.
+        The validators that are not suspects always form a quorum. To see why, consider the suspect
+        with the lowest score. There is a quorum whose members all have even lower scores, so none
+        of them is a suspect.
         """
         leader_score = self._scores[current.leader]
         if leader_score <= BAD_TURN_SCORE:

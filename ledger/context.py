@@ -108,7 +108,7 @@ def _with_register_settings(title: Asset, register: Asset) -> Asset:
 
 
 def frozen_error(account: Account) -> AccountFrozen:
-    """Return the error for a frozen account that tries to act, co-sign or give."""
+    """Return the error for a frozen account that tries to act, co-sign or give in a settlement."""
     return AccountFrozen(
         f"account {format_address(account.address)} is frozen by an enforcement agency "
         f"until {time_text(account.frozen_until_ms)}"

@@ -9,8 +9,9 @@ import { unhex, unpack } from "./mbi.js";
 import { verifyProof } from "./verify.js";
 
 /**
- * An older proof gives no verdict, because a node could use it to hide a revocation. An idle
- * network's newest proof is up to a minute old, and the rest allows for inexact clocks.
+ * The maximum age of a proof. Older proofs are rejected, because a node could use one to hide a
+ * revocation. On an idle network, the newest proof is up to a minute old. The other two minutes
+ * allow for inaccurate clocks.
  */
 export const PROOF_AGE_MS_MAX = 3 * 60_000;
 
@@ -79,7 +80,8 @@ function failure(code, message) {
 async function proveKey(client, key, trusted) {
   const facts = await verifyProof(await client.download(`/v1/state/${key}/proof`), trusted);
   if (facts.key !== key) throw failure("invalid_proof", "The proof is about a different record.");
-  // A proof from the future shows that the local clock is too slow to reveal old proofs.
+  // A proof dated in the future is rejected too. It shows that the local clock is behind, and such
+  // a clock would make old proofs look recent.
   if (Math.abs(Date.now() - facts.time_ms) > PROOF_AGE_MS_MAX) {
     const time = new Date(facts.time_ms).toISOString();
     throw failure(

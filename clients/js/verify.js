@@ -203,10 +203,10 @@ export async function verifyBlock(block, chainId, fetchBlock) {
  * @param {object[]} trusted.validators The `validators` of the genesis file.
  * @param {Object<number, string>} [trusted.checkpoints] Maps an epoch to the hash of the block that
  *   opened it. Checkpoints protect against forgeries by retired validators (section 10.5).
- * @returns {Promise<object>} The `height` and `time_ms` of the block. For a transaction proof, also
- *   its `id`, its receipt's `code` and its bytes as `tx`. For a state proof, also the `key` and its
- *   `value`, which is null if the key is absent, and the `next_key` in the state, which is empty if
- *   there is none. Bytes are in hex.
+ * @returns {Promise<object>} The `height` and `time_ms` of the block. A transaction proof adds the
+ *   transaction's `id`, its bytes as `tx`, and its receipt's `code`. A state proof adds the `key`,
+ *   its `value` (null if the key is absent) and `next_key`, the next larger key in the state (empty
+ *   if there is none). Bytes are in hex.
  * @throws {Error} If the file is malformed or a check fails.
  */
 export async function verifyProof(bytes, { chainId, validators, checkpoints = {} }) {
@@ -311,6 +311,7 @@ function readVotes(certificate, header, members) {
     return signatureBytes.subarray(offset - SIGNATURE_BYTES, offset);
   });
   const bitsInLastByte = members.length % 8 || 8;
+  // The bitmap must have no extra bytes or bits, and no signature bytes may be left over.
   const isExact =
     bitmap instanceof Uint8Array &&
     bitmap.length === Math.ceil(members.length / 8) &&
@@ -336,7 +337,8 @@ async function verifyTransactionClaim(chain, header, claim) {
     "The transaction is not in the block.",
   );
 
-  // The last field holds the signatures over all other fields. The public keys come just before it.
+  // The transaction's last field holds the signatures, which cover all other fields. The field
+  // before it holds the public keys.
   const body = unpack(wire);
   const signatures = body.pop();
   const publicKeys = body.at(-1);
