@@ -5,7 +5,8 @@ Each value has exactly one JSON representation:
 - Amounts and nonces are decimal strings, because many JSON parsers round integers above 2^53.
 - Addresses are bech32m text (``mbi1...``). Keys, hashes and signatures are lower-case hex.
 - Enumeration members are their lower-case names, and times are integer milliseconds.
-- Structures are objects. A member of a union, such as an operation, has its name in ``type``.
+- Structures are objects. If a value can be one of several structures, as an operation can, the
+  field ``type`` names the structure.
 
 Codecs are derived from type annotations, so a new operation needs no code here. Reading is strict:
 an unknown or invalid field is rejected, and the error gives its path, such as ``$.legs[0].amount``.
@@ -66,7 +67,7 @@ _QUOTED_CHARACTERS_MAX: Final = 64
 """The length at which a rejected string is cut off in an error message."""
 
 _INTEGER_DIGITS_MAX: Final = 20
-"""The number of digits of 2^64 - 1. Longer numbers are rejected before the slow conversion."""
+"""The number of digits of 2^64 - 1. Longer numbers are rejected because they are slow to parse."""
 
 _SAFE_INTEGER_MAX: Final = 2**53 - 1
 """The largest integer that all JSON parsers read exactly."""
@@ -90,7 +91,7 @@ class Codec(NamedTuple):
 
 
 def to_json(value: Struct) -> dict[str, Any]:
-    """Convert a structure to a JSON object with one member per field, without a ``type``."""
+    """Convert a structure to a JSON object with the same fields. No ``type`` field is added."""
     result: dict[str, Any] = _struct_codec(type(value)).write(value)
     return result
 
@@ -467,7 +468,7 @@ def _struct_codec(structure: type[Struct]) -> Codec:
 
 
 def _union_codec(members: list[type[Struct]]) -> Codec:
-    """Return a codec for a union of structures, which the JSON member ``type`` tells apart."""
+    """Return a codec for a union of structures. The JSON field ``type`` selects one of them."""
     members_by_name = {name_of(member): member for member in members}
     type_codec = _name_codec(members_by_name)
     description = "an object with a type"

@@ -60,7 +60,7 @@ Epoch = NewType("Epoch", Annotated[int, Meta(ge=0)])
 """The number of a period with a fixed validator set and fixed parameters. The first epoch is 0."""
 
 Nonce = NewType("Nonce", Annotated[int, Meta(ge=0)])
-"""A 64-bit number that a sender chooses to make a transaction unique within the validity window."""
+"""A 64-bit number that a sender chooses to distinguish its unexpired transactions."""
 
 Amount = NewType("Amount", int)
 """A quantity of an asset in minor units. With two decimals, 1250 means 12.50."""
@@ -87,8 +87,8 @@ ORGANISATION_PATTERN: Final = r"[a-z][a-z0-9-]{1,31}"
 ASSET_CODE_PATTERN: Final = r"[A-Z][A-Z0-9.]{0,11}"
 REFERENCE_BYTES_MAX: Final = 64
 ANCHOR_REFERENCE_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9./-]{0,63}"
-"""The reference under which an account records (*anchors*) a document's hash. It is an idempotency
-key, so it is compared byte for byte."""
+"""The reference under which an account records (*anchors*) a document's hash. The reference
+serves as an idempotency key, so it is compared byte for byte."""
 TITLE_REFERENCE_PATTERN: Final = r"[A-Z0-9]( ?[A-Z0-9.()/-])*"
 """The reference of a title, such as a plot of land, in its register. Lower case, extra spaces and
 Unicode look-alikes are excluded, so that they cannot be used to register the same thing twice."""
@@ -134,7 +134,8 @@ def validate_title_reference(text: str) -> None:
             "digits, single inner spaces and the characters . ( ) / - that begins with a letter "
             f"or digit, such as 'H.S.(D) 4413', got {text!r}"
         )
-    # Browsers and proxies remove these segments from a URL, which would then name another title.
+    # Browsers and proxies remove empty, "." and ".." path segments from a URL. The title's URL
+    # would then refer to another title.
     if not {"", ".", ".."}.isdisjoint(text.split("/")):
         raise InvalidName(
             f"expected a title reference without '', '.' or '..' after a slash, got {text!r}"
@@ -228,6 +229,7 @@ def format_address(address: Address) -> str:
     if len(address) != ADDRESS_BYTES:
         raise InvalidAddress(f"expected {ADDRESS_BYTES} bytes, got {len(address)}")
     number = int.from_bytes(address, "big")
+    # Split the 160 address bits, and then the 30 checksum bits, into groups of five, highest first.
     values = [number >> shift & 31 for shift in range(155, -1, -5)]
     checksum = _polymod(_EXPANDED_PREFIX + values + [0] * _CHECKSUM_LENGTH) ^ _BECH32M_CONSTANT
     values += [checksum >> shift & 31 for shift in range(25, -1, -5)]
@@ -290,7 +292,7 @@ class StrictDecoder(Generic[T]):
         Raises:
             TooLarge: The data exceeds the size limit.
             MalformedEncoding: The data is not a value of the decoder's type.
-            NonCanonicalEncoding: The value has a different canonical encoding.
+            NonCanonicalEncoding: The data decodes to a value, but is not its canonical encoding.
         """
         if len(data) > self._bytes_max:
             raise TooLarge(

@@ -4,9 +4,9 @@ The weight estimates the work that a transaction causes on one node, from decodi
 depends only on the transaction's bytes, so work that depends on the state is charged at its worst
 case. Each operation adds up its own weight from these constants in ``Operation.weight``.
 
-One unit is about a microsecond of CPU time on the machine of ``docs/performance.md``. The constants
-are part of the protocol and stay the same on faster or slower hardware. To compare them with
-measured CPU time, run ``python -m tests.pipeline.weights``.
+One unit is about a microsecond of CPU time on the machine described in ``docs/performance.md``. The
+constants are part of the protocol and stay the same on faster or slower hardware. To compare them
+with measured CPU time, run ``python -m tests.pipeline.weights``.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from __future__ import annotations
 from typing import Final
 
 BASE_WEIGHT: Final = 20
-"""Queuing one transaction, and storing its receipt, its location and its nonce."""
+"""Queuing one transaction, and storing its receipt, its position in the chain and its nonce."""
 BYTES_PER_WEIGHT: Final = 8
 """The number of transaction bytes that add one unit, for decoding, sending and storing them."""
 SIGNATURE_WEIGHT: Final = 50
-"""Verifying one signature on its own, which is necessary if its batch contains a forgery."""
+"""Verifying one signature on its own, which is necessary when batch verification fails."""
 SIGNED_BYTES_PER_WEIGHT: Final = 256
 """The number of transaction bytes that add one unit per signature. Verifying a signature hashes the
 transaction, so it takes longer for a large transaction."""
@@ -30,7 +30,7 @@ EVENT_WEIGHT: Final = 10
 UPDATE_WEIGHT: Final = 10
 """Reading and writing a record that must already exist."""
 INSERT_WEIGHT: Final = 40
-"""Writing a record that may be new, and must then be linked into the state tree."""
+"""Writing a record that may be new, and so may have to be inserted into the state tree."""
 AUTHORITY_WEIGHT: Final = 15
 """Checking that an account has signed. At worst, its 16 keys are looked up among 32 signers."""
 

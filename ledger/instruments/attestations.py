@@ -2,7 +2,7 @@
 
 Examples are degrees, halal certificates and certificates of origin. The ledger stores only the
 document's hash. The hash comes first in the state key, so the attestations of one document are
-adjacent, and a person who has the file can find all of them and prove that none is missing.
+adjacent, and a person who has the file can find all of them and prove that the list is complete.
 
 Any member organisation can attest any hash, so a verifier must check which organisation made an
 attestation. Each organisation has its own record for a document, which no other organisation can
@@ -99,7 +99,7 @@ class AttestDocument(Operation, frozen=True, tag=26):
         return EVENT_WEIGHT + AUTHORITY_WEIGHT + INSERT_WEIGHT
 
     def requires(self, context: ExecutionContext) -> Requirement:
-        # Issuing certificates is everyday work, so the transfer threshold is enough.
+        # Attesting documents is everyday work, so the transfer threshold is enough.
         return Requirement(admin_of=self.organisation, licence=AssetClass.MEMBERSHIP)
 
     def apply(self, actor: Account, context: ExecutionContext) -> DocumentAttested:

@@ -2,10 +2,12 @@
 
 A hold (``ledger.instruments.orders``) locks only the balance that is available when the hold is
 ordered. A *freeze* also covers value that arrives later and value that is locked in settlements. A
-frozen account can receive, but it cannot act or co-sign, and no settlement in which it is a giver
-is delivered. Orders come from *agencies*, which are organisations with the enforcement power. One
-agency alone can freeze an account for at most three days, and not within 30 days after another
-freeze of that account.
+frozen account can receive, but it cannot act or co-sign, and a settlement in which it is a giver
+cannot be delivered.
+
+Orders come from *agencies*, which are organisations with the enforcement power. A single agency can
+freeze an account for at most three days, and only if the account has not been frozen in the last 30
+days.
 
 A *recovery* replaces the keys of an account after a loss, a theft or a death. It hands over
 everything that the account owns, so it needs three organisations: two agencies and the *sponsor*,
@@ -48,8 +50,8 @@ JOINT_FREEZE_MS_MAX: Final = 366 * DAY_MS
 """The longest freeze that two agencies can order. They must then review it and order it again."""
 
 LIFT_FREEZE: Final = 0
-"""The value of ``until_ms`` that lifts a freeze. Any other past time is rejected, so that an order
-to freeze cannot lift a freeze by reaching a block after its own expiry."""
+"""The value of ``until_ms`` that lifts a freeze. Any other past time is rejected. Otherwise a
+freeze order that was delayed beyond its ``until_ms`` would lift the existing freeze by accident."""
 
 
 class FreezeOrdered(Event, frozen=True, tag=23):
@@ -109,7 +111,7 @@ class FreezeAccount(Operation, frozen=True, tag=23):
         account = context.require_account(self.account)
         sponsor = context.require_organisation(account.organisation)
         if sponsor.powers and sponsor.admin == account.address:
-            # Otherwise one agency could lock out the agencies that could undo its order.
+            # Otherwise one agency could freeze the agencies that are able to undo its order.
             raise AdminLockout(
                 f"the admin account of {sponsor.id} cannot be frozen while that organisation has "
                 "powers; only the validators can withdraw them"
@@ -200,7 +202,7 @@ class RecoverAccount(Operation, frozen=True, tag=24):
 
 
 def _validate_no_recent_freeze(context: ExecutionContext, account: Account) -> None:
-    """Keep a single agency from shortening, extending or soon repeating any freeze."""
+    """Reject a single agency's order during a freeze of the account, and for 30 days after it."""
     was_ever_frozen = account.frozen_until_ms > 0
     if was_ever_frozen and context.time_ms < account.frozen_until_ms + SINGLE_AGENCY_INTERVAL_MS:
         raise SecondAgencyMissing(

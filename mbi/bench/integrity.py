@@ -142,7 +142,7 @@ def _check_balances(
     expected = [load.initial_balance] * len(load.account_keys)
 
     def apply_payments(numbers: Iterable[int], amount: int) -> None:
-        """Update ``expected`` for these transactions. An amount of -1 undoes their payments."""
+        """Add these transactions' payments to ``expected`` (amount 1), or undo them (amount -1)."""
         for number in numbers:
             for payer, payee in benchmark.plan.payments(number):
                 expected[payer] -= amount

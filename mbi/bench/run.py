@@ -35,9 +35,9 @@ fewer, the generator could be the bottleneck."""
 POLL_INTERVAL_S: Final = 0.05
 RECONNECT_DELAY_S: Final = 0.2
 STALL_S: Final = 2.0
-"""Time without a finalized transaction after which the mempools are checked for pending ones."""
+"""If no transaction is finalized for this long, the benchmark checks whether any are pending."""
 DRAIN_TIMEOUT_S: Final = 30.0
-"""Time without a finalized transaction after which the benchmark stops waiting for the rest."""
+"""If no transaction is finalized for this long, the benchmark stops waiting for the rest."""
 PROGRESS_INTERVAL_S: Final = 5.0
 DOWNTIME_S: Final = 5.0
 """Time before a killed validator is restarted, long enough for it to miss many blocks."""
@@ -128,7 +128,7 @@ class Benchmark:
         self.usage: dict[str, tuple[ResourceUsage, ResourceUsage]] = {}
         """Resource usage before and after the run, for each node that ran without interruption."""
         self._wake_senders = asyncio.Event()
-        """Event that is set when fewer transactions are in flight, and when the load ends."""
+        """Set when the number of transactions in flight may have fallen, and when the load ends."""
 
     @property
     def in_flight(self) -> int:
