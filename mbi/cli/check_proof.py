@@ -6,13 +6,13 @@ A proof file shows either the outcome of a transaction, or the value of a state 
 height. The checker is a light client: it needs no copy of the chain. It works in three steps:
 
 1. It follows the validator set changes from the genesis validators to a finalized header, called
-   the *certified header*. Each set is valid for one *epoch*, and signs the header that names the
-   next set.
+   the *certified header*. Each set is valid for one *epoch*, and signs the last header of that
+   epoch, which names the next set.
 2. The file's *claim* is a transaction with its receipt, or a state key with its value, in one
    block. From the claim and its Merkle paths, the checker computes that block's state root or
-   receipts root. The claim supplies the other root.
-3. It verifies that the certified header's *history root*, the Merkle root over the results of all
-   executed blocks, contains exactly these two roots for that block.
+   receipts root. The root that is not computed is read from the claim.
+3. It verifies both roots against the certified header's *history root*, which is the root of a
+   Merkle tree over the results of all executed blocks.
 
 The genesis file and the chain id are the only inputs that you have to trust. Obtain them from the
 network's operators, not from the sender of the proof. Optional EPOCH:HASH checkpoints also protect
@@ -232,7 +232,8 @@ def verify_set_changes(
         parts: The output of :func:`decode_parts`, which is consumed up to the certificate.
         chain_id: The trusted chain id.
         validators: The trusted genesis validators, in any order.
-        checkpoints: Trusted hashes of the blocks that opened epochs, by epoch number.
+        checkpoints: Trusted hashes of base blocks, by epoch number. An epoch's *base block* is the
+            last block of the previous epoch, or the genesis block for epoch 0.
 
     Returns:
         The certified header, and an ``EPOCH:HASH`` checkpoint for each epoch up to and including
@@ -244,7 +245,7 @@ def verify_set_changes(
     change_count = next(parts)
     validators = sorted(validators, key=lambda validator: validator[VALIDATOR_CONSENSUS_KEY])
     epoch = 0
-    base_hash = b""  # hash of the block that opened the current epoch
+    base_hash = b""  # hash of the current epoch's base block
     verified_checkpoints = []
     while True:
         if epoch < change_count:
@@ -254,8 +255,8 @@ def verify_set_changes(
             certificate = next(parts)
             next_validators = None
         if epoch == 0:
-            # The genesis block opens epoch 0. Its hash is taken from this header, which is safe
-            # because a quorum of the genesis validators must have signed the header.
+            # The base block of epoch 0 is the genesis block. Taking its hash from this header is
+            # safe, because a quorum of the genesis validators must have signed the header.
             base_hash = header[HEADER_PREVIOUS_BOUNDARY_HASH]
 
         # LC1: the header belongs to the current epoch.
@@ -356,9 +357,9 @@ def _verify_state_claim(claim: Any) -> ClaimResult:
     root = merkle_root_from_path(tagged_hash("MBI-STATE-v1", leaf), index, count, path, code)
     require(root == state_root, code, "the leaf is not in the claimed state")
 
-    # Each leaf holds one key and names the next larger key (empty for the last leaf), so it also
-    # proves that no key exists between those two. The leaf with the empty key is a sentinel, not a
-    # record.
+    # Each leaf holds one key and names the next larger key, which is empty in the last leaf. A leaf
+    # therefore also proves that no key exists between those two keys. The leaf with the empty key
+    # is a sentinel, not a record.
     is_present = key == leaf_key and key != b""
     is_absent = leaf_key < key and (key < next_key or not next_key)
     require(is_present or is_absent, code, "the leaf proves neither presence nor absence")
@@ -367,7 +368,7 @@ def _verify_state_claim(claim: Any) -> ClaimResult:
 
 
 def decode_parts(data: bytes) -> Iterator[Any]:
-    """Yield the number of set changes, each set change, and then the remaining parts of a file.
+    """Yield the number of validator set changes, each change, and then the file's other parts.
 
     The parts are decoded one at a time to limit the memory that a hostile file can use.
     """
@@ -393,7 +394,7 @@ def check_proof(data: bytes, chain_id: bytes, validators: Any, checkpoints: Any)
         chain_id: The trusted chain id.
         validators: The trusted genesis validators, each a list of name, organisation, chamber
             number, consensus key and node key.
-        checkpoints: Trusted hashes of the blocks that opened epochs, by epoch number.
+        checkpoints: Trusted hashes of base blocks, by epoch (see :func:`verify_set_changes`).
 
     Returns:
         A dictionary of the proven facts. It always has ``height``, ``time_ms``,

@@ -47,7 +47,7 @@ DIRECTORY_DEFAULT: Final = Path("localnet")
 REFRESH_INTERVAL_S: Final = 1.0
 """Interval at which ``status --watch`` redraws its table."""
 POLL_INTERVAL_S: Final = 0.2
-"""Interval at which a followed log file and the node processes of ``mbi dev`` are checked."""
+"""Interval at which ``logs --follow`` checks for new lines, and ``mbi dev`` for exited nodes."""
 LOG_LINES_DEFAULT: Final = 50
 STATUS_COLUMNS: Final = ("name", "role", "chamber", "state", "height", "pid", "http")
 

@@ -59,9 +59,9 @@ def init(session: Session, home: Path) -> None:
 def rejoin(session: Session, home: Path) -> None:
     """Create a new database for a validator that lost its data.
 
-    After it starts, the validator does not vote until it can no longer contradict its earlier
-    votes. Rejoin only one validator at a time, and wait until it is ready before you rejoin the
-    next one.
+    After it starts, the validator does not vote until it is certain that a new vote cannot
+    contradict one that it cast before it lost its data. Rejoin only one validator at a time, and
+    wait until it is ready before you rejoin the next one.
     """
     _create_database(session, home, rejoin=True)
 

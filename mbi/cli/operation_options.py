@@ -1,17 +1,18 @@
 """Derives command-line options from the fields of a ledger operation, and parses their values.
 
-Every field becomes one option. An option accepts the field's JSON value, and depending on the
-field's type also a more convenient form:
+Every field becomes one option. An option accepts the field's JSON value. For some types of field,
+it also accepts a more convenient form:
 
 * An address or a public key can be the name of one of the user's keys.
-* A hash can be the path of a file to hash, and a secret can be the path of a file that contains it.
+* A hash can be the path of a file to hash.
+* A secret can be the path of a file that contains the secret.
 * A time can be a number of days from now, such as ``30d``.
 * A list can be comma-separated.
 * A nested structure can be its field values separated by spaces, with ``-`` for an omitted field.
   The id of a title may itself contain spaces.
 
-The amount of a payment is always a decimal number such as ``100.50``, never a count of *minor
-units*, the asset's smallest units, which the JSON form uses.
+The amount of a payment is always a decimal number such as ``100.50``. This differs from the JSON
+form, which counts *minor units*, the smallest units of the asset.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ from mbi.errors import UsageError
 from mbi.wallet import minor_units
 
 DECIMAL_AMOUNT_TYPES: Final = (Burn, Leg, Mint, OrderHold, Transfer)
-"""Structures whose amount is entered as a decimal number, with the precision of their ``asset``."""
+"""Structures whose amount is entered as a decimal number. Their ``asset`` sets the precision."""
 
 OPTION_DEFAULTS: Final = {
     "salt": 0,

@@ -24,7 +24,7 @@ from mbi.errors import Unreachable, UsageError
 
 HASH_DIGITS: Final = 64
 SHORT_HASH_DIGITS: Final = 16
-"""Number of hex digits that a table shows of a hash. Addresses are never shortened."""
+"""Number of hex digits to which a hash is shortened in a table. Addresses are never shortened."""
 ELLIPSIS: Final = "…"
 
 BLOCK_COLUMNS: Final = ("height", "time_ms", "proposer", "transaction_count", "body_bytes", "hash")
@@ -48,7 +48,7 @@ SHARED_COLLECTIONS: Final = {
     "settlement": ApiCollection("settlements", lambda item: not item["is_order"]),
     "order": ApiCollection("settlements", lambda item: item["is_order"]),
 }
-"""Kinds of record that share a route. Every other kind has a route named after its plural."""
+"""Kinds of record that share a route. Every other kind has its own route, ``/v1/KINDs``."""
 
 _limit_option = click.option(
     "--limit", type=click.IntRange(min=1), default=20, help="Maximum number of items to show."
@@ -118,9 +118,9 @@ def attestation_list(session: Session, limit: int) -> None:
 def attestation_show(session: Session, document: str) -> None:
     r"""Show each organisation's attestation of a document, and whether it is still valid.
 
-    Only the file's SHA-256 hash is sent to the node. Any member can attest any file, so check the
-    organisation. This command trusts the node. To verify an attestation independently, pass its key
-    to `mbi audit proof --key`.
+    Only the file's SHA-256 hash is sent to the node. Any organisation can attest any file, so check
+    which one did. This command trusts the node. To verify an attestation independently, pass its
+    state key to `mbi audit proof --key`.
 
     \b
     Example:
@@ -211,7 +211,7 @@ def make_record_group(kind: str) -> click.Group:
 
 
 def _resolve_id(session: Session, path: str, text: str) -> str:
-    """Return the full id for user input, which may be a key name or a hash copied from a table."""
+    """Return the full id for user input, which may be a key name or a shortened hash."""
     if path == "/v1/accounts":
         return session.resolve_address(text)
     if path == "/v1/assets":
@@ -232,7 +232,7 @@ def _print_list(session: Session, items: Iterable[Json], columns: Sequence[str] 
 
 
 def _scalar_fields(items: list[Json]) -> list[str]:
-    """Return the names of the fields that are not a list or an object in any item."""
+    """Return the names of the fields whose value is a scalar in every item."""
     if not items:
         return []
     return [

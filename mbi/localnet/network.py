@@ -42,8 +42,8 @@ NODES_PER_GROUP_MAX: Final = 50
 The Docker image creates a home directory for each of these nodes in advance.
 """
 SUGGESTED_PORT_OFFSET: Final = 2000
-"""Distance from a port that is in use to the alternative that the error message suggests. It is
-larger than the range of ports that the largest network uses."""
+"""If a port is in use, the error message suggests that port plus this offset. The offset exceeds
+the range of ports that the largest network uses."""
 NETWORK_FILE: Final = "network.json"
 
 
@@ -242,8 +242,8 @@ def chamber_size_advice(government: int, commercial: int) -> str | None:
 
     A quorum includes at least half of each chamber. If a chamber's size is odd, that is a strict
     majority, so any two quorums share a member of that chamber. As long as that chamber's
-    validators are honest, two conflicting blocks cannot be finalized, even if all validators of the
-    other chamber are malicious.
+    validators are honest, two conflicting blocks cannot both be finalized, even if all validators
+    of the other chamber are malicious.
     """
     sizes = {"government": government, "commercial": commercial}
     even = [f"{name} has {size}" for name, size in sizes.items() if size and size % 2 == 0]

@@ -1,8 +1,8 @@
 """Starts, stops and queries the node processes of a local network.
 
-A node runs either as a child of the current command or in the background. In both cases it is
-found again through the pid file in its home directory, and it counts as *crashed* if that file
-exists but the process does not.
+A node runs either as a child of the current command or in the background. In both cases, its
+process is found through the pid file in its home directory. The node counts as *crashed* if that
+file exists but the process does not.
 
 Each node runs in its own process session. Ctrl-C therefore reaches only the command, which then
 stops its children in an orderly way. A node that runs as a child also exits when the command dies,

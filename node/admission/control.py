@@ -3,9 +3,9 @@
 A *source* is the client or peer that sent a transaction. *Weight* is an estimate of the CPU time
 that a transaction needs (``ledger.weight``). The same rules apply to all sources:
 
-- Sources take turns, and an equal weight of transactions is validated for each (``queue``).
+- Sources take turns, so each gets an equal share of validation (``node.admission.queue``).
 - A transaction is validated only if the mempool has room for it. The mempool counts only verified
-  transactions, so a forgery never uses up the mempool space of the account that it names.
+  transactions, so a forged transaction never uses up the mempool space of its alleged sender.
 - Validating a transaction that is then not admitted is *wasted* work. A source that causes too much
   wasted work is paused.
 
@@ -33,7 +33,8 @@ from node.core.mempool import CapacityRejection
 from node.core.shared import Core
 
 TURN_WEIGHT: Final = 5_000
-"""Weight after which a batch's turn ends: about 32 payments."""
+"""Weight after which a batch's turn ends: about 32 payments. A *batch* holds the transactions of
+one client request or one gossip message."""
 
 WAIT_S: Final = 1.0
 """Time for which a new request waits for capacity before it is rejected."""
@@ -153,8 +154,8 @@ class AdmissionControl:
         return request, batch
 
     def _schedule_request(self, request: ClientRequest, batch: Batch) -> None:
-        # A small request is always queued, so that bulk work from the same IP address cannot lock
-        # it out. The limit on connections bounds the number of such requests.
+        # A small request is always queued, so that large requests from the same IP address cannot
+        # block it. The limit on connections bounds the number of small requests.
         if not batch.is_reserved and (batch.weight <= TURN_WEIGHT or self.local.has_room(batch)):
             self.local.reserve(batch)
         if batch.is_reserved:
@@ -188,14 +189,14 @@ class AdmissionControl:
     # ------------------------------------------------------------------ leaving the queues
 
     def serve_turn(self, queue: FairQueue, begin: Callable[[Submission], int]) -> int:
-        """Give the next batch of a queue its turn, and return the weight that was served.
+        """Give the next batch of a queue its turn, in which ``begin`` receives its transactions.
 
         Args:
             queue: Either :attr:`local` or :attr:`gossip`. It must not be empty.
             begin: Begins to validate a transaction, and returns its weight.
 
         Returns:
-            The total weight, which is 0 if the batch could not continue.
+            The total weight of the transactions passed to ``begin``, or 0 if there were none.
         """
         batch = queue.start_turn()
         request = batch.request
@@ -219,8 +220,8 @@ class AdmissionControl:
         elif request is not None:
             if served and self._core.mempool.weight < self._core.mempool.admission_limit:
                 # The request made progress and the mempool still has room, so extend its deadline.
-                # Only the request's own limits hold it up, and rejecting it would leave the network
-                # idle until the client retries.
+                # The request is delayed only by limits that apply to it alone, such as its sender's
+                # quota. Rejecting it would leave the network idle until the client retries.
                 deadline_s = min(monotonic() + WAIT_S, request.arrived_s + WAIT_S_MAX)
                 request.deadline_s = max(request.deadline_s, deadline_s)
             if must_wait:

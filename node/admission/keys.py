@@ -16,7 +16,7 @@ from node.core.clock import CpuTimers
 
 
 class KeyValidator:
-    """Validates operations with keys. It yields to the event loop after each ``slice_weight``."""
+    """Validates public keys, and yields to the event loop after every ``slice_weight`` of work."""
 
     def __init__(self, cpu_timers: CpuTimers, slice_weight: int) -> None:
         self._cpu_timers = cpu_timers

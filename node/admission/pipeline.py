@@ -7,10 +7,11 @@ cheapest first:
 1. Decode and weigh each transaction, and check its nonce, expiry and sender's authority.
 2. Verify the signatures of the whole group together.
 3. Check any new public keys in the operations. This is expensive, so it is done only for
-   transactions that an account has really signed, and the rest of the group does not wait for it.
+   transactions with valid signatures. The rest of the group does not wait for this step.
 4. Add the valid transactions to the mempool and publish them to peers.
 
-Every rejection is counted by its error code, and its work is charged to the client or peer.
+Every rejection is counted by its error code, and the wasted work is charged to the client or peer
+that sent the transaction.
 """
 
 from __future__ import annotations
@@ -39,24 +40,25 @@ from node.core.shared import Core
 from node.core.threads import Verifier
 
 GROUP_WEIGHT: Final = 150_000
-"""Weight that is validated together: about 1,000 payments. Batch verification costs a quarter less
-per signature at this size than in groups of 128."""
+"""Target weight of a group: about 1,000 payments. At this size, batch verification costs a quarter
+less per signature than with 128 signatures."""
 FULL_GROUP_SIZE_WEIGHT: Final = GROUP_WEIGHT // 4
-"""The queued weight that is expected to fill a group. The queues count only the weight of a
-transaction's size, which for a payment is about a quarter of its full weight."""
+"""The queued weight that is expected to fill a group. Queued transactions are not decoded yet, so
+their weight is estimated from their size alone. For a payment, this estimate is about a quarter of
+the full weight."""
 SLICE_WEIGHT: Final = 25_000
-"""Weight that is decoded before yielding to the event loop. It takes 2 ms for payments."""
+"""Weight that is decoded before yielding to the event loop. For payments, this work takes 2 ms."""
 GOSSIP_KEY_SLICE_WEIGHT: Final = 4_000
 """Weight of the gossiped public keys that are validated before yielding to the event loop."""
 LOCAL_KEY_SLICE_WEIGHT: Final = 1_000
-"""The same limit for the public keys in clients' transactions. It is smaller, which gives gossip
-more CPU time, so that the node has validated a transaction by the time a peer proposes it."""
+"""The same limit for the public keys in clients' transactions. The smaller value gives gossip more
+CPU time, so that a gossiped transaction is already validated when a peer proposes it in a block."""
 RESUME_INTERVAL_S: Final = 0.1
-"""Longest interval between the turns of a request that waits for capacity."""
+"""Longest interval between two attempts to continue a request that waits for capacity."""
 CONCURRENT_GROUPS_MAX: Final = 2
 """Number of groups that are validated at once. The second group keeps the verifier thread busy
-while the first is added to the mempool. It starts only when it is full, so that single submissions
-still accumulate into groups."""
+while the first is added to the mempool. The second group starts only when enough transactions are
+queued to fill it, so that single submissions still accumulate into groups."""
 
 Candidate = tuple[Submission, DecodedTransaction]
 """A decoded submission that has passed the steps so far."""
@@ -122,8 +124,9 @@ class Admission:
 
         Args:
             wires: The encoded, signed transactions.
-            client: Identifies the client, for example by its address. Clients share the validation
-                equally, and a client is paused after too many invalid transactions.
+            client: Identifies the client, for example by its address. Each client gets an equal
+                share of the validation work, and a client is paused after too many invalid
+                transactions.
             on_wasted: Receives the estimated CPU time, in seconds, of each transaction that was
                 validated but not admitted.
 
@@ -155,7 +158,7 @@ class Admission:
             tasks.create_task(self._resume_waiting_requests())
 
     async def _resume_waiting_requests(self) -> None:
-        """Give waiting requests a turn after each block, which frees capacity, and periodically."""
+        """Retry the waiting requests periodically, and whenever a new block frees capacity."""
         progress = self._core.progress
         while True:
             await self._control.has_waiting.wait()
@@ -227,7 +230,7 @@ class Admission:
         return transaction.weight
 
     def _validate(self, decoded: Sequence[Candidate]) -> list[Candidate]:
-        """Run every check that is cheaper than a signature, and return the passing candidates."""
+        """Run the checks that precede signature verification, and return the valid candidates."""
         core = self._core
         valid = []
         rules = AdmissionRules(core.state, core.now_ms(), core.chain.head().header.time_ms)
@@ -239,7 +242,8 @@ class Admission:
                     submission.organisation = rules.validate(transaction).organisation
                 except LedgerError as error:
                     # A transaction that was finalized long ago has also expired. A client that is
-                    # told "expired" might pay a second time, so "finalized" comes first.
+                    # told "expired" might pay a second time, so such a transaction is reported as
+                    # "finalized".
                     result = self._finalized_result(transaction.id)
                     if result is None:
                         result = self._reject(transaction.id, error.code, str(error))
@@ -314,13 +318,14 @@ class Admission:
         """Add the transactions that fit, or queue them if their public keys need validation.
 
         Returns:
-            The wire bytes of the added transactions by sending peer. The key None means clients.
+            The wire bytes of the added transactions, grouped by the peer that sent them.
+            Transactions from clients are under the key None.
         """
         mempool = self._core.mempool
         added: defaultdict[PeerId | None, list[bytes]] = defaultdict(list)
         with self._core.cpu_timers.measure("checks"):
-            # Nonces and capacity are checked again, because blocks and other groups may have taken
-            # them while the signatures were verified.
+            # Nonces and capacity are checked again, because a block or another group may have used
+            # a nonce or filled the mempool while the signatures were being verified.
             now_ms = self._core.now_ms()
             are_all_new = self._are_all_new(candidates)
             has_room = mempool.has_ample_room(sum(item.weight for _, item in candidates))
@@ -399,7 +404,8 @@ class Admission:
     # ------------------------------------------------------------------ results
 
     def _reject_signature(self, transaction: DecodedTransaction) -> SubmitResult:
-        # The chain id is signed but not transmitted, so the two causes cannot be told apart.
+        # The chain id is signed but not transmitted, so a transaction for another chain cannot be
+        # distinguished from one that was changed after signing.
         detail = (
             "a signature is not valid: the transaction was changed after signing, or was not "
             f"signed for this chain ({self._core.chain_id.hex()}); sign it again"
@@ -432,8 +438,8 @@ class Admission:
     ) -> None:
         """Deliver the result of a transaction that was not admitted, and charge its source.
 
-        ``wasted_weight`` is the transaction's weight if it reached the expensive steps. Otherwise
-        only its size is charged.
+        ``wasted_weight`` is the transaction's full weight if it reached signature verification.
+        Otherwise it is 0, and the charge is estimated from the transaction's size.
         """
         batch = submission.batch
         self._in_flight.discard(submission.wire_hash)
@@ -457,7 +463,7 @@ class Admission:
     # ------------------------------------------------------------------ transactions of blocks
 
     async def prioritize(self, wire_hashes: Iterable[Digest]) -> None:
-        """Validate any of these transactions that are in the gossip queue, ahead of the rest."""
+        """Take these transactions out of the gossip queue, if present, and validate them now."""
         wanted = self._in_flight.intersection(wire_hashes)
         if not wanted:
             return
@@ -473,8 +479,8 @@ class Admission:
                 candidates += self._validate(decoded)
             if queued:
                 await asyncio.sleep(0)
-        # Transactions remain only if they exceed the weight limit of a block, which makes the
-        # proposal invalid. They are dropped.
+        # Transactions are left in `queued` only if the total weight exceeds the limit of a block.
+        # The proposal that lists them is then invalid, so they are dropped.
         self._in_flight.difference_update(submission.wire_hash for submission in queued)
         await self._verify_and_admit(candidates, urgent=True)
 
@@ -502,7 +508,7 @@ class Admission:
     async def decode_and_verify(self, wires: Sequence[bytes]) -> list[DecodedTransaction]:
         """Decode the fetched transactions of a block, without adding them to the mempool.
 
-        Signatures are verified only for the transactions that are not pending.
+        Signatures are verified only for the transactions that are not already in the mempool.
 
         Raises:
             LedgerError: A transaction is malformed or has an invalid signature, or the transactions

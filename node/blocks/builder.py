@@ -34,7 +34,8 @@ class BlockBuilder:
 
         Returns:
             The header and the proposal's payload. The header is None if no block is needed, if this
-            node has not yet executed the parent's ``executed_height``, or if the pool is full.
+            node has not yet executed the block at the parent's ``executed_height``, or if the pool
+            is full.
         """
         core = self._core
         parent = request.parent
@@ -105,8 +106,8 @@ class BlockBuilder:
             The remaining delay in seconds. Zero or less means that the block is due.
         """
         # Blocks are executed in order, so unexecuted blocks delay every new transaction. It is
-        # better to leave transactions in the mempool, where fair selection makes a backlog delay
-        # only the senders that cause it.
+        # better to leave transactions in the mempool. Selection from the mempool is fair, so a
+        # backlog there delays only the senders that caused it.
         if self.is_execution_behind(parent):
             return self._pacing.longest_delay_s()
         if self.would_be_full(parent):
@@ -134,9 +135,10 @@ class BlockBuilder:
     def has_work(self, tip: Digest, view: View) -> bool:
         """Return whether the network needs another block.
 
-        A block is needed if a change of the validator set is due, or if a pending transaction is
-        neither included in a live block nor expired by one. The live blocks are those that may
-        still become final: ``tip``, its ancestors, and the blocks proposed in ``view`` or later.
+        A block is needed if a change of the validator set is due, or if a pending transaction still
+        needs a block. A transaction needs none if a *live* block includes it or is dated after its
+        expiry. The live blocks are those that may still become final: ``tip``, its ancestors, and
+        the blocks proposed in ``view`` or later.
 
         Args:
             tip: The hash of the highest notarized block.
@@ -186,8 +188,8 @@ class BlockBuilder:
         """Return whether a block with this timestamp would expire a pending transaction.
 
         A transaction counts as expired only when a block dated after its expiry is final. An idle
-        network therefore produces an empty block for it. Otherwise the client would learn of the
-        expiry only with the next periodic empty block.
+        network therefore produces an empty block when a pending transaction passes its expiry.
+        Otherwise the client would learn of the expiry only with the next periodic empty block.
         """
         included = [block.wire_hashes for block in self._pool.ancestors(parent_hash)]
         return self._core.mempool.has_pending_outside(included, parent.time_ms, time_ms)

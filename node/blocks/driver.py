@@ -2,15 +2,15 @@
 
 The engine performs no I/O. It returns *effects*, which are instructions such as "send this vote".
 Like the engine, the driver has no event loop, timer or socket. ``node.node`` calls it in
-production, and the simulator calls it on virtual time. The caller runs the engine in turns of three
-steps. Their order makes a crash at any point safe (see the persistence rules P1 to P4 in
-``docs/protocol.md``):
+production, and the simulator calls it with a virtual clock. The caller runs the engine in *turns*,
+each of which has three steps. The order of these steps makes a crash at any point safe (see the
+persistence rules P1 to P4 in ``docs/protocol.md``):
 
 1. :meth:`Driver.turn` passes the queued inputs to the engine and returns its effects.
 2. :meth:`Driver.prepare_write` returns the batch that must be durable before any of these effects
    is performed, and the caller writes it.
-3. The caller performs the effects in order, and calls the driver for those that build or
-   finalize blocks.
+3. The caller performs the effects in order. It passes the effects that build or finalize blocks
+   back to the driver.
 """
 
 from __future__ import annotations
@@ -36,26 +36,28 @@ from node.home import ValidatorIdentity
 from storage.kv import Batch
 
 INBOX_MAX: Final = 8_192
-"""Number of queued inputs at which peer messages are dropped. Peers retransmit them."""
+"""Once this many inputs are queued, further peer messages are dropped. Peers retransmit them."""
 PEER_BACKLOG_MAX: Final = 16
-"""Number of one peer's queued messages at which the node stops reading from that peer. A flood thus
-waits in its sender's socket, and neither fills the inbox nor delays the votes of other peers."""
+"""Once this many messages of one peer are queued, the node stops reading from that peer. A flood of
+messages thus stays in the socket, and neither fills the inbox nor delays the votes of other
+peers."""
 TURN_INPUTS_MAX: Final = 64
 """Limit on the inputs of one turn. It bounds the turn's duration and the size of its write."""
 DEFERRED_STORES_MAX: Final = 64
-"""Number of deferred ``Store`` effects at which they are written without waiting for a vote."""
+"""Limit on deferred ``Store`` effects. They are normally written together with the next vote, but
+are written at once when this many have accumulated."""
 
 log = logging.getLogger("node")
 
 
 class Signer(Protocol):
-    """This node's consensus keys and its protection against signing from an outdated database."""
+    """Provides this node's consensus keys, and detects a database that has lost votes."""
 
     def identity_in(self, validators: ValidatorSet) -> ValidatorIdentity | None:
         """Return this node's index and signing function in a set, or None if it is an observer."""
 
     def count_signing_write(self, batch: Batch) -> Callable[[], None] | None:
-        """Add the incremented count of vote writes to a batch (see :mod:`storage.signer`).
+        """Add a write that increments the counter of vote writes (see :mod:`storage.signer`).
 
         Returns:
             A function to call after the batch is written, or None if no call is needed.
@@ -165,7 +167,7 @@ class Driver:
         return self._backlogs[peer] >= PEER_BACKLOG_MAX
 
     def turn(self, time_ms: int) -> list[ports.Effect]:
-        """Pass queued inputs to the engine at a monotonic time, and return the engine's effects."""
+        """Pass queued inputs to the engine and return its effects. ``time_ms`` is monotonic."""
         engine = self.engine
         effects: list[ports.Effect] = []
         with self._core.cpu_timers.measure("consensus"):
@@ -188,9 +190,10 @@ class Driver:
     ) -> PendingWrite | None:
         """Collect the data that must be durable before any of these effects is performed.
 
-        All ``Persist`` effects of a turn, which hold votes and the blocks voted for, share one
-        synced write. The data of a ``Store`` effect can be fetched again after a crash, so it is
-        deferred until the next write, or until ``DEFERRED_STORES_MAX`` have accumulated.
+        ``Persist`` effects hold votes and the blocks voted for. All such effects of a turn share
+        one synced write. ``Store`` effects hold certificates, which can be fetched again after a
+        crash. They are therefore deferred until the next write, or until ``DEFERRED_STORES_MAX`` of
+        them have accumulated.
 
         Args:
             effects: The effects of one turn.
