@@ -1,8 +1,9 @@
 """Compares this node's wall clock with the clocks of its peers (protocol section 9.6).
 
 Every heartbeat measures the offset of a peer's clock. A peer can report any time that it likes, so
-the offsets never adjust a clock and never affect consensus. They only tell operators which clock is
-wrong, and fail this node's readiness check if its own clock disagrees with the validators' clocks.
+the offsets never adjust a clock and never affect consensus. They have two uses: they tell operators
+which clock is wrong, and they make this node's readiness check fail if its own clock disagrees with
+the validators' clocks.
 """
 
 from __future__ import annotations
@@ -30,13 +31,13 @@ class ClockComparison:
     def __init__(self, network: Network) -> None:
         self._network = network
         self._differing: set[PeerId] = set()
-        """The peers whose clock was last logged as different."""
+        """The peers whose clock offset has been logged as too large and has not recovered since."""
 
     def own_offset_ms(self, validators: ValidatorSet) -> int:
-        """Return how far this node's clock is certainly ahead of the validators' median clock.
+        """Return how far this node's clock is ahead of the validators' median clock.
 
-        The result is negative if the clock is behind. Any difference that network delays could
-        explain is left out.
+        The result is negative if the clock is behind. It excludes the part of the difference that
+        network delays could explain.
         """
         offsets_ms = [
             peer.clock_offset.certain_ms
@@ -48,7 +49,7 @@ class ClockComparison:
         return -median_offset_ms(offsets_ms, validators)
 
     def log_changes(self) -> None:
-        """Log each peer whose clock has begun or ceased to differ. Call this every second."""
+        """Log each peer whose clock offset has crossed ``OFFSET_MS_MAX``. Call it every second."""
         for peer in self._network.peers():
             offset = peer.clock_offset
             if offset is None:
@@ -68,8 +69,8 @@ def median_offset_ms(offsets_ms: Sequence[int], validators: ValidatorSet) -> int
 
     If there are too few measurements for the honest validators to be a majority, the list is padded
     with zeros. If there are two middle values, the one closer to zero is used, or zero if their
-    signs differ. A result other than zero therefore always has the support of an honest validator,
-    and of at least two validators.
+    signs differ. A nonzero result therefore means that at least two validators, including an honest
+    one, have an offset at least that large in the same direction.
     """
     faulty_max = validators.size - quorum_size(validators.size)
     count_min = 2 * max(1, faulty_max) + 1

@@ -1,8 +1,8 @@
 """The settings of one node, read from ``config.toml`` in its home directory.
 
 An environment variable named ``MBI_SECTION__KEY``, such as ``MBI_HTTP__PORT``, overrides the file.
-Unknown sections and keys are rejected. Settings that all validators must agree on are not here but
-in the genesis file.
+Unknown sections and keys are rejected. Settings that all validators must agree on are in the
+genesis file instead.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class HttpConfig(Section, frozen=True):
     names: dict[str, str] = {}
     """Display names for accounts, by address. They are local to this node and not on the chain."""
     trusted_proxies: tuple[str, ...] = ()
-    """The addresses or networks of reverse proxies whose ``X-Forwarded-For`` header is believed."""
+    """The addresses or networks of reverse proxies whose ``X-Forwarded-For`` header is trusted."""
     trusted_clients: tuple[str, ...] = ()
     """The addresses or networks of clients that are exempt from the CPU budgets, from
     ``client_connections_max`` and from ``buffer_mib``."""
@@ -125,7 +125,7 @@ class ConsensusConfig(Section, frozen=True):
     """Shortest time that this node waits after the previous proposal before it proposes a block.
     It does not wait if it has enough transactions to fill the block."""
     idle_beat_ms: Annotated[int, Meta(ge=1_000, le=86_400_000)] = 30_000
-    """Interval between the empty heartbeat blocks that show that an idle network is alive."""
+    """Interval between the empty blocks (beacons) that show that an idle network is alive."""
 
 
 class StorageConfig(Section, frozen=True):
@@ -225,4 +225,5 @@ def parse_settings(document: dict[str, Any], kind: type[T], source: str) -> T:
         # The conversion is not strict, because numbers from the environment arrive as strings.
         return msgspec.convert(document, kind, strict=False)
     except msgspec.ValidationError as error:
+        # msgspec writes a key as "$.http.port". Show it as "http.port".
         raise ConfigError(f"{source}: {str(error).replace('$.', '')}") from error

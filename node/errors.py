@@ -34,7 +34,7 @@ class HomeError(NodeError):
 
 
 class FatalError(NodeError):
-    """The node cannot continue. The process prints the cause and the message, and exits with 1."""
+    """The node cannot continue. The process prints the cause and message. Its exit code is 1."""
 
     code = "fatal"
 

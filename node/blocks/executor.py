@@ -32,7 +32,7 @@ from storage.kv import Batch
 T = TypeVar("T")
 
 SLICE_SECONDS: Final = 0.004
-"""Time after which execution yields to the event loop. It bounds the delay that a vote suffers."""
+"""Time after which execution yields to the event loop. It limits how long votes are delayed."""
 STEP_WEIGHT: Final = 4_000
 """Transaction weight (estimated work) to execute between clock readings: about 26 payments."""
 
@@ -125,8 +125,9 @@ def block_batch(
         The batch, which the caller must write.
 
     Raises:
-        InvariantViolation: A boundary block has no certificate. It has no descendant in its epoch,
-            so only its own certificate can finalize it, and lagging peers need that certificate.
+        InvariantViolation: The block is a boundary block, and ``certificate`` is None. A boundary
+            block has no descendant in its epoch, so only its own certificate can finalize it.
+            Lagging peers need that certificate.
     """
     database = core.database
     header = block.header

@@ -3,10 +3,10 @@
 **Block size.** A block is notarized only after a quorum has validated its transactions. If that
 takes longer than the view's timeout, the view is nullified (skipped) and the work is repeated, just
 when the load is highest. The size limit therefore adapts like a TCP congestion window (RFC 5681):
-it is halved after a slow block and grows by a quarter after a fast one. A small block says nothing
-about large ones, so only a block that uses more than half of the limit raises it (RFC 7661). Only
-this node's own blocks lower the limit, because a faulty leader can make its blocks as slow as it
-likes. Another leader's nullified view has no effect on the size or the delay.
+it is halved after a slow block and grows by a quarter after a fast one. A fast small block does not
+show that a large one would be fast, so the limit grows only after a block that used more than half
+of it (RFC 7661). Only this node's own blocks lower the limit, because a faulty leader can make its
+blocks arbitrarily slow. Another leader's nullified view has no effect on the size or the delay.
 
 The size is measured in transaction *weight*, an estimate of CPU time (``ledger.weight``). The limit
 also shrinks when a block that this node proposed is slow to execute, because every later
@@ -52,15 +52,15 @@ TRACKED_VIEWS_MAX: Final = 64
 """Number of recent views whose proposal time is remembered."""
 
 EXECUTIONS_KEPT: Final = 4
-"""Number of execution times that are averaged. It is small so that the batching delay falls soon
-after a burst of load has ended."""
+"""Number of recent block execution times that are averaged. It is small so that the batching delay
+falls soon after a burst of load has ended."""
 DELAY_PER_EXECUTION: Final = 2
 """Batching delay as a multiple of the execution time. It leaves half of the time for admission."""
 DELAY_S_MAX: Final = 0.45
 """Longest batching delay. The other validators wait 0.8 s for a proposal."""
 IDLE_S: Final = 0.05
 """The batching delay ends when no transaction has arrived for this long, because the clients are
-then probably waiting for this block. It is longer than the interval at which gossip is batched."""
+then probably waiting for this block. This time exceeds the interval between gossip batches."""
 
 
 class _TrackedProposal(NamedTuple):
@@ -79,7 +79,8 @@ class Pacing:
         Args:
             core: The shared state of the node.
             pool: Provides the weight of proposed blocks.
-            min_block_interval_ms: The shortest time between proposals that are not full.
+            min_block_interval_ms: The shortest time from the previous proposal to the proposal of
+                a block that is not full.
         """
         self._core = core
         self._pool = pool
@@ -115,7 +116,7 @@ class Pacing:
         return max(interval_left_s, batching_left_s)
 
     def longest_delay_s(self) -> float:
-        """Return how much longer the leader can wait without risking its view, in seconds."""
+        """Return how much longer the leader can wait without risking a timeout, in seconds."""
         return DELAY_S_MAX - self._since_last_proposal_s()
 
     def _since_last_proposal_s(self) -> float:
@@ -123,7 +124,7 @@ class Pacing:
         return math.inf if last is None else time.monotonic() - last.proposed_s
 
     def record_execution(self, block: PoolBlock, seconds: float) -> None:
-        """Record the elapsed time for executing and writing a block, including interruptions."""
+        """Record how long a block took to execute and write, including pauses for other tasks."""
         self._execution_times_s.append(seconds)
         proposal = self._proposals.get(block.header.view)
         if proposal is None or not proposal.is_own:
@@ -132,10 +133,13 @@ class Pacing:
         # A small block that is slow indicates a stalled disk, which smaller blocks would not help.
         if seconds > SLOW_EXECUTION_S and block.weight > limit // 2:
             fitting_weight = int(block.weight * SLOW_EXECUTION_S / seconds)
+            # Shrink to the weight that would have executed in time, but by at most a factor of 4.
             self._size_limit = max(WEIGHT_MIN, limit // 4, min(limit, fitting_weight))
 
     def on_effects(self, effects: list[Effect], view: View) -> None:
-        """Measure views from the effects of an engine turn and the view in which the turn ended.
+        """Time the views by observing the effects that the consensus engine has just returned.
+
+        ``view`` is the engine's current view, after it produced these effects.
 
         A view is timed from its proposal and not from its start, because an idle view may stay open
         for a long time.
@@ -143,6 +147,7 @@ class Pacing:
         if not effects and view == self._view:
             return
         now_s = time.monotonic()
+        # View numbers restart in every epoch.
         is_new_epoch = view < self._view
         if is_new_epoch:
             self._proposals.clear()
@@ -199,7 +204,7 @@ class Pacing:
             self._size_limit = min(network_limit, limit + limit // 4 + 1)
 
     def _may_grow(self, header: Header) -> bool:
-        """Return whether a block used most of the limit, while execution is keeping up."""
+        """Return whether the block used over half of the limit and the last execution was fast."""
         block = self._pool.get(block_hash(self._core.chain_id, header))
         is_large = block is not None and block.weight > self.target_weight // 2
         return is_large and self._execution_times_s[-1] < SLOW_EXECUTION_S

@@ -1,4 +1,4 @@
-"""The block pool holds the bodies of blocks above the executed height, by block hash."""
+"""The block pool holds the blocks that are not executed yet, indexed by block hash."""
 
 from __future__ import annotations
 
@@ -115,7 +115,8 @@ class BlockPool:
         """Add a block. A full pool first evicts the blocks that consensus no longer needs.
 
         Returns:
-            False if the pool is still full. The block is then fetched again when it is needed.
+            Whether the block is now in the pool. If there was no room for the block, the node
+            fetches it again when it is needed.
         """
         if len(self._blocks) >= BLOCKS_MAX:
             for block_hash, pooled in list(self._blocks.items()):

@@ -5,9 +5,9 @@ the rules that need a clock, execution results or transactions (``docs/protocol.
 time (rule V2), its state and history roots (V3), its next validator set (V5) and its body (V6). A
 block is valid, invalid, or cannot be validated yet.
 
-A proposal does not contain its transactions. Its payload lists their wire hashes, and the node
-looks them up in its mempool and fetches the missing ones. The payload of a *boundary block*, the
-last block of an epoch, is the next validator set instead.
+A proposal does not contain its transactions. Its payload lists their wire hashes. The node looks
+up the transactions in its mempool and fetches the missing ones. The payload of a *boundary block*,
+the last block of an epoch, is the next validator set instead.
 """
 
 from __future__ import annotations
@@ -34,13 +34,14 @@ block that is further ahead (rule V2)."""
 CLOCK_WAIT_MS_MAX: Final = 2_000
 """Longest wait for the local clock to approach a block's timestamp. For a block that is even
 further ahead, the verdict is ``NOT_YET`` and the engine retries. The engine's retry interval is
-shorter than this limit, so one retry comes while the remaining time is short enough to wait."""
+shorter than this limit, so some retry happens when the remaining wait is within the limit."""
 
 FetchTransactions = Callable[
     [RequestVerification, Mapping[int, Digest]], Awaitable[dict[Digest, DecodedTransaction]]
 ]
-"""Takes a proposal and its missing wire hashes by index in the block. Returns the transactions that
-could be obtained, verified and keyed by wire hash. Raises ``LedgerError`` if one is invalid."""
+"""Takes a proposal and the wire hashes of its missing transactions, keyed by index in the block.
+Fetches and verifies these transactions, and returns those that it obtained, keyed by wire hash.
+Raises ``LedgerError`` if a transaction is invalid."""
 
 log = logging.getLogger("blocks")
 
@@ -63,9 +64,9 @@ class BlockValidator:
     def clock_wait_ms(self, header: Header) -> int:
         """Return how long the caller should wait before it calls :meth:`validate` (rule V2).
 
-        A leader can choose a timestamp that is just too far ahead for some nodes. Without this
-        wait, they would validate the block again only on the engine's next retry, a second later,
-        and could neither propose nor vote for its descendants until then.
+        A leader can choose a timestamp that is slightly too far ahead of some nodes' clocks.
+        Without this wait, those nodes would not validate the block until the engine's next retry, a
+        second later. Until then, they could neither propose nor vote for its descendants.
         """
         early_ms = header.time_ms - self._core.now_ms() - TIME_AHEAD_MS_MAX
         # The extra millisecond covers the rounding of the clock and of the caller's timer.

@@ -40,8 +40,8 @@ Stage = Literal[
 
 - ``checks``: decoding and validating transactions, and updating the mempool.
 - ``signature``: verifying the signatures of transactions.
-- ``gossip``: sending and receiving peer messages, including votes. Framing and encryption are
-  included, but decryption happens in the event loop and is not.
+- ``gossip``: sending and receiving peer messages, including votes. This includes framing and
+  encryption. It excludes decryption, which asyncio performs before the node sees a message.
 - ``propose``: building a block.
 - ``resolve``: collecting and validating the transactions of another leader's block.
 - ``consensus``: running the engine, including the signatures of votes.
@@ -62,7 +62,7 @@ class CpuTimers:
         self._stage_started_s = 0.0
 
     def measure(self, stage: Stage) -> AbstractContextManager[None]:
-        """Attribute the CPU time of a ``with`` block to a stage. The block must not await.
+        """Attribute the CPU time of a ``with`` statement to a stage. Its body must not await.
 
         A measurement costs a few microseconds, so measure a group of transactions or a whole block,
         never a single transaction.
@@ -70,7 +70,7 @@ class CpuTimers:
         return self._run_stage(stage)
 
     def add(self, stage: Stage, seconds: float) -> None:
-        """Attribute CPU time that a worker thread has used to a stage."""
+        """Add a worker thread's CPU time to the total of a stage."""
         self.seconds[stage] += seconds
 
     @contextmanager

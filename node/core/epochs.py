@@ -70,19 +70,20 @@ class Epochs:
             base_hash=Digest(base.block_hash),
             validators=ValidatorSet(record.members),
         )
-        """The epoch to which the block after the executed head belongs."""
+        """The epoch of the next block to be executed."""
         self._scheduled = list(self._chain.schedules(base.header.executed_height))
         """The sets that may follow the current set, each with the height that scheduled it."""
 
     def next_set(self, executed_height: Height) -> ValidatorSet | None:
         """Return the next validator set that a block must carry (protocol rule V5).
 
-        A set is due once a block certifies the height at which the set was scheduled. Sets that
-        were already due when the epoch began do not count. If several are due, the latest applies.
+        A set is due once a block's ``executed_height`` reaches the height at which the set was
+        scheduled. Sets that were already due when the epoch began do not count. If several are due,
+        the one that was scheduled last applies.
 
         Args:
-            executed_height: The height whose roots the block certifies. This node must have
-                executed that height.
+            executed_height: The height whose state root and history root are in the block's header.
+                This node must have executed that height.
 
         Returns:
             The set, or None if the block must not be a boundary block.

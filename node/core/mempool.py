@@ -31,7 +31,7 @@ WEIGHT_MAX: Final = 4_000_000
 """Limit on the total weight: 26,000 payments, or at most 32 MB of encoded transactions."""
 SHARED_WEIGHT: Final = WEIGHT_MAX // 2
 """Below this total weight, any organisation may add transactions. Above it, an organisation may add
-them only while it uses less than its share of this weight."""
+them only while its pending weight is below its share of ``SHARED_WEIGHT``."""
 ADMISSION_LIMIT_MIN: Final = BLOCK_WEIGHT_MAX
 """Lower bound of :attr:`Mempool.admission_limit`: one full block. An idle or briefly slow network
 has a low measured throughput, which must not throttle the next burst."""
@@ -39,8 +39,8 @@ ADMISSION_LIMIT_MAX: Final = 1_500_000
 """Upper bound of :attr:`Mempool.admission_limit`. It is below ``SHARED_WEIGHT``, so that peers have
 room for the transactions that this node admits."""
 SENDER_WEIGHT_MAX: Final = BLOCK_WEIGHT_MAX // 2
-"""The quota of one account, about 2,500 payments. While its pending transactions have this weight,
-its new requests wait."""
+"""The quota of one account, about 2,500 payments. While the total weight of its pending
+transactions is at or above the quota, its new requests wait."""
 SENDER_HEADROOM: Final = 3
 """Factor by which an account may exceed that quota when it submits to several nodes at once."""
 DROP_REASONS_MAX: Final = 50_000
@@ -55,7 +55,8 @@ THROUGHPUT_WINDOW_S: Final = 5
 class Dropped(NamedTuple):
     """The reason why a formerly pending transaction can never become final.
 
-    Clients rely on this verdict and may sign the payment again, so it must be certain.
+    A client that sees this may sign the payment again. If the original transaction could still
+    become final, the client might pay twice.
     """
 
     stage: Literal["rejected", "expired"]
@@ -104,13 +105,13 @@ class Mempool:
         self._arrivals_ms: dict[Digest, TimeMs] = {}
         """Arrival times of recently finalized transactions, by transaction id."""
         self._older_arrivals_ms: dict[Digest, TimeMs] = {}
-        """The previous generation of ``_arrivals_ms``, which is evicted as a whole."""
+        """The previous ``_arrivals_ms``. It is discarded when the current one fills up."""
         self._earliest_expiry_ms = TimeMs(TIME_MS_MAX)
         """A lower bound on the ``until_ms`` of all pending transactions."""
         self._finalized_by_second: Counter[int] = Counter()
         """The weight that was finalized in each second of the throughput window."""
         self.admission_limit = ADMISSION_LIMIT_MIN
-        """The total weight at which new requests wait, if their organisation has used its share.
+        """The total weight from which a new request waits if its organisation has used its share.
 
         The limit is the weight that the network can finalize in one second (ADR 0022). A longer
         queue adds latency but no throughput. The estimate uses the best second in the window,
@@ -178,9 +179,10 @@ class Mempool:
     # ------------------------------------------------------------------ capacity
 
     def has_ample_room(self, weight: int) -> bool:
-        """Return whether the mempool is so empty that this much more weight fits from any sender.
+        """Return whether there is room for ``weight``, regardless of sender and organisation.
 
-        If so, the caller can skip :meth:`capacity_rejection`, except with ``is_new_request``.
+        If so, the caller can skip :meth:`capacity_rejection`. This does not apply to calls with
+        ``is_new_request=True``, which use lower limits.
         """
         return self.weight + weight < min(SHARED_WEIGHT, SENDER_HEADROOM * SENDER_WEIGHT_MAX)
 
@@ -200,11 +202,11 @@ class Mempool:
 
         Args:
             sender: The sender's address.
-            organisation: The sender's organisation. An unknown sender has none, and no share.
+            organisation: The sender's organisation. None for an unknown sender, which has no share.
             unverified_weight: Weight that counts as if it were already pending from this sender.
             is_new_request: Whether to apply the lower limits for a client's transaction that is not
-                verified yet. Gossip has higher limits, because this node would otherwise have to
-                fetch the rejected transactions for the peer's next proposal, at the time when it is
+                verified yet. Gossip has higher limits. If this node rejected a peer's transactions,
+                it would have to fetch them when that peer proposes them, just when this node is
                 busiest.
 
         Returns:
@@ -326,7 +328,8 @@ class Mempool:
         """Drop the transactions that expired before ``final_ms``, and return their ids.
 
         ``final_ms`` is the timestamp of the latest final block. The local clock cannot decide
-        expiry, because another leader may include a transaction until a later block is final.
+        expiry, because a leader may still include a transaction until a block with a timestamp
+        after the transaction's expiry is final.
         """
         if final_ms <= self._earliest_expiry_ms:
             return []
@@ -356,7 +359,8 @@ class Mempool:
                 self._record_drop(transaction.id, Dropped("rejected", TooLarge.code, detail))
                 self._remove(wire_hash)
             elif transaction.transaction.until_ms > latest_expiry_ms:
-                # No reason is recorded, because the transaction becomes valid again later.
+                # The expiry is too far ahead for the new validity window. No reason is recorded,
+                # because the transaction becomes valid again as its expiry gets closer.
                 self._remove(wire_hash)
 
     def _record_drop(self, transaction_id: Digest, reason: Dropped) -> None:
@@ -373,12 +377,13 @@ class Mempool:
         excluded: Iterable[set[Digest]],
         time_ms: TimeMs,
     ) -> list[DecodedTransaction]:
-        """Choose the transactions for a block. If not all of them fit, the choice is fair.
+        """Choose the transactions for a block. If not all fit, share the space fairly.
 
         Args:
             parameters: The network's limits, which the block never exceeds.
             target_weight: The weight to fill. The weight of the oldest transaction is added to this
-                target, so that a heavy transaction neither waits forever nor fills its block alone.
+                target, so that even a heavy transaction is eventually included, with room for
+                others beside it.
             excluded: Sets of wire hashes to skip, one for each unexecuted ancestor of the block.
             time_ms: The block's timestamp. Transactions that expire before it are skipped.
 
@@ -460,6 +465,7 @@ class Mempool:
         excluded_count = sum(len(hashes) for hashes in excluded)
         if until_ms is None:
             are_all_unexpired = since_ms <= self._earliest_expiry_ms
+            # With more pending transactions than excluded hashes, at least one is not excluded.
             if are_all_unexpired and len(self) > excluded_count:
                 return True
             until_ms = TimeMs(TIME_MS_MAX + 1)

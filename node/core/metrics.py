@@ -39,7 +39,7 @@ class Metrics:
     """The counters and histograms of one node, in a registry of their own."""
 
     def __init__(self) -> None:
-        # The `_created` series would double the size of the page and add no information.
+        # The `_created` series would double the size of /metrics and add no information.
         disable_created_metrics()  # type: ignore[no-untyped-call]
         self.registry = CollectorRegistry()
         counter = partial(Counter, namespace=PREFIX, registry=self.registry)

@@ -43,7 +43,7 @@ class Sample:
     blocks: int = 0
     transactions: int = 0
     latency_sum_s: float = 0.0
-    """Total time from arrival to execution of the transactions that were pending on this node."""
+    """Sum of the times from arrival to execution, for transactions that were pending here."""
     latency_count: int = 0
     """Number of transactions in ``latency_sum_s``."""
 
@@ -62,7 +62,7 @@ class Progress:
         self._block_executed = asyncio.Event()
         """An event that is set and then replaced after each block."""
         self._transaction_events: WeakValueDictionary[Digest, asyncio.Event] = WeakValueDictionary()
-        """One event per awaited transaction id. An entry disappears with its last waiter."""
+        """One event per awaited transaction id. It is removed when no request waits for it."""
 
     @property
     def awaited_transactions(self) -> int:

@@ -20,8 +20,8 @@ Spawn = Callable[[object, Coroutine[Any, Any, None]], None]
 """Takes a key and a coroutine, and starts a task unless a task with that key is running."""
 
 Charging = Callable[[PeerId], AbstractContextManager[object]]
-"""Takes a peer, and returns a context manager that charges that peer for the CPU time that is used
-inside the ``with`` statement."""
+"""Takes a peer, and returns a context manager. The CPU time used inside the ``with`` statement is
+charged to that peer's CPU budget."""
 
 
 class Core:

@@ -6,7 +6,7 @@ const RATE_LIMIT_CODES = ["rate_limited", "too_many_connections"];
 const RATE_LIMIT_RETRIES = 3;
 const RETRY_AFTER_S_MAX = 10;
 
-/** An error response. It has the fields of the problem document: `code`, `status` and `detail`. */
+/** An error response. It has the fields of the JSON error body: `code`, `status` and `detail`. */
 export class ApiError extends Error {
   constructor(problem) {
     super(problem.detail);
@@ -15,8 +15,8 @@ export class ApiError extends Error {
 }
 
 /**
- * Send a request to the node and return the decoded JSON response. If this browser is over the
- * node's limits, the request is sent again after `Retry-After`, up to three times.
+ * Send a request to the node and return the decoded JSON response. If the node rate-limits this
+ * browser, the request is retried after the `Retry-After` delay, up to three times.
  * @param {string} path
  * @param {RequestInit} [options]
  * @throws {ApiError} If the node is unreachable or responds with an error.

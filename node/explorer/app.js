@@ -49,7 +49,8 @@ const NETWORK_STATES = {
 };
 
 /**
- * The label stays at "Finalizing" this long after a block, so it does not flicker between blocks.
+ * How long the status label still shows "Finalizing" after a block. This keeps the label from
+ * flickering between blocks.
  */
 const RECENT_BLOCK_MS = 5000;
 

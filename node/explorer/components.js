@@ -27,7 +27,7 @@ export function Amount({ amount, asset, decimals }) {
 
 const DAY_MS = 86_400_000;
 const EXPIRY_NOTICE_MS = 60 * DAY_MS;
-/** Later times mean "never". The ledger writes that as 2^53 - 1, which is too large for a Date. */
+/** Times after this mean "never". The ledger uses 2^53 - 1, which is too large for a Date. */
 const NEVER_AFTER_MS = 8e15;
 
 /** An expiry date, with the remaining time if the date is near. */
@@ -176,7 +176,8 @@ export function ProofSection({ href, name, claim }) {
 }
 
 /**
- * The content of a page that has no data: nothing while it is loading, or the error if that failed.
+ * The placeholder for a page without data. It is empty during loading, and shows the error if
+ * loading failed.
  */
 export function LoadingOrError({ error }) {
   if (!error) return null;

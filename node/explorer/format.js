@@ -41,7 +41,7 @@ export function formatAmount(minorUnits, decimals) {
   return decimals ? `${whole}.${digits.slice(-decimals)}` : whole;
 }
 
-/** Format a signed string of minor units, always with a plus or minus sign. */
+/** Format a change in minor units, such as "-1250". The result always has a plus or minus sign. */
 export function formatChange(minorUnits, decimals = 0) {
   const sign = minorUnits.startsWith("-") ? "−" : "+";
   return sign + formatAmount(minorUnits.replace("-", ""), decimals);
@@ -95,7 +95,7 @@ export function formatDuration(ms) {
   return durationParts(ms).join(" ");
 }
 
-/** Format the time that has passed since `ms` in a single unit: "now", "45 s" or "2 h". */
+/** Format the age of the timestamp `ms`, using a single unit: "now", "45 s" or "2 h". */
 export function formatAge(ms) {
   const ageMs = Date.now() - ms;
   return ageMs >= 1000 ? durationParts(ageMs)[0] : "now";

@@ -4,12 +4,12 @@ import { formatAge, formatCount, formatDate, formatNumber } from "./format.js";
 import { MainAmount, Sentence } from "./sentences.js";
 import { SignerSeats } from "./validators.js";
 
-/** A last column for TransactionList: the age of the block, or the time spent pending. */
+/** The default `lastColumn` of TransactionList: the age of the block, or the time spent pending. */
 function ageColumn(transaction) {
   return html`<time>${formatAge(transaction.time_ms ?? transaction.times?.received_ms)}</time>`;
 }
 
-/** A last column for TransactionList: the date of the block. */
+/** An alternative `lastColumn` for TransactionList: the date of the block. */
 export function dateColumn(transaction) {
   return html`<time class="date">${formatDate(transaction.time_ms)}</time>`;
 }

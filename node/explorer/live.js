@@ -97,8 +97,9 @@ function openStream() {
   });
   stream.addEventListener("consensus", (event) => receive({ network: JSON.parse(event.data) }));
   stream.addEventListener("alive", () => receive({}));
+  // "lagged" means that this browser read the stream too slowly and has missed events.
   stream.addEventListener("lagged", () => location.reload());
-  // A browser reconnects by itself after a lost connection, but gives up after a status such as 429.
+  // A browser reconnects by itself after a lost connection, but not after an HTTP error like 429.
   stream.addEventListener("error", () => {
     if (stream.readyState === EventSource.CLOSED) setTimeout(openStream, REOPEN_AFTER_MS);
   });

@@ -111,7 +111,7 @@ function ChamberSigners({ chamber, validators, proposer }) {
 
 /**
  * A button that verifies the certificate in the browser. The check still trusts the node for the
- * list of validators. Only a proof file traces that list back to the genesis.
+ * list of validators. To verify that list against the genesis, the user needs a proof file.
  */
 function Verification({ block }) {
   const [isStarted, setStarted] = useState(false);

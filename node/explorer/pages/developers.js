@@ -8,7 +8,7 @@ const FAUCET_AMOUNT = "10000";
 /** A response to "Try it" is cut off after this many characters. */
 const RESPONSE_CHARACTERS_MAX = 20_000;
 
-/** Remove the Markdown code marks from an OpenAPI description. */
+/** Remove the Markdown backticks from an OpenAPI description. */
 const plainText = (markdown = "") => markdown.replaceAll("`", "");
 
 export default function DevelopersPage() {
@@ -146,7 +146,7 @@ function Route({ route, schemas }) {
 }
 
 /**
- * The fields of an object schema with their descriptions. Nested objects can be expanded in turn.
+ * The fields of an object schema with their descriptions. Nested objects are expandable too.
  */
 function Schema({ schema, schemas }) {
   const name = schema?.$ref?.split("/").at(-1);
@@ -154,6 +154,7 @@ function Schema({ schema, schemas }) {
   if (!properties) return null;
 
   const rows = Object.entries(properties).map(([field, property]) => {
+    // A field can refer to another schema directly, as its array items, or as one of several types.
     const candidates = [property, property.items, ...(property.anyOf ?? [])];
     const reference = candidates.find((candidate) => candidate?.$ref);
     const type = reference
