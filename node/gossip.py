@@ -22,12 +22,12 @@ from p2p.network import Network
 RESEND_AFTER_MS: Final = 1_000
 """Age at which a pending transaction is sent again."""
 RESEND_TRANSACTIONS: Final = 20
-"""Number of transactions that are sent again. A few are enough to make the next leader propose a
+"""Maximum number of transactions in one resend. A few are enough to make the next leader propose a
 block, so consensus does not go idle while transactions are pending."""
 RECONNECT_TRANSACTIONS: Final = 1_000
 """Number of pending transactions that are sent to a newly connected peer."""
 RECONNECT_BYTES: Final = 256 * 1024
-"""Limit on the total size of those transactions, because a peer can reconnect at will."""
+"""Limit on the total size of those transactions, because a peer could reconnect repeatedly."""
 
 
 class Gossip:
@@ -78,8 +78,9 @@ class Gossip:
 def overdue_transactions(mempool: Mempool, now_ms: TimeMs) -> list[bytes]:
     """Return the encoded transactions that should be sent again.
 
-    A transaction that arrived "in the future" also counts as overdue. The clock has been set back
-    in that case, and waiting for it to catch up could take hours.
+    A transaction is overdue when it has been pending for ``RESEND_AFTER_MS``. It also counts as
+    overdue if its arrival time is later than ``now_ms``. In that case the clock has been set back,
+    and could take hours to reach the arrival time again.
     """
     return [
         entry.transaction.wire

@@ -100,7 +100,7 @@ const EVENT_SENTENCES = {
     assetLink(event.asset),
   ],
   // The subject is the sender and not the holder of the charge or caveat, because a registrar or
-  // two agencies can also remove it.
+  // two agencies can also remove a charge or caveat.
   title_discharged: (event, transaction) => [
     account(transaction.sender),
     "removed a charge or caveat from",
@@ -125,9 +125,13 @@ const OPERATION_PHRASES = {
   transfer: (operation) => ["pay", account(operation.to)],
   mint: (operation) => ["issue to", account(operation.to)],
 };
+/** The words before such a verb, by transaction status, as in "alice is waiting to pay bob". */
 const AUXILIARY_VERBS = { pending: "is waiting to", finalized: "did" };
 
-/** Return a placeholder for an account: a function that renders its link from `parties`. */
+/**
+ * Return a function that renders the link to an account. It is called later with `parties`, which
+ * holds the names of the transaction's accounts by address.
+ */
 function account(address) {
   return (parties) => html`<${Account} address=${address} parties=${parties} />`;
 }

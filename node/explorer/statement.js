@@ -107,7 +107,7 @@ function Select({ label, options, value, onSelect }) {
 
 const isDebit = (change) => change.amount.startsWith("-");
 
-/** Return the address that received a debit or paid a credit, or undefined if there is none. */
+/** Return the payee of a debit or the payer of a credit, or undefined if there is none. */
 function findCounterparty(transaction, change) {
   for (const event of transaction.events) {
     const isMovement = event.type === "transferred" || event.type === "delivered";
@@ -203,7 +203,7 @@ function csvLine(transaction, change) {
 /** Matches text that a spreadsheet would run as a formula. A negative number is not a formula. */
 const FORMULA_START = /^[=+@\t\r]|^-(?![\d.]+$)/;
 
-/** Quote a value. An apostrophe before a formula prevents CSV injection through a memo. */
+/** Quote a value. Prefix a formula with an apostrophe, to prevent CSV injection through a memo. */
 function csvCell(value) {
   const text = String(value ?? "").replaceAll('"', '""');
   return FORMULA_START.test(text) ? `"'${text}"` : `"${text}"`;

@@ -43,7 +43,7 @@ export function SignerSeats({ validators, signers }) {
   return html`<span class="seats" role="img" aria-label=${label}>${groups}</span>`;
 }
 
-/** Describe one part of the quorum rule, as /v1/consensus reports it. */
+/** Describe the quorum counts from /v1/consensus, for one chamber or for all validators. */
 export const describeQuorum = ({ present, total, needed }) =>
   `${present} of ${total} online, ${needed} needed`;
 
@@ -66,7 +66,7 @@ export function QuorumMeter({ chamber, rule }) {
 const BAR_HEIGHTS = { proposed: 14, signed: 7, neither: 2 };
 
 /**
- * A bar chart of one validator's part in the recent blocks, oldest first.
+ * A bar chart that shows which recent blocks a validator proposed or signed, oldest first.
  * A missing signature is not a fault: a certificate is complete as soon as it has a quorum, so it
  * omits the signatures that arrive later.
  */
@@ -77,6 +77,7 @@ export function ParticipationChart({ name, blocks }) {
   }
   const bars = [...blocks].reverse().map((block, index) => {
     const height = barHeight(block);
+    // An SVG path for one vertical bar. The bars are 4 units apart and aligned at the bottom.
     return `M${4 * index + 1} ${BAR_HEIGHTS.proposed - height}v${height}`;
   });
   return html`

@@ -1,6 +1,6 @@
 """Shares the event loop between consensus and the HTTP clients (ADR 0038).
 
-The work for a client is done in turns. A turn runs a request from one ``await`` to the next, or
+The work for a client is done in *turns*. A turn runs a request from one ``await`` to the next, or
 parses one piece of its input. Its duration is charged to two token buckets, one for the client and
 one for all clients together. While either bucket is empty, the next turn waits. Only one turn runs
 at a time, so concurrent requests cannot all start before the first of them has been charged.
@@ -9,11 +9,12 @@ A *job* is a sequence of turns for one client, such as the requests on one conne
 goes to the waiting client that has used the least time recently, and within that client to the job
 that has used the least. Cheap requests therefore overtake expensive ones.
 
-A turn starts a little later than it is granted. In between, its estimated duration is charged as a
-*deposit*, so that the scheduler does not grant more turns than the buckets can pay for.
+There is a short delay between granting a turn and starting it. During that delay, the estimated
+duration of the turn is charged as a *deposit*, so that the scheduler does not grant more turns than
+the buckets can pay for. The deposit is refunded when the turn starts.
 
-A turn is measured in elapsed time and not with the CPU clock. A request that waits for the disk, or
-runs on an overloaded machine, keeps consensus off the event loop for all of that time.
+A turn is measured in elapsed time and not in CPU time, because a request also blocks consensus
+while it waits for the disk, or for a CPU on an overloaded machine.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from p2p.budget import TokenBucket
 TOTAL_BURST_S: Final = 0.025
 """Time that all clients together may use at once after a quiet period."""
 CLIENT_BURST_S: Final = 1.0
-"""Time that one client may use above its rate. It covers loading dozens of explorer pages."""
+"""Time that one client may use beyond its share. It is enough to load dozens of explorer pages."""
 CLIENT_DEBT_S_MAX: Final = 1.0
 """Limit on a client's negative balance, so that its address is usable again soon after a flood has
 ended."""
@@ -67,9 +68,10 @@ class FairQueue(Generic[C]):
         self._virtual_s = 0.0
 
     def add(self, consumer: C) -> None:
-        """Let a consumer wait. This has no effect if it is waiting already."""
+        """Add a consumer to the queue. This has no effect if it is already waiting."""
         if consumer not in self.waiting:
-            # The overhead keeps the clock moving, so a stream of newcomers cannot starve the rest.
+            # Adding the overhead makes the virtual clock advance even if only new consumers are
+            # served. A steady stream of them could otherwise starve the other consumers.
             consumer.used_s = max(consumer.used_s, self._virtual_s) + TURN_OVERHEAD_S
             self.waiting[consumer] = None
 
@@ -80,7 +82,7 @@ class FairQueue(Generic[C]):
         return consumer
 
     def on_served(self, consumer: C) -> None:
-        """Advance the virtual clock to a consumer whose turn starts."""
+        """Raise the virtual clock to the ``used_s`` of a consumer whose turn is starting."""
         self._virtual_s = max(self._virtual_s, consumer.used_s)
         consumer.used_s = self._virtual_s
 
@@ -120,7 +122,7 @@ class Job(Consumer):
     def __init__(self, budget: ClientBudget | None) -> None:
         self.budget = budget
         self.is_abandoned = False
-        """Whether the connection has closed. The job then needs no turn to clean up."""
+        """Whether the connection has closed. The job's cleanup then runs without a turn."""
         self.granted: asyncio.Future[None] | None = None
         """While the job waits, the future that resolves when it gets its turn."""
         self.deposit_s = 0.0
@@ -129,8 +131,8 @@ class Job(Consumer):
     def charge_later(self, seconds: float) -> None:
         """Record time that another task or thread has used for this job.
 
-        The client pays for it by giving up its next turns. Charging a large amount to the total
-        budget at once would stall all other clients.
+        The time is charged later in small amounts, each of which takes the place of one of the
+        client's turns. Charging it to the total budget at once would stall all other clients.
         """
         if self.budget is not None:
             self.budget.unpaid_s += seconds
@@ -203,7 +205,7 @@ class Scheduler:
                 started_s = perf_counter()
                 try:
                     awaited = work.send(None) if error is None else work.throw(error)
-                    # None comes from asyncio.sleep(0), which only offers to end the turn.
+                    # asyncio.sleep(0) yields None. That ends the turn only after SLICE_S.
                     while awaited is None and perf_counter() - started_s < SLICE_S:
                         awaited = work.send(None)
                 except StopIteration as stop:
@@ -212,7 +214,8 @@ class Scheduler:
                 finally:
                     self.charge(job, perf_counter() - started_s)
                 error = await _pass_to_task(awaited)
-                # A timeout arrives as a cancellation. The work that follows it needs a turn too.
+                # asyncio reports a timeout by cancelling the task. The coroutine must wait for a
+                # turn before it handles that cancellation, as it does for any other work.
                 while not job.is_abandoned and not self.try_turn(job):
                     try:
                         await self.wait_turn(job)
@@ -220,7 +223,8 @@ class Scheduler:
                     except asyncio.CancelledError as cancellation:
                         error = cancellation
         finally:
-            # The exception refers to this frame. The cycle would keep the request in memory.
+            # The exception's traceback refers to this frame, and the frame refers to the exception.
+            # Break that reference cycle, which would keep the request in memory.
             error = None
             work.close()
 
@@ -229,8 +233,9 @@ class Scheduler:
         budget.jobs.on_served(job)
 
     def _has_time_left(self, budget: ClientBudget) -> bool:
-        """Return whether neither the client's nor the total balance is negative before deposits."""
+        """Return whether the client's and the total balance are both >= 0, ignoring deposits."""
         now_s = perf_counter()
+        # Taking zero tokens only refills a bucket for the time that has passed.
         self._bucket.take(0, now_s)
         budget.bucket.take(0, now_s)
         total_balance_s = self._bucket.tokens + self._deposits_s
@@ -268,13 +273,14 @@ class Scheduler:
                 asyncio.get_running_loop().call_later(_timer_delay_s(wait_s), self._dispatch)
                 return
             self._serve(self._clients.pop())
-            # With a thousand waiting clients, choosing one takes as long as a short turn.
+            # Charge the time spent on scheduling too. With a thousand waiting clients, choosing one
+            # takes as long as a short turn.
             now_s = perf_counter()
             self._bucket.take(now_s - started_s, now_s)
         self._is_dispatch_scheduled = False
 
     def _serve(self, budget: ClientBudget) -> None:
-        """Pause a client that is over its budget, collect its unpaid time, or grant it a turn."""
+        """Pause a client if it is over budget. Otherwise charge unpaid time, or grant a turn."""
         wait_s = budget.bucket.wait_s(perf_counter())
         if wait_s:
             budget.is_paused = True
@@ -298,7 +304,7 @@ class Scheduler:
 
 
 def _timer_delay_s(seconds: float) -> float:
-    """Round up to whole milliseconds. uvloop would round a short delay down to zero, and spin."""
+    """Round up to whole milliseconds. uvloop rounds a short delay to zero, causing a busy loop."""
     return math.ceil(seconds * 1000) / 1000
 
 

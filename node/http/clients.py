@@ -20,7 +20,7 @@ RECENT_CLIENTS_MAX: Final = 4096
 """Number of clients that are remembered after their last connection has closed, at about 1 KB each.
 A client that is forgotten gets a full budget again, but the total budget still applies."""
 PROXY_HOPS_MAX: Final = 16
-"""Number of entries at the end of ``X-Forwarded-For`` that are examined."""
+"""Maximum number of ``X-Forwarded-For`` entries that are read, counting from the right."""
 IPV6_PREFIX_BITS: Final = 64
 
 _ADDRESS_WITH_PORT: Final = re.compile(r"\[(?P<ipv6>.+)\](:[0-9]+)?|(?P<ipv4>[0-9.]+):[0-9]+")
@@ -83,8 +83,8 @@ class ClientTable:
 
         Each proxy appends the address from which it received the request. The client is therefore
         the rightmost address that is not a trusted proxy. Entries further to the left are ignored,
-        because the client could have forged them. If an entry is missing or is not an address, the
-        last proxy is the client.
+        because the client could have forged them. If the next entry is missing or is not an
+        address, the proxy that should have written it is treated as the client.
 
         Args:
             peer: The address at the other end of the connection.

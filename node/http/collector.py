@@ -66,6 +66,8 @@ class NodeCollector(Collector):
             status.own_index is not None and not status.quarantined and status.halted is None
         )
         failed_checks = [check for check in node.readiness.checks() if not check.ok]
+        # A failed LocalCheck concerns only this node. Any other failure means that no block can
+        # become final, which this metric calls "halted".
         is_halted = any(not isinstance(check, LocalCheck) for check in failed_checks)
         yield _gauge("consensus_epoch", "Current epoch", status.epoch)
         yield _gauge("consensus_voting", "1 if this node is a validator and may vote", is_voting)

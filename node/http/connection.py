@@ -4,7 +4,7 @@ aiohttp accepts any number of connections, parses whatever arrives, and waits fo
 that does not read its response. ``HttpConnection`` passes input to aiohttp within the client's CPU
 budget, and counts the memory that the connection occupies. ``ConnectionTable`` bounds the number of
 connections and their memory. When either limit is reached, it closes a connection of the client
-that uses the most, so a new client can always connect (ADR 0038).
+that has the most connections or memory, so a new client can always connect (ADR 0038).
 
 A *turn* is a short piece of work that the scheduler in ``node.http.budget`` allows a client to do,
 and a *job* is a sequence of such turns.
@@ -29,14 +29,14 @@ WRITE_STALL_S: Final = 30.0
 """A connection is closed if output stays in its send buffer for this long."""
 SMALL_INPUT_BYTES: Final = 2048
 """The first input of a request is parsed without waiting for a turn if it is at most this long.
-Health probes skip the queue, and the node has to parse a request to see that it is a probe."""
+Health probes must not wait for a turn, and the node can recognize a probe only by parsing it."""
 CONNECTION_COST_S: Final = 0.000_2
 """Charge for accepting and closing a connection."""
 PARSED_SIZE_FACTOR: Final = 64
-"""Worst ratio between the memory of parsed headers and their size on the wire."""
+"""Parsed headers occupy at most this many times their size on the wire."""
 PIPELINE_BYTES_MAX: Final = 1024 * 1024
-"""Upper bound on the memory of pipelined requests, which a client sends before the previous
-response. aiohttp parses at most 32 of them ahead."""
+"""Upper bound on the memory of pipelined requests, which a client sends without waiting for the
+previous response. aiohttp parses at most 32 of them in advance."""
 
 CONNECTION: Final = web.RequestKey["HttpConnection"]("connection")
 """The key under which a request stores its connection."""
@@ -45,7 +45,7 @@ CONNECTION_TABLE: Final = web.AppKey["ConnectionTable"]("connection_table")
 
 
 class HttpConnection(asyncio.Protocol):
-    """One TCP connection, whose HTTP is handled by the aiohttp protocol ``http``."""
+    """One TCP connection. It wraps ``http``, the aiohttp protocol object that handles HTTP."""
 
     def __init__(self, table: ConnectionTable, http: asyncio.Protocol) -> None:
         self.is_busy = False
@@ -65,14 +65,14 @@ class HttpConnection(asyncio.Protocol):
         self._reserved_bytes = 0
         self._output_bytes = 0
         self._expects_request = True
-        """Whether no input has arrived since the connection opened or the last request ended."""
+        """Whether the connection is idle, so that the next input is the start of a new request."""
         self._delayed_input: asyncio.Task[None] | None = None
         self._stall_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Identify the client, and add the connection to the table."""
         self._transport = cast("asyncio.Transport", transport)
-        # With this limit, pause_writing reports all output that the kernel has not accepted.
+        # With a limit of zero, asyncio calls pause_writing as soon as any output is buffered.
         self._transport.set_write_buffer_limits(high=0)
         # The peer name is missing if the client has already disconnected.
         host, *_ = transport.get_extra_info("peername") or ("::",)
@@ -130,7 +130,7 @@ class HttpConnection(asyncio.Protocol):
         self._transport.abort()
 
     def begin_request(self, request: web.BaseRequest) -> None:
-        """Start to account for a request. Behind a proxy, this determines ``client``."""
+        """Start counting a request's memory. Behind a proxy, also set ``client`` to its sender."""
         self.is_busy = True
         self._header_bytes = _head_size_bytes(request)
         self._request_bytes = self._header_bytes + (request.content_length or 0)
@@ -185,7 +185,7 @@ class HttpConnection(asyncio.Protocol):
         self._table.scheduler.charge(job, self._parse(data))
 
     def _charge_client_only(self, seconds: float) -> None:
-        """Charge work that cannot wait. It must not use up the budget that all clients share."""
+        """Charge work that was done without a turn to the client, but not to the total budget."""
         if self.client.budget is not None:
             self.client.budget.charge(seconds, perf_counter())
 
@@ -281,10 +281,10 @@ class ConnectionTable:
         return connection in self._by_client.get(connection.client, ())
 
     def _client_with_most_connections(self, spare: HttpConnection) -> Client:
-        """Return the client that has to give up a connection. On a tie, it is the oldest client.
+        """Return the client that must give up a connection. A tie selects the oldest client.
 
-        A trusted client is exempt unless it has more than half of all connections. The connection
-        ``spare`` must stay open, so it is not counted.
+        A trusted client is exempt unless it has more than half of all connections. ``spare`` is a
+        connection that must not be closed, so it is not counted.
         """
 
         def evictable_count(client: Client) -> int:
@@ -295,7 +295,7 @@ class ConnectionTable:
         return max(self._by_client, key=evictable_count)
 
     def _evict_oldest(self, client: Client, spare: HttpConnection) -> None:
-        """Close the client's oldest idle connection, or its oldest one if all are busy."""
+        """Close the client's oldest connection other than ``spare``, preferring idle ones."""
         others = [other for other in self._by_client[client] if other is not spare]
         self.evict(min(others, key=attrgetter("is_busy")), "connections")
 

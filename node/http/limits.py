@@ -23,7 +23,7 @@ from node.http.problems import BadRequest, Problem, RateLimited, TooManyConnecti
 QUEUE_WAIT_S_MAX: Final = 5.0
 """Longest wait for a request's first turn. It stays below the usual client timeout of 10 s."""
 PROBE_PATHS: Final = frozenset({"/healthz", "/readyz"})
-"""The health probes. They are never rejected, and skip the queue on a new connection."""
+"""The health probes. They are never rejected. On a new connection, they do not wait for a turn."""
 
 Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
@@ -61,9 +61,9 @@ class RequestLimiter:
     async def _run_probe(
         self, request: web.BaseRequest, connection: HttpConnection
     ) -> web.StreamResponse:
-        # The first request on a connection skips the queue. That is safe because the event loop
-        # accepts connections one at a time, which limits the rate of such probes. Later probes on
-        # the same connection could arrive at any rate, so they wait for a turn.
+        # A probe needs no turn if it is the first request on its connection and has no body. That
+        # is safe because the event loop accepts connections one at a time, which limits the rate of
+        # such probes. Later probes on the same connection could arrive at any rate, so they wait.
         if connection.responses == 0 and not request.body_exists:
             return await self._respond(request)
         if not self._scheduler.try_turn(connection.job):
@@ -81,7 +81,7 @@ class RequestLimiter:
                 "for one of them to end",
                 retry_after_s=1,
             )
-            # A rejection takes a turn as well. A client could otherwise cause them at any rate.
+            # A rejection also needs a turn, which limits how fast a client can cause rejections.
             await self._start_first_turn(connection)
             return await self._scheduler.run(connection.job, self._reject(request, problem))
 
@@ -125,7 +125,7 @@ class RequestLimiter:
 
 
 async def _send(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
-    """Send a response now. If aiohttp sent it later, no client would be charged for that."""
+    """Send a response instead of leaving that to aiohttp, so that the client is charged for it."""
     # Close the connection if the request's body is incomplete or chunked. The memory accounting in
     # HttpConnection could not tell where that body ends and the next request begins.
     if not request.content.is_eof() or "Transfer-Encoding" in request.headers:
@@ -136,5 +136,5 @@ async def _send(request: web.BaseRequest, response: web.StreamResponse) -> web.S
     except ConnectionError:
         pass  # The client has disconnected, which aiohttp notices when it gets the response.
     if isinstance(response, web.Response):
-        response.body = None  # aiohttp keeps the response for as long as the connection is idle.
+        response.body = None  # Free the body: aiohttp keeps the response of an idle connection.
     return response

@@ -48,7 +48,7 @@ async def handle_request(
 
 
 def _error_response(app: web.Application, error: Exception) -> web.Response:
-    """Return the problem document for an exception that a route has raised.
+    """Return the JSON error response for an exception that a route has raised.
 
     An unexpected exception is logged. If it shows that the node's state or database is corrupt, it
     also stops the node through ``FATAL_ERROR``.

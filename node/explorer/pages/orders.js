@@ -5,13 +5,13 @@ import { Account, Amount, Expiry, LoadMore, Section, Table } from "../components
 import { useRefreshKey } from "../live.js";
 
 const COLUMNS = ["Ordered by", "Account", "Order", "Legal basis", "Expiry"];
-/** The operation that emits each type of event in the log. */
+/** Maps each event type in the log to the type of the operation that emits it. */
 const OPERATION_TYPES = {
   hold_ordered: "order_hold",
   freeze_ordered: "freeze_account",
   account_recovered: "recover_account",
 };
-/** The text that replaces the expiry date when an order has ended, by the order's outcome. */
+/** Maps the outcome of an ended hold to the text that is shown instead of its expiry date. */
 const OUTCOME_LABELS = { delivered: "paid out", cancelled: "lifted" };
 
 /**
@@ -24,6 +24,7 @@ export function ordersIn(transaction) {
   const operations = transaction.operations.filter(({ type }) => operationTypes.includes(type));
   const orderEvents = transaction.events.filter(({ type }) => type in OPERATION_TYPES);
   const lockEvents = transaction.events.filter(({ type }) => type === "locked");
+  // Each order operation emits one order event, so the two lists have matching indexes.
   return orderEvents.map((orderEvent, index) => {
     const lockEvent = lockEvents.find((event) => event.settlement === orderEvent.settlement);
     return { ...operations[index], ...orderEvent, amount: lockEvent?.amount };
@@ -64,7 +65,7 @@ function orderRow(order, transaction) {
   };
 }
 
-/** Return the page with an order's details (`href`), its effect (`summary`) and its `expiry`. */
+/** Return the link to an order's page (`href`), a `summary` of its effect, and its `expiry`. */
 function describeOrder(order, { id, decimals, orders, frozen_until_ms: frozenUntilMs }) {
   const expiry = html`<${Expiry} ms=${order.until_ms} />`;
   if (order.type === "hold_ordered") {
@@ -80,6 +81,7 @@ function describeOrder(order, { id, decimals, orders, frozen_until_ms: frozenUnt
   const href = `/tx/${id}`;
   if (order.type === "account_recovered") return { href, summary: "Keys replaced", expiry: "" };
   if (order.until_ms === 0) return { href, summary: "Freeze lifted", expiry: "" };
+  // A later order has lifted or replaced this freeze if the account now has another expiry time.
   const isLatest = frozenUntilMs[order.account] === order.until_ms;
   return { href, summary: "Account frozen", expiry: isLatest ? expiry : "ended or replaced" };
 }

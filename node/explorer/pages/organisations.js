@@ -52,7 +52,10 @@ export default function OrganisationsPage() {
 
 const formatClasses = (names) => names.map((name) => name.replaceAll("_", "-")).join(", ");
 
-/** List an organisation's powers. The full list is summarized, to keep the table readable. */
+/**
+ * List an organisation's powers. More than nine powers that include enforcement are treated as all
+ * powers, and are replaced by a short phrase to keep the table readable.
+ */
 function describePowers(powers) {
   const hasAllPowers = powers.includes("enforcement") && powers.length > 9;
   return hasAllPowers ? "all licences, and enforcement" : formatClasses(powers);

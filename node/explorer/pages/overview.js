@@ -19,14 +19,14 @@ import {
 
 /** The length of the transaction list and the block list, chosen to fit a laptop screen. */
 const LIST_ROWS = 9;
-/** The interval between two points of /v1/stats. */
+/** The interval between two data points in the response of /v1/stats. */
 const STATS_INTERVAL_MS = 5000;
 
 export default function OverviewPage() {
   const { network, blocks, status } = useLive();
   const isHalted = network?.state === "halted";
-  // A halted network makes no blocks, so the page polls the pending transactions every second
-  // instead.
+  // Here "halted" means that no block can become final, for example because too many validators
+  // are offline. The page then polls the pending transactions every second.
   const transactionsPath = isHalted
     ? "/v1/mempool/transactions"
     : `/v1/transactions?limit=${LIST_ROWS}`;
@@ -139,6 +139,7 @@ function Statistic({ name, unit, values }) {
 function Sparkline({ values, label }) {
   if (values.length < 2) return null;
   const largest = Math.max(...values, 1e-9); // Avoids a division by zero when all values are zero.
+  // The chart is 300 by 44 units. Zero is drawn at y = 42, and the largest value at y = 4.
   const points = values.map((value, index) => {
     const x = (300 * index) / (values.length - 1);
     const y = 42 - (38 * value) / largest;
@@ -241,8 +242,8 @@ function RecentActivity({ transactions, blocks, validators, isHalted }) {
 }
 
 /**
- * Freezes its content while it is paused, hovered or focused, so that rows do not move under the
- * user.
+ * Stops updating its content while it is paused, hovered or focused, so that rows do not move while
+ * the user reads or clicks them.
  */
 function Pausable({ isPaused, children }) {
   const [isInUse, setInUse] = useState(false);

@@ -55,8 +55,8 @@ export default function SettlementPage({ id }) {
 }
 
 /**
- * Return the accounts that give assets and must agree. A court order needs no consent from the
- * owner.
+ * Return the accounts that give assets and must agree. The list is empty for a court order, which
+ * needs no consent from the owner of the assets.
  */
 function consentingGivers(settlement) {
   return settlement.is_order ? [] : settlement.legs.map((leg) => leg.giver);
@@ -70,7 +70,7 @@ function approvers(settlement) {
 }
 
 /**
- * Return the status line with its CSS class (`tone`), and the paragraph below the heading (`lead`).
+ * Return the `status` text, its CSS class (`tone`), and the paragraph below the heading (`lead`).
  */
 function describeStatus(settlement) {
   if (settlement.outcome === "delivered")
@@ -107,7 +107,7 @@ function CompletedTransfers({ id, transaction }) {
 }
 
 /**
- * One arrow per leg. The arrow is dotted if the giver is in `waiting`, and so has not agreed yet.
+ * One arrow per leg. It is dotted if the giver has not agreed yet (is listed in `waiting`).
  */
 function Legs({ legs, waiting = [], parties, decimals }) {
   const renderLeg = (leg) => html`

@@ -170,7 +170,7 @@ function Timeline({ transaction, block, network, nodeName }) {
   </section>`;
 }
 
-/** The signers of a block. A block without its own certificate is final through a later block. */
+/** The signers of a block. A block without a certificate became final when a descendant did. */
 function Certification({ block, network }) {
   const { signers } = block;
   if (signers.length === 0) return "together with a later block";
@@ -225,7 +225,7 @@ function Fields({ record, transaction }) {
   return html`<${Facts} rows=${rows} />`;
 }
 
-/** One field value, formatted by the API's conventions for addresses, amounts and times. */
+/** One field value, with special formatting for addresses, amounts and times. */
 function FieldValue({ name = "", value, asset, transaction }) {
   if (Array.isArray(value)) {
     const renderItem = (item) =>

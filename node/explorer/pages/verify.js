@@ -98,7 +98,7 @@ function Outcome({ fileName, result, error }) {
   return html`<${Section} title="Result" note=${fileName}>${content}<//>`;
 }
 
-/** The verdict for each status. It is always followed by the name of the attesting organisation. */
+/** The heading for each attestation status. The attesting organisation's name is appended to it. */
 const VERDICTS = {
   valid: "Valid: attested by",
   expired: "Expired: was attested by",
