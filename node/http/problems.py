@@ -54,7 +54,7 @@ class ProblemDocument(Struct):
     status: int
     """The HTTP status of the response."""
     code: str
-    """A stable identifier of the error. Programs should test this field, and not the texts."""
+    """A stable identifier of the error. Programs should check it, not `title` or `detail`."""
     detail: str
     """An explanation of this particular error."""
     request_id: str
@@ -73,8 +73,8 @@ class Problem(Exception):
 
         Args:
             detail: An explanation of the error and, if possible, of how to correct it.
-            code: The code of an error from the ledger or from admission. It determines the status
-                and title. The default is the code of this class.
+            code: The code of the error, which determines the status and title. Pass it to report an
+                error from the ledger or from admission. The default is the code of this class.
             retry_after_s: The value of the ``Retry-After`` header, if a retry can succeed.
             **extra: Additional fields for the problem document.
         """
@@ -271,9 +271,10 @@ class UnsupportedMediaType(Problem):
 
 
 class SenderQuota(Problem):
-    """The pending transactions of the sender have reached their limit on weight.
+    """The sender's pending transactions have reached the limit on their total weight.
 
-    Wait until some of them are final, then submit the same transaction again.
+    Weight measures the work that a transaction can cause. Wait until some of the pending
+    transactions are final, then submit the same transaction again.
     """
 
     status = 429
@@ -292,8 +293,9 @@ class NonceReserved(Problem):
     """A pending transaction of this sender uses the same nonce.
 
     If this is a different payment, sign it again with another nonce. If it is meant to replace the
-    pending transaction, wait for the outcome of that one first. A nonce is reserved only until its
-    transaction expires, so two transactions with different expiry times can both take effect.
+    pending transaction, first wait for that transaction's outcome. A nonce is reserved only until
+    its transaction expires, so two transactions with the same nonce but different expiry times can
+    both take effect.
     """
 
     status = 429

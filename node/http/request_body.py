@@ -23,7 +23,8 @@ BODY_TIMEOUT_S: Final = 15.0
 """Time allowed for a body to arrive. It is enough for the largest body at 70 KB/s."""
 JSON_SEPARATORS_MAX: Final = 4096
 """Limit on the commas and opening brackets in a JSON body, which bounds the number of its values.
-The largest batch has 2,000. Parsing half a million tiny values would block the event loop."""
+The largest batch of transactions has about 2,000 of these characters. Without the limit, a body
+could contain half a million tiny values, and parsing them would block the event loop."""
 
 
 async def read_body(request: web.Request) -> bytes:
@@ -43,7 +44,8 @@ async def read_body(request: web.Request) -> bytes:
         raise LengthRequired("this route needs a request body with a Content-Length header")
     if length > BODY_BYTES_MAX:
         raise BodyTooLarge(f"the body has {length} bytes, but the limit is {BODY_BYTES_MAX}")
-    # A small body usually arrives with the headers. A timer would then cost more than the read.
+    # A small body usually arrives with the headers. In that case, skip the timeout, because
+    # setting it up would cost more than the read.
     if request.content.is_eof():
         return await request.content.read()
     try:

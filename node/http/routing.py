@@ -13,8 +13,9 @@ The function receives these arguments:
 * An argument of type :class:`PageRequest` receives the pagination parameters.
 * An argument of type ``web.Request`` receives the aiohttp request.
 * In a POST route, the argument ``body`` receives the parsed request body.
-* Any other argument is a path parameter if the path names it, and a query parameter otherwise. It
-  is required unless it has a default. A trailing underscore is dropped, so ``from_`` is ``from``.
+* Any other argument is a path parameter if its name appears in the path, and a query parameter
+  otherwise. It is required unless it has a default. A trailing underscore is dropped from the
+  name, so the argument ``from_`` receives the parameter ``from``.
 
 The function reports an error by raising a ``node.http.problems.Problem``. Its signature and
 docstring also become its entry in the OpenAPI document (see ``node.http.openapi``).
@@ -86,7 +87,7 @@ class ResponseModel(Struct, kw_only=True):
 
 
 class KeyedRecord(NamedTuple, Generic[T]):
-    """A state record with its key. Its JSON form includes the fields that only the key contains."""
+    """A state record with its key. Its JSON form also has the fields stored only in the key."""
 
     key: bytes
     record: T
@@ -228,7 +229,7 @@ PAGE_ITEMS_MAX: Final = 100
 PAGE_MEMORY_BYTES: Final = 256 * 1024
 """Estimated memory of a page that is being built. It counts toward ``http.buffer_mib``."""
 FINGERPRINT_BYTES: Final = 8
-"""Length of a cursor's fingerprint. It detects a cursor from another list, but not a forgery."""
+"""Length of a cursor's fingerprint, which detects a cursor from another list but not a forgery."""
 POSITION_NUMBER_BYTES: Final = 8
 
 PAGE_PARAMETERS: Final = {
@@ -264,12 +265,12 @@ class PageRequest(NamedTuple):
 
     @property
     def newest_first(self) -> bool:
-        """The direction for blocks and transactions, which are newest first by default."""
+        """Whether to list blocks or transactions newest first, which is the default."""
         return self.order != "asc"
 
     @property
     def descending(self) -> bool:
-        """The direction for state records, which are in ascending key order by default."""
+        """Whether to list state records in descending key order. The default is ascending."""
         return self.order == "desc"
 
 
@@ -440,6 +441,7 @@ class Route:
         position = result.last_position
         latest_height = node.progress.height
         items = []
+        # Encode the items one at a time, so that other tasks can run between them.
         for item in result.items:
             (value,) = serialize([item])
             items.append(msgspec.Raw(msgspec.json.encode(value)))

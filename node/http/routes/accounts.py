@@ -1,7 +1,7 @@
 """Routes for accounts: their keys, their balances and their statements.
 
 The ledger stores only current balances. A past balance is computed by subtracting the later changes
-from the current balance, so it is available only if the account has few enough later transactions.
+from the current balance, so it is available only if the number of later transactions is small.
 """
 
 from __future__ import annotations
@@ -89,11 +89,11 @@ class AccountDetail(ResponseModel):
     organisation_name: str
     """The name of the organisation that sponsors the account."""
     height: Height
-    """The height of the block after which the account had this state."""
+    """The block height at which this data was read."""
     account: Account
     is_frozen: bool
-    """Whether an enforcement agency has frozen the account, so that it can receive but not act. The
-    freeze ends at `account.frozen_until_ms`, which is compared with this node's clock."""
+    """Whether an enforcement agency has frozen the account, which can then receive assets but
+    cannot act. The freeze ends when this node's clock passes `account.frozen_until_ms`."""
     balances: tuple[Balance, ...]
     """The first 100 balances. `/v1/accounts/{address}/balances` lists all of them."""
     locked: tuple[LockedAmount, ...]
@@ -208,7 +208,10 @@ def _read_locked_amounts(node: Node, address: Address) -> list[LockedAmount]:
 
 
 async def _changes_since(node: Node, address: Address, first: Height) -> Counter[str] | None:
-    """Return the net change per asset from block ``first`` on, or None if the scan is too long.
+    """Return the net change per asset in block ``first`` and all later blocks.
+
+    The result is None if a scan of ``SCAN_TRANSACTIONS_MAX`` transactions does not reach an earlier
+    block or the start of the account's history.
 
     The history is read before the first ``await``, so the result is consistent with any balances
     that the caller read immediately before the call.
@@ -251,13 +254,13 @@ class _StatementPosition(NamedTuple):
     """The point at which a page of a statement starts."""
 
     after: Location | None
-    """The page starts after this location. None means the start of the history."""
+    """The page starts after this location. None means the account's oldest transaction."""
     balance: int | None
     """The balance to show on the first entry, or None if balances are not shown."""
 
 
 def _encode_statement_position(after: Location, balance: int | None) -> bytes:
-    # The cursor carries the running balance plus one, which leaves zero to stand for None.
+    # The running balance is stored as balance + 1, so that 0 can mean None.
     return encode_position(after.height, after.index, 0 if balance is None else balance + 1)
 
 
@@ -323,7 +326,11 @@ async def account_transactions(
 async def _first_statement_position(
     node: Node, address: Address, asset: str | None, heights: range, page: PageRequest
 ) -> _StatementPosition:
-    """Return the position just after the period, or just before it for an ascending list."""
+    """Return the starting position for the first page of a statement.
+
+    A newest-first list starts just after the end of the period and moves backward. An ascending
+    list starts just before the period.
+    """
     if not page.newest_first:
         after = None
         if heights.start > 0:

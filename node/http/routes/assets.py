@@ -32,16 +32,16 @@ class Holder(Party):
 
 
 class AssetDetail(ResponseModel):
-    """An asset or a title, with display information about the accounts that it names."""
+    """An asset or a title, with display information about the accounts that it refers to."""
 
     asset: Asset
     parties: dict[str, Party]
-    """Display information by address, for the issuer and for each holder of a charge or caveat.
+    """Display information, keyed by address, for the issuer and each holder of a charge or caveat.
     A charge secures a debt, and a caveat records a dispute. Both block the transfer of a title."""
 
 
-# An asset id contains slashes, so the route for a single asset would also match this path. This
-# route must therefore be registered first.
+# An asset id contains slashes, so the route for a single asset would also match this path. The
+# holders route must therefore be registered first.
 @get("/v1/assets/{id:.+}/holders")
 async def holders(node: Node, id: str, page: PageRequest) -> Page[Holder]:
     """List the accounts that hold an asset, ordered by the bytes of their addresses.

@@ -69,7 +69,7 @@ class Block(ResponseModel):
     """The name of the validator that proposed the block."""
     signers: tuple[str, ...]
     """The names of the validators in the block's certificate. The list is empty if the block has no
-    certificate of its own, and is final because a later block builds on it."""
+    certificate of its own. Such a block is final because a later final block builds on it."""
     transaction_count: int
     body_bytes: int
     """The total size of the block's transactions."""
@@ -103,8 +103,8 @@ class Certificate(ResponseModel):
     """The signatures of a quorum of validators, which prove that a block is final."""
 
     height: Height
-    """The height of the signed block. This is the requested block or, if that has no certificate of
-    its own, the first later block that has one."""
+    """The height of the signed block. This is normally the requested block. If the requested block
+    has no certificate of its own, it is the first later block that has one."""
     block_hash: Digest
     """The hash of the signed block."""
     epoch: int
@@ -128,8 +128,8 @@ class BlockDetail(Block):
     receipts_root: Digest
     """The Merkle root of the receipts of this block's transactions."""
     certificate: Certificate | None
-    """The proof of finality. It is null for the genesis block, and until this node has stored a
-    certificate for this block or a later one."""
+    """The proof of finality. It is null for the genesis block. For any other block, it is null
+    until this node has stored a certificate for that block or a later one."""
 
 
 class BlockIds(ResponseModel):
@@ -289,7 +289,7 @@ async def epochs(node: Node, page: PageRequest) -> Page[Epoch]:
 
 
 def describe_block(node: Node, executed: ExecutedBlock) -> Block:
-    """Return the summary of a block that lists and event streams show."""
+    """Return a block's summary, as it appears in the list of blocks and in the event stream."""
     header = executed.header
     validators = _epoch_validators(node, header)
     certificate = node.chain.certificate(executed.height)

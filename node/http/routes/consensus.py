@@ -87,10 +87,11 @@ class Consensus(ResponseModel):
     validator: str | None
     """This node's name in the validator set, or null if it is an observer."""
     quarantined: bool
-    """Whether this validator is temporarily not voting, because it may have lost the record of its
+    """Whether this node has temporarily stopped voting, because it may have lost the record of its
     earlier votes."""
     halted: str | None
-    """The reason why this node has permanently stopped voting, or null if it has not."""
+    """The reason why this node has permanently stopped voting, or null if it has not. This differs
+    from the value `halted` of `state`, which can be temporary."""
     missing: tuple[str, ...]
     """The names of the validators that are not connected."""
     votes: dict[str, tuple[str, ...]]
@@ -99,8 +100,8 @@ class Consensus(ResponseModel):
     quorum: Quorum
     validators: tuple[ValidatorStatus, ...]
     changes: int
-    """The number of `change_network` operations applied so far. The `number` field of the next one
-    must be this value plus one."""
+    """The number of `change_network` operations applied so far. The next such operation must have
+    this value plus one in its `number` field."""
 
 
 class Equivocation(ResponseModel):
@@ -208,7 +209,7 @@ def _validator_statuses(node: Node) -> tuple[ValidatorStatus, ...]:
 
 
 def _describe_quorum(members: ValidatorSet, connected: set[int]) -> Quorum:
-    # With no votes at all, the number of missing votes is the size of a quorum.
+    # The argument 0 is an empty bitmap of voters, so the votes still missing are a whole quorum.
     quorum_sizes = members.missing_for_quorum(0)
 
     def chamber_rule(chamber: Chamber, needed: int) -> QuorumRule:

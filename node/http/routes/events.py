@@ -1,9 +1,9 @@
 """The event stream, which sends new blocks, transactions and events as Server-Sent Events.
 
 Every item has a position (height, transaction index, event index) that is the same on every node.
-A stream is only a position that moves forward through the stored chain. Nothing is queued for a
+Each stream reads from the stored chain and remembers only its position. Nothing is queued for a
 client, so a slow client occupies little memory, and a client that reconnects to any node can
-continue from its last position. The format is defined in section 9.2 of the HTML standard.
+continue from its last position. Section 9.2 of the HTML standard defines Server-Sent Events (SSE).
 
 Blocks are encoded in *slices*, which are the messages of a few consecutive transactions. No lock is
 held between slices, and each slice is charged to the client's CPU budget. A stream that replays old
@@ -31,7 +31,8 @@ from node.http.transaction_models import Transaction, final_transactions
 from node.node import Node
 
 LAG_BLOCKS_MAX: Final = 256
-"""A stream that had caught up and then falls this far behind gets a ``lagged`` message and ends."""
+"""Maximum lag in blocks. A stream that reaches this lag sends a ``lagged`` message and ends. The
+limit applies only after the stream has caught up with the latest block once."""
 POLL_INTERVAL_S: Final = 1.0
 """Interval at which an idle stream checks whether the state of consensus has changed."""
 HEARTBEAT_INTERVAL_S: Final = 3.0
@@ -42,7 +43,7 @@ CACHE_BYTES_MAX: Final = 16 * 1024 * 1024
 ITEM_OVERHEAD_BYTES: Final = 800
 """Estimated memory of a cached item in addition to its message: mostly its set of topics."""
 SLICE_BYTES: Final = 48 * 1024
-"""Amount of output that is encoded in one step: about thirty payments."""
+"""Target size of a slice's encoded messages: about thirty payments."""
 
 TOPICS_MAX: Final = 16
 """Maximum number of topics per stream."""
@@ -60,7 +61,7 @@ TOPIC_PATTERNS: Final = (
 )
 
 NO_INDEX: Final = -1
-"""The index in a position that has no transaction or no event. It sorts before all real indices."""
+"""Placeholder for an absent transaction index or event index. It sorts before all real indices."""
 POSITION_DIGITS_MAX: Final = 18
 """Maximum length of a number in a cursor, which keeps the number within 63 bits."""
 
@@ -71,7 +72,7 @@ _encode_json: Final = msgspec.json.Encoder().encode
 
 
 class Position(NamedTuple):
-    """The position of an item. A block precedes its transactions, and a transaction its events."""
+    """The position of an item. Blocks precede their transactions, which precede their events."""
 
     height: int
     transaction: int = NO_INDEX
@@ -146,7 +147,7 @@ async def events(
     receives a `lagged` message with a `resume_from` cursor, and the stream ends.
 
     Args:
-        cursor: Resume after the message with this `id`, which is valid on every node. A
+        cursor: Resume after the message with this `id`. Message ids are the same on every node. A
             `Last-Event-ID` header takes precedence. The default is to start at the next block.
     """
     feed = request.app[FEED]
@@ -226,7 +227,7 @@ async def _stream_messages(
 async def _block_messages(
     node: Node, feed: Feed, height: Height, after: Position, topics: frozenset[str]
 ) -> AsyncIterator[tuple[bytes, Position]]:
-    """Yield a block's matching messages slice by slice, with the position of the last one."""
+    """For each slice of a block, yield the matching messages and the last message's position."""
     if "blocks" in topics and Position(height) > after:
         yield block_item(node, height).message, Position(height)
     if topics <= {"blocks", "consensus"}:
@@ -251,7 +252,7 @@ async def _wait_for_block(node: Node, height: Height) -> bool:
 
 
 class Feed:
-    """Encodes each slice of a block once for all streams, and caches the most recently encoded."""
+    """Encodes slices of blocks, and caches the recent slices so that all streams can share them."""
 
     def __init__(self, node: Node) -> None:
         self.streams: set[asyncio.Task[Any]] = set()

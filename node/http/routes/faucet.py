@@ -1,4 +1,4 @@
-"""Routes for development networks: the faucet and the test accounts. Elsewhere they return 404."""
+"""Routes for the faucet and the test accounts. They return 404 except on development networks."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ class FaucetRequest(Struct):
     address: Address | None = None
     """The address of an existing account."""
     public_key: PublicKey | None = None
-    """An Ed25519 public key. The faucet pays the account that has only this key, and registers that
-    account first if necessary. This field takes precedence over `address`."""
+    """An Ed25519 public key. The faucet pays the account whose address is derived from this key,
+    and first registers it if necessary. This field takes precedence over `address`."""
     asset: str | None = None
     """The asset id. The default is the first asset that the faucet holds."""
 
@@ -74,7 +74,7 @@ _FAUCET_BODY: Final = RequestBody(
 async def faucet(node: Node, request: web.Request, body: FaucetRequest) -> FaucetPayment:
     """Get test money on a development network.
 
-    The response waits up to 5 seconds for the payment to become final.
+    The node waits up to 5 seconds for the payment to become final.
     """
     faucet_key = node.home.faucet_key()
     faucet_address = node.genesis.faucet

@@ -26,10 +26,11 @@ def read_records(node: Node, record_type: type[Record], page: PageRequest) -> Pa
     Args:
         node: The running node.
         record_type: The type of record to list.
-        page: The requested page. Its position is a state key without the type's prefix.
+        page: The requested page. ``page.after`` is a state key without the type's prefix.
 
     Returns:
-        The records. If the type has fields that only its key contains, each is a ``KeyedRecord``.
+        The records. If some fields of the type are stored only in the state key, each record is
+        wrapped in a ``KeyedRecord``.
     """
     all_keys = node.state.keys(record_type.prefix, page.after, descending=page.descending)
     keys = list(islice(all_keys, page.limit))

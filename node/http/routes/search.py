@@ -28,7 +28,7 @@ from storage.schema import TRANSACTION_PREFIX
 
 RESULTS_MAX: Final = 8
 SCAN_ASSETS_MAX: Final = 1000
-"""Maximum number of assets whose ids are searched for a word that is not at the start."""
+"""Maximum number of asset ids scanned for a match inside the id, such as MYR in ``bank/MYR``."""
 
 _ADDRESS_DATA_CHARACTERS: Final = 32
 """An address is "mbi1", then 32 characters that encode five bits each, and then a checksum."""
@@ -123,8 +123,8 @@ def _named_accounts(node: Node, query: str) -> Iterator[SearchResult]:
 
 
 def _assets(node: Node, query: str) -> Iterator[SearchResult]:
-    # The reference in a title's id is stored in upper case with single spaces, so normalize the
-    # query in the same way.
+    # A title's id has the form REGISTER:REFERENCE. The reference is stored in upper case with
+    # single spaces, so normalize the query in the same way.
     register, separator, reference = " ".join(query.split()).partition(TITLE_SEPARATOR)
     query = register + separator + reference.upper()
     exact_match = [Asset.key(query)] if node.state.asset(query) else []
@@ -140,6 +140,7 @@ def _assets(node: Node, query: str) -> Iterator[SearchResult]:
 
 
 def _accounts_by_address(node: Node, query: str) -> Iterator[SearchResult]:
+    # After "mbi1", a complete address has 38 characters: 32 of data and 6 of checksum.
     if not re.fullmatch(f"mbi1[{BECH32}]{{4,38}}", query):
         return
     # Compute the lowest address with this prefix by filling the missing characters with zero bits.

@@ -39,9 +39,9 @@ class OrderTransaction(Transaction, kw_only=True):
     orders: dict[str, Settlement]
     """The current state of each hold that the transaction placed, by order id."""
     frozen_until_ms: dict[str, TimeMs]
-    """The end of the latest freeze of each account that the transaction froze or unfroze, by
-    address. This differs from the time in the event if the freeze has since been lifted or
-    replaced."""
+    """Maps the address of each account that the transaction froze or unfroze to the end time of
+    that account's latest freeze. This differs from the time in the event if the freeze has since
+    been lifted or replaced."""
 
 
 @get("/v1/settlements/{id}")

@@ -1,4 +1,4 @@
-"""Routes that read transactions: by id, in chain order, by the objects they affect, or pending."""
+"""Routes that get a transaction by its id, or list final or pending transactions."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class TransactionTimes(ResponseModel):
     finalized_ms: TimeMs | None = None
     """The time at which this node learned that the block is final."""
     executed_ms: TimeMs | None = None
-    """The time at which this node had executed and stored the block."""
+    """The time at which this node finished executing and storing the block."""
 
 
 class TransactionDetail(Transaction):
@@ -68,7 +68,7 @@ async def transactions(node: Node, page: PageRequest) -> Page[Transaction]:
     head = node.progress.height
     step = -1 if page.newest_first else 1
     first_position = (head if page.newest_first else 0, 0)
-    # The position is a block, and the number of its transactions that have been listed.
+    # A position consists of a block height and the number of transactions already listed from it.
     height, listed = decode_position(page, 2) or first_position
     items: list[Transaction] = []
     for _ in range(SCAN_BLOCKS_MAX):
@@ -171,7 +171,8 @@ async def read_history(node: Node, topics: Sequence[Topic], page: PageRequest) -
 
     Args:
         node: The running node.
-        topics: The topics. A transaction that involves more than one is listed once.
+        topics: The keys to look up in the history index, such as an asset or an event type. A
+            transaction that involves more than one topic is listed once.
         page: The requested page.
 
     Returns:
@@ -195,7 +196,7 @@ async def read_history(node: Node, topics: Sequence[Topic], page: PageRequest) -
 
 
 def cursor_location(height: int, index: int) -> Location:
-    """Return the location in a cursor, or raise InvalidCursor if the index is impossible."""
+    """Convert a cursor's numbers to a location. Raise InvalidCursor if the index is too large."""
     if index >= BLOCK_TRANSACTIONS_MAX:
         raise InvalidCursor(INVALID_CURSOR_DETAIL)
     return Location(Height(height), index)
