@@ -148,7 +148,7 @@ def is_encrypted(path: Path) -> bool:
 
 
 def read_passphrase_file(path: Path) -> bytes:
-    """Return the first line of a passphrase file. Only its owner may have access to it."""
+    """Return the first line of a passphrase file, which must be private to its owner."""
     content = _read_private_file(path)
     line = content.split(b"\n", 1)[0].removesuffix(b"\r")
     if not line or len(line) > PASSPHRASE_BYTES_MAX:

@@ -1,4 +1,4 @@
-"""Maintains the list of peers that may connect, and charges and penalizes those peers.
+"""Maintains the list of peers that may connect, charges them for CPU time, and penalizes them.
 
 A peer may connect if it is listed in the configuration, or if it is a member of the current or a
 scheduled validator set.

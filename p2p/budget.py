@@ -15,11 +15,11 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 BURST_S: Final = 1.0
-"""Period for which a budget can accumulate unused CPU time, which it may then spend at once."""
+"""Longest period over which a peer can save up its unused CPU share, to spend it in one burst."""
 
 CHARGE_S_MAX: Final = 0.1
-"""Largest single charge. No message takes this long, so the rest of a longer measurement is a pause
-of this node, such as a garbage collection, for which the peer is not responsible."""
+"""Largest single charge. No message takes this long to process. A longer measurement means that
+this node paused, for example for garbage collection, and the peer is not charged for the excess."""
 
 
 class TokenBucket:
@@ -68,9 +68,9 @@ class BudgetGroup:
         self._bucket = TokenBucket(share.together, share.together * BURST_S)
 
     def charge(self, cpu_s: float, now_s: float) -> float:
-        """Record a member's CPU time, and return the elapsed time that it takes to pay for it.
+        """Record a member's CPU time, and return the elapsed time in which its share earns it back.
 
-        For example, a member with a share of 0.2 needs 50 ms to pay for 10 ms of CPU time.
+        For example, a member with a share of 0.2 needs 50 ms to earn 10 ms of CPU time.
         """
         member_share = self.share.each
         if self._bucket.wait_s(now_s) > 0:

@@ -179,7 +179,7 @@ class Channel(asyncio.Protocol):
         self.address = address
         self.is_inbound = dialed is None
         self.peer = dialed
-        """The remote peer. For an inbound connection, it is None until it is authenticated."""
+        """The remote peer. On an inbound connection, this is None until TLS has identified it."""
         self.is_closed = False
         self.handshake_done = asyncio.Event()
         """Event that is set once the connection is either established or closed."""
@@ -290,7 +290,7 @@ class Channel(asyncio.Protocol):
             self.close(ChannelError("hello_timeout", f"no complete Hello within {timeout_s:g} s"))
 
     def _receive(self, data: bytes) -> None:
-        """Process a few frames, and pause reading until the rest may be processed."""
+        """Process a few frames. Pause reading if frames remain or the peer must be slowed down."""
         if self._owner.has_backlog(self):
             self._process_frames(data, frames_max=0)
             pause_s = BACKLOG_POLL_S

@@ -60,7 +60,7 @@ class MessageError(ChannelError):
 
 
 class PeerLeft(ChannelError):
-    """The peer sent a Goodbye. The peer chose the code, so it carries no penalty."""
+    """The peer sent a Goodbye. This error carries no penalty, whichever code the peer gave."""
 
     def __init__(self, code: str, detail: str) -> None:
         super().__init__(code, f'the peer closed the connection with "{code}: {detail}"')

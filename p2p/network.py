@@ -55,14 +55,14 @@ STABLE_CONNECTION_S: Final = 5.0
 
 FIRST_DIAL_DELAY_S: Final = 0.25
 """Delay before a node first dials a peer with a smaller node id. If both sides dial, the connection
-from the smaller id is kept, so waiting for that connection usually avoids a duplicate."""
+dialed by the node with the smaller id is kept, so waiting for it usually avoids a duplicate."""
 
 REJECTION_COUNTERS_MAX: Final = 256
 """Maximum number of separate rejection counters, so that clients cannot exhaust memory."""
 
 BATCH_BYTES: Final = 64 * 1024
-"""Size at which a gossip batch is sent immediately. Including the transaction that reaches this
-size, a batch holds less than 128 KiB of transactions."""
+"""Size at which a gossip batch is sent immediately. The last transaction can take the batch
+beyond this size, but the total stays below 128 KiB."""
 
 BATCH_TRANSACTIONS: Final = 1024
 """Transaction count at which a gossip batch is sent immediately. Decoding such a batch must not
@@ -75,9 +75,9 @@ make their batch signature verification cheaper. On an idle network, a transacti
 delay."""
 
 SENT_BYTE_CPU_S: Final = 1e-8
-"""CPU time that a peer is charged for each byte that is sent to it alone. It covers encryption.
-With the observers' joint CPU share of 0.2, it limits the responses to all observers to 20 MB per
-second."""
+"""CPU time that a peer is charged for the encryption of each byte that :meth:`Network.send` sends
+to it. Broadcasts and gossip are free. Because all observers together have a CPU share of 0.2, this
+charge limits the responses to them to 20 MB per second in total."""
 
 Arguments = TypeVarTuple("Arguments")
 
@@ -322,7 +322,7 @@ class Network:
     def gossip(self, wires: Sequence[bytes], *, exclude: Collection[PeerId] = ()) -> None:
         """Send encoded transactions to every connected peer that is not in ``exclude``.
 
-        Transactions are buffered until a batch is full, for at most :data:`BATCH_INTERVAL_S`.
+        Transactions are buffered until a batch is full, but for at most :data:`BATCH_INTERVAL_S`.
         """
         peers = self._connected_peers(exclude)
         if not peers:
@@ -425,9 +425,9 @@ class Network:
         """Make the channel the peer's established connection, unless an existing one is preferred.
 
         If two nodes dial each other at the same time, both keep the connection that the node with
-        the smaller id dialed. If two connections have the same direction, the older one is kept, so
-        that a second process with a copied key cannot displace the first. If the older connection
-        is dead, the heartbeat closes it within seconds.
+        the smaller id dialed. If both connections are inbound or both are outbound, the older one
+        is kept, so that a second process with a copied key cannot displace the first. If the older
+        connection is dead, the heartbeat closes it within seconds.
 
         Raises:
             ChannelError: The existing connection is kept, so this channel must close.

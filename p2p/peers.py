@@ -149,7 +149,7 @@ class Peer:
 
     @property
     def address(self) -> str:
-        """The connection's ``host:port``, else the configured address, else an empty string."""
+        """The peer's ``host:port``. While disconnected, it is the configured address or empty."""
         if self.channel is not None:
             return self.channel.address
         return f"{self.config.host}:{self.config.port}" if self.config.port else ""

@@ -70,7 +70,7 @@ QUEUE_LIMITS: Final = {
     # This holds about eight of the largest responses, which a 100 Mbit/s link can send before the
     # requests time out.
     Priority.FETCH: QueueLimit(frames_max=256, bytes_max=8 * 1024 * 1024),
-    # This holds 50,000 transfers, which is more than the mempool does.
+    # This holds 50,000 transfers, which is more than the mempool holds.
     Priority.TRANSACTIONS: QueueLimit(frames_max=1024, bytes_max=8 * 1024 * 1024),
 }
 """Capacity of each peer's send queues, 32 MiB in total. If 40 peers all stop reading, the node
@@ -104,8 +104,8 @@ class Limits:
     about once in four seconds, so this is enough for 40 peers behind one address."""
     source_handshakes_burst: float = 128.0
     handshakes_per_s: float = 20.0
-    """Sustained rate of inbound TLS handshakes in total. At 6 ms each, which was measured in a
-    virtual machine, they use an eighth of the event loop's time."""
+    """Sustained rate of inbound TLS handshakes in total. A handshake took 6 ms in a virtual
+    machine, so this rate uses an eighth of the event loop's time."""
     handshakes_burst: float = 256.0
     peer_channels_max: int = 4
     """Maximum number of one peer's open connections, including those that have sent no Hello."""
@@ -118,19 +118,20 @@ class Limits:
     write_stall_s: float = 10.0
     """Time for which a peer may leave its socket unread before it is disconnected."""
     messages_per_s: float = 1000.0
-    """Sustained message rate allowed per peer. It is well above the need of consensus and gossip at
+    """Sustained message rate allowed per peer. It is well above what consensus and gossip need at
     20 blocks per second. Excess messages are delayed, not dropped."""
     messages_burst: float = 2000.0
     bytes_per_s: float = 16.0 * 1024 * 1024
-    """Sustained byte rate allowed per peer: five times the gossip and proposals at 20,000
+    """Sustained byte rate allowed per peer: five times what gossip and proposals need at 20,000
     transactions per second."""
     bytes_burst: float = 32.0 * 1024 * 1024
     request_cost: float = 10.0
-    """Number of messages that a request counts as, because its response can be a whole block."""
+    """Cost of a request under the message rate limit, where an ordinary message costs 1. It is
+    higher because the response can be a whole block."""
     connection_cost: float = 250.0
-    """Number of messages that a new connection counts as, because this node sends its pending
-    transactions to every newly connected peer. This allows a burst of eight connections and then
-    four per second."""
+    """Cost of a new connection under the message rate limit. It is high because this node sends its
+    pending transactions to every newly connected peer. This cost allows a burst of eight
+    connections and then four per second."""
     validator_cpu: CpuShare = VALIDATOR_CPU
     observer_cpu: CpuShare = OBSERVER_CPU
     requests_max: int = 32
@@ -290,7 +291,7 @@ class Connection:
             data: Bytes from the socket. After a rate-limit pause, pass ``b""`` to process the
                 frames that remained in the buffer.
             now_s: The current monotonic time.
-            frames_max: The number of frames after which the rest stays in the buffer.
+            frames_max: Maximum number of frames to process. The others stay in the buffer.
 
         Returns:
             The resulting events, in order. Errors are returned as events and are never raised.
@@ -413,7 +414,10 @@ class Connection:
 
 
 def closing_events(error: ChannelError) -> list[ChannelEvent]:
-    """Return the events that close a connection: a Goodbye, unless the peer left, and the error."""
+    """Return the events that close a connection: a Goodbye frame, followed by the error.
+
+    The Goodbye is omitted if the peer has already sent one.
+    """
     if isinstance(error, PeerLeft):
         return [error]
     return [goodbye_frame(error), error]

@@ -52,7 +52,7 @@ async def accept_connections(
         context: This node's TLS server context.
     """
     loop = asyncio.get_running_loop()
-    handshakes: dict[asyncio.Task[None], str] = {}  # The source of each one, oldest first.
+    handshakes: dict[asyncio.Task[None], str] = {}  # Task -> remote source, oldest first.
     async with asyncio.TaskGroup() as group:
         while True:
             # sock_accept returns without suspending while clients are waiting. Without this sleep,
@@ -61,7 +61,8 @@ async def accept_connections(
             try:
                 sock, remote = await loop.sock_accept(listener)
             except OSError as error:
-                # Other errors concern a single client, such as one that has already disconnected.
+                # Wait only if this process is out of resources. Any other error concerns a single
+                # client, such as one that has already disconnected.
                 if error.errno in _OUT_OF_RESOURCES:
                     owner.count_rejection("out_of_resources", "listener")
                     await asyncio.sleep(ACCEPT_RETRY_DELAY_S)

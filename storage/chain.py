@@ -64,7 +64,10 @@ if TYPE_CHECKING:
 
 
 class HistoryPage(NamedTuple):
-    """One page of the transactions that involve a *topic*: an account, object or event type."""
+    """One page of the transactions that involve a *topic*: an account, object or event type.
+
+    This is a page of query results. It is unrelated to the pages of the history tree.
+    """
 
     locations: list[Location]
     next_cursor: Location | None
@@ -185,7 +188,7 @@ class ChainStore:
             yield block
 
     def unexecuted_blocks(self) -> list[Block]:
-        """Return the stored blocks above the head, which this node voted for, lowest first."""
+        """Return the blocks that this node voted for and that are above the head, lowest first."""
         blocks = []
         for key, block in BLOCKS.scan(self._store, encode_height(self.head().height + 1)):
             _, digest = _decode_block_key(key)
@@ -254,12 +257,12 @@ class ChainStore:
         return HistoryPage(locations=locations, next_cursor=locations[-1] if has_more else None)
 
     def schedules(self, above: int) -> Iterator[tuple[Height, tuple[Validator, ...]]]:
-        """Iterate over the validator sets that blocks above a height scheduled, oldest first.
+        """Iterate over the validator sets that were scheduled after a height, oldest first.
 
-        The state holds only the latest scheduled set. Consensus also needs the earlier sets,
-        because whether a block must end its epoch depends on the set that was scheduled as of the
-        block's ``executed_height``, which may be below the head (header rule V5, protocol section
-        8.7).
+        The state holds only the latest scheduled set. Consensus also needs the earlier sets to
+        decide whether a block must end its epoch (header rule V5, protocol section 8.7). That rule
+        uses the schedule as of the ``executed_height`` in the block's header, and this height may
+        be below the head.
         """
         for key, members in SCHEDULES.scan(self._store, encode_height(above + 1)):
             yield decode_height(key), members
@@ -370,12 +373,12 @@ class ChainStore:
         batch.put(HEAD_KEY, encode_height(header.height))
 
     def _delete_abandoned_blocks(self, batch: Batch, height: int) -> None:
-        """Delete the blocks at an executed height other than the finalized block.
+        """Delete all blocks at an executed height, except the one that was finalized.
 
         The caller passes the height before the block that it is adding. When a block is executed, a
         batch that stores a competing block of the same height may still be waiting to be written,
-        so it is too early to delete that block. The batch is on disk before the next block is
-        executed.
+        so it is too early to delete the competing block. That batch is on disk before the next
+        block is executed.
         """
         stored = self._block_hashes_by_height.get(height, set())
         if len(stored) > 1:
@@ -430,7 +433,7 @@ class StateStore:
 
 
 def put_state(batch: Batch, outcome: BlockOutcome) -> None:
-    """Add a block's changes to the state, the history tree and the relation index to a batch."""
+    """Write into a batch how a block changes the state, history tree and relation index."""
     put = batch.put
     prefix = STATE.prefix
     for key, record in outcome.state_writes:

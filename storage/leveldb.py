@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 WRITE_BUFFER_BYTES_RANGE: Final = range(5 * 1024 * 1024, 10 * 1024 * 1024)
 """Range from which a random write buffer size is picked whenever the database is opened. All
 validators write the same data, so with equal sizes they would all compact at the same time and slow
-down every quorum. With LevelDB's default buffer of 4 MiB, compaction used twice the CPU time. With
+down consensus. With LevelDB's default buffer of 4 MiB, compaction used twice the CPU time. With
 16 MiB, the buffer exceeds the CPU cache and writes cost a quarter more."""
 
 CACHE_BYTES: Final = 32 * 1024 * 1024
@@ -50,7 +50,7 @@ transaction from 3 to 1 microseconds."""
 BLOCK_BYTES: Final = 1024
 """Size of a LevelDB block, the unit of reading and of checksums. A state record has about 150
 bytes, so most of a default 4 KiB block would be wasted. Among a million records, the smaller size
-makes a lookup a fifth cheaper."""
+makes a lookup 20% cheaper."""
 
 TABLE_BYTES: Final = 8 * 1024 * 1024
 """Size of a table file. It is above the default of 2 MB, so that more of the database fits into the
@@ -159,7 +159,7 @@ class LevelDBStore(KeyValueStore):
     def batch(self) -> Batch:
         """Return an empty batch.
 
-        It is plyvel's own type, since a wrapper would add a call per key.
+        The batch is a plyvel object, because a wrapper would add a function call per key.
         """
         return self._database.write_batch(sync=True)
 

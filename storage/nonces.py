@@ -1,9 +1,12 @@
-"""The nonce keys of the finalized chain, kept in less memory than ``UsedNonces`` needs.
+"""Keeps the nonce keys of the finalized chain in memory, more compactly than ``UsedNonces`` does.
 
-A node must remember every nonce key until its transaction expires, for up to eleven minutes. None
-can be evicted, because a forgotten key would allow a replay. In a set, a key takes about 110 bytes.
-Beyond a fixed number, keys therefore move into a packed hash table, where they take about 50 and
-are slower to find. Like the topic index, the keys are rebuilt from the stored blocks at startup.
+A node must remember every nonce key until its transaction expires, for up to eleven minutes. No
+key can be evicted earlier, because that would allow a replay. Keys are grouped by *period*: the
+interval of ``NONCE_PERIOD_MS`` in which their transaction expires.
+
+In a Python set, a key takes about 110 bytes. When the sets hold more than ``UNPACKED_KEYS_MAX``
+keys, the excess moves into a *packed* hash table, whose buckets are byte strings. There a key takes
+about 50 bytes, but is slower to find. The keys are rebuilt from the stored blocks at startup.
 """
 
 from __future__ import annotations
@@ -64,7 +67,7 @@ class FinalNonces(UsedNonces):
         self._last_packed_period = 0
 
     def merge_block(self, time_ms: TimeMs, block_nonces: UsedNonces) -> None:
-        """Add the next block's nonce keys, and prune the keys that have expired at its time."""
+        """Add the next block's nonce keys, and prune the keys that have expired by ``time_ms``."""
         super().merge_block(time_ms, block_nonces)
         self._current_period = time_ms // NONCE_PERIOD_MS
         if self._last_packed_period < self._current_period:
@@ -93,7 +96,8 @@ class FinalNonces(UsedNonces):
         for nonce_key in nonce_keys:
             index = hash(nonce_key) % BUCKETS
             bucket = buckets[index]
-            # The oldest entries come first. Dropping them here avoids a scan of the whole table.
+            # Drop the expired entries at the front of the bucket, where the oldest ones are. Doing
+            # this on insertion avoids a scan of the whole table.
             while bucket and bucket[KEY_BYTES:ENTRY_BYTES] < current_period:
                 bucket = bucket[ENTRY_BYTES:]
             buckets[index] = b"".join((bucket, nonce_key, suffix))
@@ -108,5 +112,5 @@ class FinalNonces(UsedNonces):
 
 
 def _encode_period(period: int) -> bytes:
-    """Encode a period so that bytes compare like numbers. Four bytes last beyond the year 9999."""
+    """Encode a period so that byte order is numeric order. Four bytes suffice past year 9999."""
     return period.to_bytes(PERIOD_BYTES, "big")

@@ -65,7 +65,7 @@ SCHEMA_VERSION: Final = 6
 IDENTITY_KEY: Final = b"m/identity"
 """Key of the :class:`storage.signer.DatabaseIdentity` record."""
 QUARANTINE_KEY: Final = b"m/quarantine"
-"""Key of the reason, as text, why the validator must not vote yet. The key is absent if the
+"""Key of the text that explains why the validator must not vote yet. The key is absent if the
 validator may vote."""
 HEAD_KEY: Final = b"m/head"
 """Key of the height (8 bytes) of the *head*, which is the last executed block."""
@@ -74,8 +74,8 @@ SIGN_FLOOR_KEY: Final = b"m/sign-floor"
 
 SPAN_HEIGHTS: Final = 32
 """Number of consecutive heights that share one index entry per topic. With 100,000 accounts,
-doubling this number would save only a tenth of the entries, but would double the index's memory (10
-MB at 1,000 transactions per block) and its rebuild time at startup."""
+doubling this number would save only a tenth of the entries, but would double the index's memory
+(10 MB at 1,000 transactions per block) and its rebuild time at startup."""
 
 TOPIC_BYTES_MAX: Final = 255
 """Longest topic name, because its length is stored in one byte. No real id is this long, but a
@@ -250,7 +250,7 @@ _ROUND = BinaryLayout(">QQ")
 
 
 def encode_height(height: int) -> bytes:
-    """Encode a height in 8 bytes. A number that is too large becomes the greatest height."""
+    """Encode a height in 8 bytes. A number above ``UINT64_MAX`` is clamped to that value."""
     return _HEIGHT.pack(min(height, UINT64_MAX))
 
 

@@ -36,7 +36,7 @@ REQUEST_TIMEOUT_S: Final = REQUEST_TIMEOUT_MS / 1000
 
 
 class Fetcher:
-    """Sends the requests of fetches to peers, and verifies the transactions that come back."""
+    """Runs each ``Fetch``: sends its requests to peers, and verifies the returned transactions."""
 
     def __init__(
         self,
@@ -64,8 +64,8 @@ class Fetcher:
         self._chain_fetch: ChainFetch | None = None
         """The latest chain fetch, which may be done."""
         self._response_processed = asyncio.Event()
-        """Event that wakes all waiting fetches after a response. It is then replaced by a new
-        one."""
+        """Event that wakes all waiting fetches when a response has been processed. Each time the
+        event is set, it is replaced by a new event."""
 
     async def fetch_transactions(
         self, request: RequestVerification, missing: Mapping[int, Digest]
@@ -99,8 +99,8 @@ class Fetcher:
         """Fetch final blocks from height ``request.first``, as far as peers can prove them.
 
         One chain fetch runs at a time. If the request has a ``target``, which is a certificate
-        proving that later blocks exist, it replaces the running fetch. A request without a target
-        rests only on a peer's claim to be ahead, and is ignored while a fetch is running.
+        proving that later blocks exist, the new fetch replaces the running one. A request without a
+        target relies only on a peer's claim to be ahead, and is ignored while a fetch is running.
         """
         running = self._chain_fetch
         if running is not None and not running.is_done:

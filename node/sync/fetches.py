@@ -4,14 +4,15 @@ A fetch obtains the missing transactions of a proposal, one block, or the chain 
 It has no socket, clock or event loop. ``node.sync.fetcher`` sends its requests and passes the
 responses back, and the simulator does the same on virtual time.
 
-In one *round*, a fetch asks each connected peer in turn. A *segment* is a run of consecutive blocks
-from one peer, and a *page* is the part of a segment that fits into one response. Fetched blocks go
-into the *pool*, which holds the blocks that are not executed yet.
+In this module, a *round* is one pass in which a fetch asks each connected peer in turn. It is
+unrelated to a consensus round. A *segment* is a run of consecutive blocks from one peer, and a
+*page* is the part of a segment that fits into one response. Fetched blocks go into the *pool*,
+which holds the blocks that are not executed yet.
 
 No response is trusted. The hashes of a block are recomputed, every signature is verified, and a
 chain segment is accepted only when a finalization certificate covers it. A peer that sends invalid
-data is penalized, and the next peer is asked. The height that a peer claims decides nothing.
-Blocks that no certificate covers yet are never combined with the blocks of another peer.
+data is penalized, and the next peer is asked. A fetch ignores the height that a peer claims.
+All pages of a segment come from one peer, so an invalid segment is always that peer's fault.
 """
 
 from __future__ import annotations
@@ -50,23 +51,26 @@ ROUND_PAUSE_MS: Final = 200
 
 TRANSACTIONS_TIMEOUT_MS: Final = 2_500
 """Time limit for fetching a proposal's transactions, however many peers fail to respond. The limit
-is short because a certified block can be fetched in full only after this fetch has ended."""
+is short because the node does not start to fetch the whole block while this fetch is running, even
+if the block has been certified in the meantime."""
 
 SEGMENT_PAGES_MAX: Final = 32
-"""Number of responses that are collected from one peer before a certificate must cover them. These
-pages use little memory: in a run of blocks without a finalization, only the first few may contain
-transactions (rule V4 of the protocol)."""
+"""Maximum number of pages in a segment. If none has a certificate, they are all discarded. These
+pages use little memory: in a run of blocks without a finalization, only the first few blocks may
+contain transactions (rule V4 of the protocol)."""
 SEGMENT_TIMEOUT_MS: Final = 10_000
 """Time limit for all pages of one segment."""
 REJOIN_INTERVAL_MS: Final = 2_000
 """Interval at which a running chain fetch adds all connected peers to its round again. Otherwise
 the other peers could drop out one by one, and a slow peer would be left as the only source."""
 PREFERENCE_FACTOR: Final = 10
-"""A chain fetch gives a preferred peer this many times as much time as another peer."""
+"""Factor by which a chain fetch multiplies its total wait for a peer that is not preferred. The
+peer with the lowest result is asked next, so the preferred peers supply most of the segments."""
 BACKLOG_BLOCKS_MAX: Final = 64
 """Number of fetched but unexecuted blocks at which a chain fetch pauses."""
 BACKLOG_WEIGHT_MAX: Final = 6_000_000
-"""The same limit in weight, which bounds memory: 40,000 payments, or eight full blocks."""
+"""Total weight of fetched but unexecuted blocks above which a chain fetch pauses. It bounds memory
+use, and equals 40,000 payments or eight full blocks."""
 BACKLOG_WAIT_MS_MAX: Final = 2_000
 """Longest pause for execution to catch up. After it, execution is presumably blocked on something
 else, and the chain fetch ends."""
@@ -83,7 +87,7 @@ _decode_certificate = StrictDecoder(Certificate, PARENT_CERTIFICATE_BYTES_MAX).d
 
 
 class Peers(Protocol):
-    """The peers as a fetch sees them."""
+    """The methods of the peer manager that a fetch uses."""
 
     def connected(self) -> list[PeerId]:
         """Return the peers that are connected now, with the validators first."""
@@ -101,7 +105,7 @@ class FetchContext(NamedTuple):
 
 
 class PeerRequest(NamedTuple):
-    """A request and the peer to send it to. The sender assigns the request id."""
+    """A request and the peer to send it to. The network assigns the request id later."""
 
     peer: PeerId
     message: Request
@@ -135,7 +139,8 @@ class Fetch(ABC):
     Peers are asked in turn, a short delay apart. Until :attr:`is_done`, the caller must:
 
     1. Send every request that :meth:`next_request` returns, and call it again at :attr:`wake_ms`.
-    2. Pass each response to :meth:`on_response`, or None after :data:`REQUEST_TIMEOUT_MS`.
+    2. Pass each response to :meth:`on_response`. Pass None instead if a request fails or gets no
+       response within :data:`REQUEST_TIMEOUT_MS`.
     3. Verify the transactions of any blocks that :meth:`on_response` returns, and report the result
        with :meth:`accept` or :meth:`reject`.
 
@@ -270,7 +275,7 @@ class Fetch(ABC):
         self._peers_to_ask = deque(peer for peer in ordered if peer in connected)
 
     def _schedule_next(self, now_ms: int) -> None:
-        """Ask the next peer at once. At the end of a round, pause or give up."""
+        """Make the next request due now. At the end of a round, pause or give up instead."""
         self.wake_ms = now_ms
         if self._peers_to_ask:
             return
@@ -283,7 +288,7 @@ class Fetch(ABC):
         """Add unexecuted blocks to the pool and tell the engine.
 
         Returns:
-            False if the pool became full, and True otherwise.
+            Whether the pool had room for all the blocks.
         """
         for block in blocks:
             if block.header.height <= self._core.progress.height:
@@ -439,7 +444,11 @@ class ChainFetch(Fetch):
         return min(self._peers_to_ask, key=self._rank)
 
     def _rank(self, peer: PeerId) -> int:
-        """Return the total wait for a peer, inflated unless it is preferred. The lowest is next."""
+        """Return the key by which peers are ordered. The peer with the lowest key is asked next.
+
+        The key is the total time spent waiting for the peer. For a peer that is not preferred, it
+        is increased so that the preferred peers come first unless they are much slower.
+        """
         taken_ms = self._time_taken_ms[peer]
         if peer in self._preferred_peers:
             return taken_ms
@@ -448,7 +457,7 @@ class ChainFetch(Fetch):
     def on_response(
         self, peer: PeerId, response: Response | None, now_ms: int
     ) -> Sequence[FetchedBlock] | None:
-        """Add the wait to the peer's time, and continue as :meth:`Fetch.on_response` does.
+        """Record how long the peer took to respond, and then call :meth:`Fetch.on_response`.
 
         Args:
             peer: The peer that was asked.

@@ -1,7 +1,7 @@
 """Queues the requests of peers, and serves them as far as each peer's CPU budget allows.
 
-A request of a few bytes can ask for a megabyte of blocks. Each peer is therefore charged for its
-responses (see :mod:`p2p.budget`), and the peers take turns.
+A request of a few bytes can ask for a megabyte of blocks. Each peer is therefore charged for the
+time spent on responding to it (see :mod:`p2p.budget`), and the peers are served in turn.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class RequestQueue:
         Args:
             network: Sends the responses and keeps the peers' budgets.
             respond: Builds the response to a request.
-            cpu_timers: Receives the CPU time of the responses.
+            cpu_timers: Records the CPU time spent on responding.
         """
         self._network = network
         self._respond = respond
@@ -70,7 +70,8 @@ class RequestQueue:
         request = queue.popleft()
         if not queue:
             del self._queues[peer]
-        # The peer is charged for elapsed time, because a read from the disk also blocks the loop.
+        # The peer is charged for elapsed time rather than CPU time, because a read from the disk
+        # also blocks the event loop.
         started_s = monotonic()
         with self._cpu_timers.measure("gossip"):
             self._network.send(peer, self._respond(request), priority=Priority.FETCH)

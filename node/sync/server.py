@@ -18,7 +18,8 @@ from p2p import messages
 from p2p.messages import BLOCK_WIRE_BYTES_MAX, Request, Response
 
 RESPONSE_BYTES_MAX: Final = BLOCK_WIRE_BYTES_MAX
-"""Limit on the blocks in one response. A chain response always includes its first block."""
+"""Limit on the total size of the blocks in one response. A chain response always includes its first
+block, regardless of this limit."""
 
 
 class SyncServer:
@@ -65,7 +66,10 @@ class SyncServer:
         return messages.Transactions(request.request_id, wires)
 
     def _chain_response(self, request: messages.GetChain) -> messages.ChainResponse:
-        """Return blocks of one epoch, cut after the last one that has its own certificate."""
+        """Return as many of the requested blocks as fit, without crossing the end of an epoch.
+
+        If any of these blocks has its own certificate, the response ends with the last such block.
+        """
         chain = self._core.chain
         head_height = chain.head().height
         last_height = min(request.first + request.count - 1, head_height)
