@@ -4,6 +4,11 @@ Numbers in the table are sizes in bytes. A *topic* is an account, object or even
 transactions can be looked up. The *head* is the last executed block. The *history tree* is the
 Merkle tree over all executed blocks. A *round* is an epoch and a view in that epoch.
 
+An *object* is something other than an account that an event refers to, such as an asset. A *span*
+is a group of :data:`SPAN_HEIGHTS` consecutive heights. Under the prefix ``x``, *offset* is a
+block's position in its span, and *index* is a transaction's position in that block. A *page* is a
+group of hashes of the history tree that are stored as one value.
+
 ======  ========================  ====================  ============================================
 Prefix  Rest of the key           Value                 Content
 ======  ========================  ====================  ============================================
@@ -16,8 +21,9 @@ r       height 8                  [Receipt, ...]        The block's receipts, in
 t       transaction id 32         height 8, index 2     The location of a finalized transaction
 x       kind 1, length 1, name,   [offset 1, index 2]   A topic's transactions in a span of heights;
         first height of span 8    repeated, ascending   see ``storage.index``
-a       topic, zero byte,         empty                 An asset's holder, or a settlement that
-        address or settlement id                        locks funds; see ``storage.relations``
+a       topic, zero byte,         empty                 Links an asset to a holder, or an account to
+        address or settlement id                        a settlement that locks its funds;
+                                                        see ``storage.relations``
 s       state key                 StateRecord           The ledger state after the head block
 p       page key                  digests               A page of the history tree
 v       epoch 8, view 8, kind 1   Vote                  A vote that this validator signed

@@ -1,7 +1,8 @@
 """Runs every request within the limits of its client (ADR 0038).
 
 A client may have only a limited number of requests in progress. Each request runs in *turns*, short
-pieces of work that are charged to the client's CPU budget (see ``node.http.budget``).
+pieces of work that are charged to the client's CPU budget (see ``node.http.budget``). A *scheduler*
+grants the turns. A connection's *job* is the sequence of turns in which its requests run.
 
 ``RequestLimiter`` wraps the whole aiohttp application and is not one of its middlewares. aiohttp
 resolves the route and handles ``Expect`` before it calls a middleware, and that work must be
@@ -36,7 +37,7 @@ class RequestLimiter:
 
         Args:
             application: Routes a request and returns its response.
-            table: The open connections, with their clients and the scheduler.
+            table: Tracks the open connections and their clients, and provides the scheduler.
             metrics: Counts the rejected requests.
         """
         self._application = application
@@ -126,8 +127,9 @@ class RequestLimiter:
 
 async def _send(request: web.BaseRequest, response: web.StreamResponse) -> web.StreamResponse:
     """Send a response instead of leaving that to aiohttp, so that the client is charged for it."""
-    # Close the connection if the request's body is incomplete or chunked. The memory accounting in
-    # HttpConnection could not tell where that body ends and the next request begins.
+    # Close the connection if the request's body is incomplete or chunked. If it stayed open,
+    # HttpConnection would not know where that body ends and the next request begins, and it needs
+    # to know this to track memory use.
     if not request.content.is_eof() or "Transfer-Encoding" in request.headers:
         response.force_close()
     try:

@@ -37,9 +37,10 @@ class WireField(ResponseModel):
     """The name of the field in the JSON form."""
     type: dict[str, Any]
     """The type of the field. Its `kind` is `address`, `bytes`, `decimal`, `integer`, `text`,
-    `boolean`, `choice`, `list`, `record` or `union`. A choice maps its `names` to numbers. A list
-    has an `item` type, and a record has `fields`. A union has `members`, each of which is encoded
-    as its `tag` followed by its `fields`. If `optional` is true, the value can be nil."""
+    `boolean`, `choice`, `list`, `record` or `union`. A choice is an enum, whose `names` map to
+    numbers. A list has an `item` type. A record here is any nested struct, and has `fields`. A
+    union has `members`, each of which is encoded as its `tag` followed by its `fields`. If
+    `optional` is true, the value can be nil."""
     description: str
 
 

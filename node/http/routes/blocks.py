@@ -148,7 +148,8 @@ class Epoch(ResponseModel):
     epoch: int
     """The number of the epoch, starting at 0."""
     height: Height
-    """The height of the block that opened the epoch."""
+    """The height of the block that opened the epoch (its base block). This is the last block of the
+    previous epoch, or the genesis block for epoch 0."""
     hash: Digest
     """The hash of the block that opened the epoch. A verifier that trusts this hash can use it as a
     checkpoint, which protects against a chain forged with the keys of former validators."""
@@ -315,8 +316,8 @@ def _require_executed(node: Node, reference: int | Digest | None) -> ExecutedBlo
     is_hash = isinstance(reference, bytes)
     height = reference if isinstance(reference, int) else node.chain.height_of(reference)
     executed = None if height is None else node.chain.executed(height)
-    # The database also knows the heights of proposals that were never finalized. For such a hash,
-    # the final block at that height is a different block.
+    # The database also maps the hashes of proposals that were never finalized to their heights. If
+    # the reference is such a hash, the final block at that height has a different hash.
     if executed is None or (is_hash and executed.block_hash != reference):
         raise NotFound(
             f"there is no such final block; the latest block has height {node.progress.height}"
