@@ -8,10 +8,10 @@ The leader and the voters apply the same validity rules (protocol section 8.7). 
 finalization is a quorum of votes for a view's block, and a nullification is a quorum of votes to
 skip a view. The ancestry rules decide which block a proposal may extend:
 
-* A1  The parent's view is below the proposal's view, and not below the finalized view.
+* A1  ``view of the latest finalized block <= parent's view < proposal's view``.
 * A2  The parent is the finalized block, or has a notarization or finalization in its view.
-* A3  **Every** view between the parent's view and the proposal's view has a nullification. Other
-  certificates of those views do not matter.
+* A3  **Every** view between the parent's view and the proposal's view has a nullification. Such
+  a view may be skipped even if it also has a notarization.
 
 The header rules compare a header with its parent:
 
@@ -20,9 +20,12 @@ The header rules compare a header with its parent:
 * V2  The timestamp is later than the parent's.
 * V3  ``parent.executed_height <= executed_height <= parent.height``. Execution lags behind voting,
   and ``executed_height`` is the height of the earlier block whose state root the header carries.
-* V4  A block more than :data:`EXECUTION_LAG_MAX` heights above its ``executed_height`` is empty.
+* V4  If ``height - executed_height`` exceeds :data:`EXECUTION_LAG_MAX`, the block must be empty.
 * V5  A header that names the next validator set belongs to a *boundary block*. Such a block has no
   transactions, and no child in its own epoch (EP1).
+
+EP1 to EP3 are the protocol's rules for ending an epoch. If a boundary block is notarized but not
+yet final, later leaders propose the same block again. Such a proposal is called *repeated*.
 
 The remaining checks need a clock, the ledger state or the block's body. The node performs them when
 the consensus engine emits ``RequestVerification``. They cover the timestamp against the clock (V2),
@@ -148,18 +151,21 @@ def is_boundary(header: Header) -> bool:
 
 
 def value_matches_block(header: Header, parent_view: View | None, view: View, value: Value) -> bool:
-    """Return whether the views in a vote or certificate are consistent with its block.
+    """Return whether a vote or certificate names views that are possible for its block.
 
-    In the block's own view, ``value.parent_view`` must be the view of the block's parent
-    certificate. In a later view, the block must be a boundary block that was proposed again because
-    it was not yet final (rule EP2). In that case, ``value.parent_view`` is an earlier view in which
-    that block was certified.
+    A vote's *value* is a block hash and a ``parent_view``. There are two cases:
+
+    * The vote is from the view in the block's header. ``value.parent_view`` must be the view in
+      which the block's parent was certified.
+    * The vote is from a later view. Only a boundary block can be proposed again (rule EP2).
+      ``value.parent_view`` then refers to a certificate of the block itself, so it must be at
+      least the header's view, and below the vote's view.
 
     Args:
         header: The header of the block. The caller compares its hash with ``value.block_hash``.
         parent_view: The view of the block's parent certificate, or None to skip that comparison.
         view: The view of the vote or certificate.
-        value: The value of the vote or certificate.
+        value: The block hash and the parent view that were voted for.
     """
     if view == header.view:
         return parent_view is None or parent_view == value.parent_view
@@ -265,7 +271,7 @@ def has_matching_certificate(proposal: Proposal) -> bool:
 
     The leader's signature does not cover this field, so a peer that forwards the proposal could
     replace it. In a new proposal, it must match the hash in the header. In a repeated proposal, it
-    must certify the repeated block in ``value.parent_view``.
+    must certify the repeated block itself, and its view must equal ``value.parent_view``.
     """
     certificate = proposal.parent_certificate
     if not is_repeated(proposal):

@@ -63,6 +63,7 @@ class _BlockSummary(NamedTuple):
 def check_integrity(benchmark: Benchmark) -> Integrity:
     """Compare the blocks of all nodes, and then verify the balance of every account."""
     result = Integrity()
+    # Both dictionaries are keyed by transaction number.
     contradictory = benchmark.rejected.keys() & benchmark.finalized_s.keys()
     if contradictory:
         result.problems.append(
@@ -85,7 +86,7 @@ def check_integrity(benchmark: Benchmark) -> Integrity:
 
 
 def _wait_for_common_height(urls: tuple[str, ...]) -> int:
-    """Wait until all nodes reach the highest height that any node has now, and return it."""
+    """Wait until all nodes reach the current height of the most advanced node, and return it."""
     deadline = time.monotonic() + CATCH_UP_TIMEOUT_S
     heights = _read_heights(urls)
     target_height = max(heights)
@@ -141,12 +142,12 @@ def _check_balances(
     client = Client(benchmark.target.urls[0])
     expected = [load.initial_balance] * len(load.account_keys)
 
-    def apply_payments(numbers: Iterable[int], amount: int) -> None:
-        """Add these transactions' payments to ``expected`` (amount 1), or undo them (amount -1)."""
+    def apply_payments(numbers: Iterable[int], sign: int) -> None:
+        """Update ``expected`` with these payments of one minor unit each. Sign -1 undoes them."""
         for number in numbers:
             for payer, payee in benchmark.plan.payments(number):
-                expected[payer] -= amount
-                expected[payee] += amount
+                expected[payer] -= sign
+                expected[payee] += sign
 
     def read_balance(key: SigningKey) -> int:
         account = client.get(f"/v1/accounts/{format_address(address_of(key.public_key))}")
@@ -154,7 +155,7 @@ def _check_balances(
         return sum(int(item["amount"]) for item in account["balances"] if item["asset"] == asset)
 
     numbers_by_id = {tx_id: number for number, tx_id in enumerate(load.ids) if tx_id in inclusions}
-    apply_payments(numbers_by_id.values(), 1)
+    apply_payments(numbers_by_id.values(), sign=1)
     with ThreadPoolExecutor(BALANCE_READERS) as pool:
         balances = list(pool.map(read_balance, load.account_keys))
     if balances != expected:
@@ -165,7 +166,7 @@ def _check_balances(
                 number = numbers_by_id.get(bytes.fromhex(transaction["id"]))
                 if number is not None and transaction["status"] == "failed":
                     result.failed[transaction["code"]] += 1
-                    apply_payments([number], -1)
+                    apply_payments([number], sign=-1)
     wrong = sum(actual != computed for actual, computed in zip(balances, expected, strict=True))
     if wrong:
         result.problems.append(
@@ -174,8 +175,9 @@ def _check_balances(
 
 
 def _check_supply(benchmark: Benchmark, result: Integrity) -> None:
-    # On an existing network, other users may mint or burn the asset during the run.
-    if not benchmark.target.nodes:
+    # On a network that the benchmark did not start, other users may mint or burn the asset.
+    has_started_network = bool(benchmark.target.nodes)
+    if not has_started_network:
         return
     supply = read_supply(benchmark.target)
     if supply != benchmark.initial_supply:

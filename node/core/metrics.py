@@ -5,8 +5,8 @@ scrape by ``node.http.collector`` instead.
 
 Metrics use base units (seconds and bytes) and the prefix ``mbi_``. Every label has few values:
 validators and peers are limited by the network's membership, and error codes by the documented
-list. No metric is updated once per transaction. :class:`BatchHistogram` takes the values of a
-whole block in one call.
+list. To save CPU time, transaction metrics are updated per block, not per transaction:
+:class:`BatchHistogram` takes the values of a whole block in one call.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ PREFIX: Final = "mbi"
 LATENCY_SECONDS: Final = (
     0.005, 0.01, 0.02, 0.03, 0.05, 0.075, 0.1, 0.15, 0.2, 0.3, 0.5, 0.75, 1.0, 2.0, 5.0, 10.0, 30.0,
 )  # fmt: skip
-"""Buckets around the latency targets: 50 ms when idle, 250 ms at half load, seconds in a fault."""
+"""Buckets for finality latency. Most are below 1 s, and the rest show delays during faults."""
 
 SHORT_SECONDS: Final = (0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0)
 """Buckets for one local action, such as a disk write or one iteration of the event loop."""
@@ -84,7 +84,7 @@ class Metrics:
         )
 
     def on_executed(self, receipts: Sequence[Receipt], latencies_s: Sequence[float]) -> None:
-        """Count an executed block, and the latencies of its transactions that were pending here."""
+        """Record an executed block, and the latency of each transaction that this node admitted."""
         succeeded = [receipt.code for receipt in receipts].count(OK_CODE)
         self.transactions.labels("ok").inc(succeeded)
         self.transactions.labels("failed").inc(len(receipts) - succeeded)

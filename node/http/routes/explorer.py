@@ -52,7 +52,7 @@ EXPLORER_HEADERS: Final = {
 """The headers of the explorer's files. The policy lets pages load resources from this node only."""
 
 AnyText = Annotated[str, Parser(str)]
-"""A parameter that accepts any text. A plain ``str`` parameter must not be empty."""
+"""A text parameter that may be empty, unlike a parameter declared as plain ``str``."""
 
 
 @get("/explorer/{name:.+}", media_type="text/javascript")

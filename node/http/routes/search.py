@@ -28,7 +28,7 @@ from storage.schema import TRANSACTION_PREFIX
 
 RESULTS_MAX: Final = 8
 SCAN_ASSETS_MAX: Final = 1000
-"""Maximum number of asset ids scanned for a match inside the id, such as MYR in ``bank/MYR``."""
+"""Finding MYR in ``bank/MYR`` needs a scan of the asset ids. The scan stops after this many."""
 
 _ADDRESS_DATA_CHARACTERS: Final = 32
 """An address is "mbi1", then 32 characters that encode five bits each, and then a checksum."""
@@ -148,7 +148,8 @@ def _accounts_by_address(node: Node, query: str) -> Iterator[SearchResult]:
     lowest = 0
     for character in data.ljust(_ADDRESS_DATA_CHARACTERS, BECH32[0]):
         lowest = (lowest << 5) | BECH32.index(character)
-    # The scan starts after the given bytes. Dropping the last byte makes it include `lowest`.
+    # keys() starts strictly after its cursor. Without its last byte, the address sorts just
+    # before `lowest`, so the scan includes `lowest` itself.
     after = lowest.to_bytes(ADDRESS_BYTES)[:-1]
     for key in islice(node.state.keys(Account.prefix, after), RESULTS_MAX):
         address = format_address(Address(key.removeprefix(Account.prefix)))
