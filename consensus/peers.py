@@ -149,7 +149,7 @@ class PeerBook:
         """Return the validators that are disconnected or have gone quiet, as a bit mask.
 
         Disconnected validators count only if a quorum is connected, and quiet validators only if a
-        quorum has recently been active. Otherwise the fault may be in this node's own network.
+        quorum has recently been active. Without a quorum, the fault may be in this node's network.
 
         Args:
             now_ms: The monotonic time.
@@ -160,9 +160,10 @@ class PeerBook:
         for index, last_seen_ms in self._last_seen_ms.items():
             if now_ms - last_seen_ms < inactive_ms:
                 recently_seen |= 1 << index
+        all_validators = (1 << self._validators.size) - 1
         mask = 0
         if self._validators.has_quorum(connected):
-            mask |= ((1 << self._validators.size) - 1) & ~connected
+            mask |= all_validators & ~connected
         if self._validators.has_quorum(recently_seen):
             mask |= connected & ~recently_seen
         return mask
@@ -175,6 +176,7 @@ class PeerBook:
         if state.first_voting_view is None or state.first_voting_view > vote.view:
             state.first_voting_view = vote.view
         if vote.kind is VoteKind.FINALIZE:
+            # A validator votes FINALIZE only after it has seen the view's notarization.
             state.notarized_view = max(state.notarized_view, vote.view)
         else:
             state.voted_view = max(state.voted_view, vote.view)
@@ -198,9 +200,11 @@ class PeerBook:
     def may_need(self, peer: PeerId, certificate: Certificate) -> bool:
         """Return whether a connected peer may still need a certificate.
 
-        The peer does not need it if it has shown that it has the certificate or has left its view.
+        The peer does not need it once the peer has shown that it has the certificate, or that it
+        has moved past the certificate's view.
         """
         state = self._peers[peer]
+        # A peer that has voted in view v has left view v - 1, but may still be in view v.
         completed_view = max(state.voted_view - 1, state.finalized_view)
         if certificate.kind is VoteKind.NOTARIZE:
             completed_view = max(completed_view, state.notarized_view)

@@ -170,7 +170,8 @@ def time_text(time_ms: int) -> str:
 DAY_MS: Final = 86_400_000
 
 WEIGHT_MAX: Final = 1000
-"""The largest weight of an account's key, and of an organisation's share of throughput."""
+"""The largest signing weight of an account's key, and the largest throughput weight of an
+organisation."""
 
 STATE_KEY_BYTES_MAX: Final = 255
 """The limit on state keys. A leaf of the state tree stores the key's length in one byte."""

@@ -6,9 +6,9 @@ from the owner to a beneficiary. A second agency, named in the order, can confir
 ``cancel_settlement``. An expired hold is not released automatically, but any account, including the
 owner, can then cancel it.
 
-Orders are public, and the power of a single agency is limited. Unless the second agency also signs
-the order, the hold expires within three days, and for the next 30 days any further hold on the same
-asset of the same account needs two agencies. See protocol section 4.7.
+Orders are public, and the power of a single agency is limited. A hold that only one agency signs
+expires within three days. For 30 days after such an order, any further hold on the same asset of
+the same account needs the signatures of two agencies. See protocol section 4.7.
 """
 
 from __future__ import annotations
@@ -109,7 +109,8 @@ class OrderHold(Operation, frozen=True, tag=20):
     days if both agencies sign."""
 
     def weight(self) -> int:
-        # Two records may be inserted: the order's Settlement and a LoneOrder.
+        # Two events, two agencies' signatures, two new records (a Settlement and a LoneOrder), and
+        # one update of the owner's holding.
         return 2 * (EVENT_WEIGHT + AUTHORITY_WEIGHT + INSERT_WEIGHT) + UPDATE_WEIGHT
 
     def validate(self) -> None:
@@ -120,7 +121,7 @@ class OrderHold(Operation, frozen=True, tag=20):
         return admin_with_power(AssetClass.ENFORCEMENT)
 
     def apply(self, actor: Account, context: ExecutionContext) -> tuple[Event, ...]:
-        context.require_account(self.beneficiary)
+        context.require_account(self.beneficiary)  # Raises if the account does not exist.
         if context.has_signed(self.second, as_admin=True):
             validate_two_agencies(context, actor, self.second)
             validate_until(context, self.until_ms, SETTLEMENT_MS_MAX)
@@ -138,6 +139,8 @@ class OrderHold(Operation, frozen=True, tag=20):
 
         order_id = settlement_id(actor.address, self)
         leg = Leg(giver=self.owner, receiver=self.beneficiary, asset=self.asset, amount=amount)
+        # The owner is not in `waiting`, so the amount counts as locked. The settlement is delivered
+        # when the second agency affirms it. As a witness, the ordering agency can cancel it.
         order = Settlement(
             outcome=SettlementOutcome.OPEN,
             legs=(leg,),

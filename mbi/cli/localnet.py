@@ -158,7 +158,7 @@ def init(
     build = keep_or_build_network if containers else build_network
     with session.output.busy("creating keys, genesis and databases"):
         network = build(directory, nodes, seed)
-    session.output.document(network.to_json({}))
+    session.output.document(network.to_json(pids={}))
     session.output.text(f"network {network.chain_id[:16]} with {len(nodes)} nodes in {directory}")
     if not containers:
         session.output.note(f"start it with: {command_line('localnet', 'start', directory)}")
@@ -293,7 +293,7 @@ def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool
     process = processes.process_of(node)
     if processes.state_of(node) == "running":
         raise OperationFailed(f"node {name} is already running")
-    if process:
+    if process:  # The node is paused.
         process.resume()
     else:
         _start_nodes([node])

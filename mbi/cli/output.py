@@ -93,7 +93,7 @@ class Output:
 
     def error(self, line: str) -> None:
         """Print an error message to stderr."""
-        self.note(_styled("error: ", "bold red") + line, "")
+        self.note(_styled("error: ", "bold red") + line, style="")
 
     def progress(self, label: str, length: int) -> AbstractContextManager[Any]:
         """Return a progress bar on stderr, which is hidden unless stderr is a terminal."""

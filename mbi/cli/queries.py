@@ -94,7 +94,7 @@ def block_list(session: Session, limit: int) -> None:
 def validators(session: Session) -> None:
     """List the current validators, and whether the node is connected to each."""
     consensus = session.client().consensus()
-    session.output.result(consensus, f"epoch {consensus['epoch']}")
+    session.output.result(consensus, text=f"epoch {consensus['epoch']}")
     _print_table(session, consensus["validators"], VALIDATOR_COLUMNS)
 
 
@@ -176,6 +176,7 @@ def make_record_group(kind: str) -> click.Group:
     @group.command("list", help=f"List {kind}s.")
     @_limit_option
     def list_records(session: Session, limit: int) -> None:
+        # If `includes` is None, `filter` keeps every record.
         records = filter(collection.includes, session.client().items(path))
         _print_list(session, islice(records, limit))
 

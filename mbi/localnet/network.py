@@ -167,8 +167,9 @@ def plan_nodes(
     """
     if government is None:
         government = (validators + 1) // 2
-    _require_range("--validators", validators, 1, 2 * NODES_PER_GROUP_MAX)
-    _require_range("--observers", observers, 0, NODES_PER_GROUP_MAX)
+    _require_range("--validators", validators, low=1, high=2 * NODES_PER_GROUP_MAX)
+    _require_range("--observers", observers, low=0, high=NODES_PER_GROUP_MAX)
+    # Neither chamber may have more than NODES_PER_GROUP_MAX validators.
     government_min = max(0, validators - NODES_PER_GROUP_MAX)
     government_max = min(validators, NODES_PER_GROUP_MAX)
     _require_range("--government", government, government_min, government_max)
@@ -188,7 +189,7 @@ def plan_nodes(
     nodes = []
     for index, (name, chamber) in enumerate(chambers.items()):
         if in_containers:
-            nodes.append(make_node_entry(name, chamber, name, PORT_DEFAULT))
+            nodes.append(make_node_entry(name, chamber, host=name, port=PORT_DEFAULT))
         else:
             nodes.append(make_node_entry(name, chamber, LOOPBACK, port + PORT_STEP * index))
     return tuple(nodes)

@@ -33,15 +33,18 @@ class BlockBuilder:
         """Build a block on the requested parent and add it to the pool.
 
         Returns:
-            The header and the proposal's payload. The header is None if no block is needed, if this
-            node has not yet executed the block at the parent's ``executed_height``, or if the pool
-            is full.
+            The header and the proposal's payload. The payload is the next validator set for a block
+            that ends the epoch, and the transactions' wire hashes for any other block. The header
+            is None if no block is needed, if the pool is full, or if this node has executed fewer
+            blocks than ``parent.executed_height``.
         """
         core = self._core
         parent = request.parent
         no_block = Built(view=request.view, header=None, payload=b"")
         parent_hash = block_hash(core.chain_id, parent)
         time_ms = TimeMs(max(core.now_ms(), parent.time_ms + 1))
+        # Blocks are executed only after they are final, so a header carries the roots of an earlier
+        # block. `executed_height` is the height of that block, and must not decrease.
         executed_height = Height(min(core.progress.height, parent.height))
         roots = core.progress.roots_at(executed_height)
         if executed_height < parent.executed_height or roots is None:
@@ -105,9 +108,9 @@ class BlockBuilder:
         Returns:
             The remaining delay in seconds. Zero or less means that the block is due.
         """
-        # Blocks are executed in order, so unexecuted blocks delay every new transaction. It is
-        # better to leave transactions in the mempool. Selection from the mempool is fair, so a
-        # backlog there delays only the senders that caused it.
+        # If execution is behind, wait, so that the backlog stays in the mempool. There, fair
+        # selection makes it delay only the senders that caused it. A backlog of unexecuted blocks
+        # would delay every new transaction, because blocks are executed in order.
         if self.is_execution_behind(parent):
             return self._pacing.longest_delay_s()
         if self.would_be_full(parent):
@@ -124,6 +127,8 @@ class BlockBuilder:
         """Return whether enough transactions are pending to fill a block on this parent."""
         mempool = self._core.mempool
         ancestors = self._unexecuted_ancestors(parent)
+        # Transactions stay in the mempool until their block is executed. Do not count those that
+        # are already in an ancestor.
         weight = mempool.weight - sum(block.weight for block in ancestors)
         count = len(mempool) - sum(len(block.transactions) for block in ancestors)
         count_max = self._core.state.parameters.block_transactions_max
@@ -136,9 +141,9 @@ class BlockBuilder:
         """Return whether the network needs another block.
 
         A block is needed if a change of the validator set is due, or if a pending transaction still
-        needs a block. A transaction needs none if a *live* block includes it or is dated after its
-        expiry. The live blocks are those that may still become final: ``tip``, its ancestors, and
-        the blocks proposed in ``view`` or later.
+        needs a block. The *live* blocks are those that may still become final: ``tip``, its
+        ancestors, and the blocks proposed in ``view`` or later. A transaction needs no further
+        block if a live block includes it, or if it expires before the time of a live block.
 
         Args:
             tip: The hash of the highest notarized block.
@@ -172,6 +177,7 @@ class BlockBuilder:
         )
         ancestor_nonces = [block.nonces for block in ancestors]
         used = AncestorNonces(time_ms, [self._core.used_nonces, *ancestor_nonces])
+        # Usually no nonce key is used yet. One check of the whole set then saves a lookup for each.
         are_all_unused = used.isdisjoint({transaction.nonce_key for transaction in selected})
         return [
             transaction

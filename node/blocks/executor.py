@@ -55,7 +55,7 @@ class Executor:
             core: The shared state of the node.
             writer: Writes each executed block to disk.
             pacing: Receives the execution time of each block.
-            on_executed: Called with the block, its outcome and its certificate once it is durable.
+            on_executed: Called with a durable block, its outcome and its certificate.
         """
         self._core = core
         self._writer = writer
@@ -90,7 +90,8 @@ class Executor:
         await self._run_in_slices("execute", _apply_in_steps(execution, block.transactions))
         defects = execution.defects
         if defects:
-            # A bug in an operation fails the transaction on every node, so the chain continues.
+            # A defect is an unexpected exception from a bug in an operation. It fails the
+            # transaction on every node alike, so it is only logged and the chain continues.
             fields = {"height": block.header.height, "transactions": len(defects)}
             log.error("rule_defect", exc_info=defects[0], extra=fields)
         return await self._run_in_slices("tree", execution.finish_steps())
@@ -125,9 +126,9 @@ def block_batch(
         The batch, which the caller must write.
 
     Raises:
-        InvariantViolation: The block is a boundary block, and ``certificate`` is None. A boundary
-            block has no descendant in its epoch, so only its own certificate can finalize it.
-            Lagging peers need that certificate.
+        InvariantViolation: The block is a boundary block (the last block of an epoch), and
+            ``certificate`` is None. Such a block has no descendant in its epoch, so only its own
+            certificate can finalize it. Lagging peers need that certificate.
     """
     database = core.database
     header = block.header
@@ -145,6 +146,7 @@ def block_batch(
 def _apply_in_steps(
     execution: BlockExecution, transactions: Sequence[DecodedTransaction]
 ) -> Generator[None, None, None]:
+    """Apply the transactions, and yield each time their weight adds up to ``STEP_WEIGHT``."""
     apply = execution.apply
     step_weight = 0
     for transaction in transactions:

@@ -73,7 +73,7 @@ class Writer:
         """
         self._store = store
         self._metrics = metrics
-        self._worker = Worker(cpu_timers, "write")
+        self._worker = Worker(cpu_timers, stage="write")
 
     async def write(self, batch: Batch, *, after_write: Callable[[], None] | None = None) -> None:
         """Write a batch atomically, and return when it is durable.
@@ -114,13 +114,14 @@ class Verifier:
 
     def __init__(self, cpu_timers: CpuTimers) -> None:
         self._cpu_timers = cpu_timers
-        self._urgent_worker = Worker(cpu_timers, "signature")
-        self._normal_worker = Worker(cpu_timers, "signature")
+        self._urgent_worker = Worker(cpu_timers, stage="signature")
+        self._normal_worker = Worker(cpu_timers, stage="signature")
 
     async def verify(self, items: Sequence[SignatureItem], *, urgent: bool = False) -> list[bool]:
         """Return whether each signature is valid.
 
-        A small group is verified on the event loop. The caller must limit how often that happens.
+        A group of at most ``INLINE_SIGNATURES_MAX`` signatures is verified on the event loop and
+        blocks it, so the caller must limit how often it passes such a group.
         """
         if len(items) <= INLINE_SIGNATURES_MAX:
             with self._cpu_timers.measure("signature"):

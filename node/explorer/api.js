@@ -79,6 +79,7 @@ export function useResource(path, refreshKey) {
  *   arrives. `loadMore` appends the next page, and is null at the end of the list.
  */
 export function usePagedList(path, refreshKey) {
+  // `loaded` holds the pages after the first, and the path that they belong to.
   const [loaded, setLoaded] = useState({});
   if (loaded.path && loaded.path !== path) setLoaded({});
   const extraPages = loaded.path === path ? loaded.extraPages : [];

@@ -57,9 +57,11 @@ class RequestQueue:
         while True:
             self._request_queued.clear()
             for peer in list(self._queues):
+                # The peer may have disconnected while this loop was yielding.
                 if peer in self._queues and self._network.budget_wait_s(peer) == 0:
                     self._serve_next(peer)
                     await asyncio.sleep(0)
+            # Sleep until a new request arrives, or until a waiting peer has budget again.
             timeout_s = min(map(self._network.budget_wait_s, self._queues), default=None)
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s):

@@ -86,6 +86,7 @@ function Outcome({ fileName, result, error }) {
     const attestations = ["revoked", "expired", "valid"].flatMap((status) =>
       result.attestations.filter((attestation) => attestation.status === status),
     );
+    // Preact reserves the property `key`, so an attestation's key is passed as `stateKey`.
     content = html`
       <p>
         ${formatCount(attestations.length, "organisation")} attested this file. Any member can
@@ -107,6 +108,7 @@ const VERDICTS = {
 
 function Attestation(attestation) {
   const { organisation, name, kind, status, isLicensed, revokedMs, stateKey } = attestation;
+  // `tone` is the CSS class that colours the heading. The empty string is neutral.
   let tone = "bad";
   if (status === "valid") tone = isLicensed ? "good" : "";
   const link = html`<a href="/organisations#${organisation}">${organisation}</a>`;

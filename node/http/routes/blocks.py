@@ -162,7 +162,7 @@ class Epoch(ResponseModel):
 async def blocks(node: Node, page: PageRequest) -> Page[Block]:
     """List the final blocks."""
     head = node.progress.height
-    position = decode_position(page, 1)
+    position = decode_position(page, count=1)  # The height of the last block already listed.
     if page.newest_first:
         first = head if position is None else min(head, position[0] - 1)
         remaining = range(first, -1, -1)
@@ -231,7 +231,8 @@ async def block_transactions(
     """
     executed = _require_executed(node, block)
     count = executed.header.transaction_count
-    (listed,) = decode_position(page, 1) or (0,)
+    # The cursor holds the number of transactions already listed.
+    (listed,) = decode_position(page, count=1) or (0,)
     indices = range(count)[::-1] if page.newest_first else range(count)
     items = []
     for item in final_transactions(node, executed.height, indices[listed : listed + page.limit]):

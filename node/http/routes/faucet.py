@@ -85,6 +85,7 @@ async def faucet(node: Node, request: web.Request, body: FaucetRequest) -> Fauce
         raise InvalidBody("the request must contain an address or a public_key")
     asset = body.asset or _first_asset(node, faucet_address)
 
+    # With `source=None`, an operation acts for the transaction's sender, which is the faucet.
     operations: list[Operation] = []
     faucet_account = node.state.account(faucet_address)
     if body.public_key and faucet_account and node.state.account(recipient) is None:
@@ -101,7 +102,13 @@ async def faucet(node: Node, request: web.Request, body: FaucetRequest) -> Fauce
     nonce = secrets.randbits(64)
     until_ms = now_ms() + FAUCET_VALID_MS
     wire = sign_transaction(
-        node.chain_id, faucet_address, nonce, until_ms, operations, "faucet", (faucet_key,)
+        node.chain_id,
+        faucet_address,
+        nonce,
+        until_ms,
+        operations,
+        memo="faucet",
+        keys=(faucet_key,),
     )
     (result,) = await submit_for_client(node, request, [wire])
     if result.id is None or result.status == "rejected":

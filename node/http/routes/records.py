@@ -37,8 +37,8 @@ def read_records(node: Node, record_type: type[Record], page: PageRequest) -> Pa
     has_more = next(all_keys, None) is not None
     items: list[Any] = [node.state.record(key) for key in keys]
     if record_type is Asset:
-        # The stored record of a title may have an outdated issuer and policy. state.asset returns
-        # the title with the current ones.
+        # A title, such as a plot of land, is also an Asset. Its stored record may have an outdated
+        # issuer and policy, so read it through state.asset, which fills in the current ones.
         items = [node.state.asset(asset.id) for asset in items]
     if record_type.key_only_fields:
         items = [KeyedRecord(key, record) for key, record in zip(keys, items, strict=True)]

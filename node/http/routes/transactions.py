@@ -67,9 +67,9 @@ async def transactions(node: Node, page: PageRequest) -> Page[Transaction]:
     """List the transactions in final blocks, including failed transactions."""
     head = node.progress.height
     step = -1 if page.newest_first else 1
-    first_position = (head if page.newest_first else 0, 0)
-    # A position consists of a block height and the number of transactions already listed from it.
-    height, listed = decode_position(page, 2) or first_position
+    first_height = head if page.newest_first else 0
+    # The cursor holds a block height and the number of transactions already listed from that block.
+    height, listed = decode_position(page, count=2) or (first_height, 0)
     items: list[Transaction] = []
     for _ in range(SCAN_BLOCKS_MAX):
         if is_page_full(items, page) or not 0 <= height <= head:
@@ -84,7 +84,7 @@ async def transactions(node: Node, page: PageRequest) -> Page[Transaction]:
         if listed >= count:
             height += step
             listed = 0
-        await asyncio.sleep(0)
+        await asyncio.sleep(0)  # Let other tasks run between blocks.
     has_more = 0 <= height <= head
     return Page(items, encode_position(height, listed) if has_more else None)
 
@@ -141,7 +141,7 @@ def _pending_detail(node: Node, entry: Entry) -> TransactionDetail:
     return TransactionDetail(
         id=decoded.id,
         status="pending",
-        detail=node.readiness.reason,
+        detail=node.readiness.reason,  # If the node is not ready, this explains the delay.
         times=TransactionTimes(received_ms=entry.received_ms),
         wire=decoded.wire,
         **content_fields(node, decoded, events=()),
@@ -178,7 +178,8 @@ async def read_history(node: Node, topics: Sequence[Topic], page: PageRequest) -
     Returns:
         The transactions in chain order, or in reverse if the page asks for the newest first.
     """
-    position = decode_position(page, 2)
+    # The cursor holds the block height and the index of the last transaction already listed.
+    position = decode_position(page, count=2)
     after = None if position is None else cursor_location(*position)
     found: set[Location] = set()
     for topic in topics:
@@ -191,7 +192,8 @@ async def read_history(node: Node, topics: Sequence[Topic], page: PageRequest) -
         items.append(final_transaction(node, location))
         if location != locations[-1] and is_page_full(items, page):
             return Page(items, encode_position(location.height, location.index))
-        await asyncio.sleep(0)  # Each transaction may require reading a different large block.
+        # Let other tasks run, because each transaction may require reading a different large block.
+        await asyncio.sleep(0)
     return Page(items, None)
 
 
