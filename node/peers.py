@@ -43,16 +43,16 @@ class PeerManager:
 
     def update_peer_list(self) -> None:
         """Update the network's peer list. Call this when a validator set is scheduled or starts."""
-        members = self._epochs.current_and_scheduled_members()
-        configured = [_peer_config(entry, members) for entry in self._configured]
+        validator_names = self._epochs.current_and_scheduled_members()
+        configured = [_peer_config(entry, validator_names) for entry in self._configured]
         configured_ids = {peer.node_id for peer in configured}
         # The chain records no addresses, so a validator that is not configured must dial this node.
-        validators = [
+        unconfigured_validators = [
             PeerConfig(name=name, node_id=PeerId(node_key), host="", port=None, is_validator=True)
-            for node_key, name in members.items()
+            for node_key, name in validator_names.items()
             if node_key not in configured_ids
         ]
-        self._network.update_peers((*configured, *validators))
+        self._network.update_peers((*configured, *unconfigured_validators))
 
     def connected(self) -> list[PeerId]:
         """Return the peers that are connected now, with the validators first."""

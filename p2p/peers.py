@@ -106,7 +106,7 @@ class Peer:
         Args:
             config: The peer's entry in the peer list.
             limits: The peer's rate limits.
-            group: The peers with which it shares a CPU budget.
+            group: The CPU budget that this peer shares with other peers.
         """
         self.config = config
         self.peer_id = config.node_id
@@ -125,7 +125,9 @@ class Peer:
         if config.port is None:
             self.reason = "no address is configured; waiting for the peer to connect"
 
-        self._points_until_ban = TokenBucket(DECAY_POINTS_PER_S, BAN_POINTS)
+        self._points_until_ban = TokenBucket(rate=DECAY_POINTS_PER_S, burst=BAN_POINTS)
+        """Holds ``BAN_POINTS`` minus the peer's points. A penalty takes tokens, the refill is the
+        decay of the points, and an empty bucket means a ban."""
         self._banned_until_s = 0.0
         self._requests_max = limits.requests_max
         self._last_request_id = 0
@@ -172,7 +174,7 @@ class Peer:
     @property
     def points(self) -> int:
         """The peer's current penalty points."""
-        self._points_until_ban.take(0, monotonic())
+        self._points_until_ban.take(0, monotonic())  # Taking nothing only applies the decay.
         return int(BAN_POINTS - self._points_until_ban.tokens)
 
     @property
@@ -229,7 +231,8 @@ class Peer:
         self._points_until_ban.take(points, now_s)
         if self._points_until_ban.tokens > 0:
             return False
-        self._points_until_ban = TokenBucket(DECAY_POINTS_PER_S, BAN_POINTS)
+        # A ban resets the peer's points to zero.
+        self._points_until_ban = TokenBucket(rate=DECAY_POINTS_PER_S, burst=BAN_POINTS)
         self._banned_until_s = now_s + BAN_S
         return True
 
@@ -242,7 +245,7 @@ class Peer:
         """
         if len(self._pending_requests) >= self._requests_max:
             raise RequestError(f"{self._requests_max} requests to this peer are already pending")
-        request_id = self._last_request_id % REQUEST_ID_MAX + 1
+        request_id = self._last_request_id % REQUEST_ID_MAX + 1  # Wraps around to 1.
         self._last_request_id = request_id
         future: asyncio.Future[Response | None] = asyncio.get_running_loop().create_future()
         self._pending_requests[request_id] = _PendingRequest(RESPONSE_TYPES[type(message)], future)

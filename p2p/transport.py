@@ -52,7 +52,8 @@ async def accept_connections(
         context: This node's TLS server context.
     """
     loop = asyncio.get_running_loop()
-    handshakes: dict[asyncio.Task[None], str] = {}  # Task -> remote source, oldest first.
+    # The running handshakes, oldest first, each with the client's source (see `source_of`).
+    handshakes: dict[asyncio.Task[None], str] = {}
     async with asyncio.TaskGroup() as group:
         while True:
             # sock_accept returns without suspending while clients are waiting. Without this sleep,
@@ -128,7 +129,7 @@ async def dial(owner: ChannelOwner, peer: Peer, context: ssl.SSLContext) -> Chan
             lambda: Channel(owner, address, peer),
             sock=sock,
             ssl=context,
-            server_hostname="",
+            server_hostname="",  # A peer is identified by its key, not by a host name.
             ssl_handshake_timeout=limits.tls_handshake_s,
             ssl_shutdown_timeout=limits.tls_close_s,
         )

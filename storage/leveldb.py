@@ -149,6 +149,7 @@ class LevelDBStore(KeyValueStore):
             # without finding their key. With a million active accounts, those compactions took half
             # of the node's CPU time. Iterators do not trigger them, so the state is read by
             # iterator.
+            # Appending a zero byte gives the next possible key, so the range holds only `key`.
             found = list(self.iterate(key, key + b"\0", limit=1))
             return found[0][1] if found else None
         try:
@@ -213,6 +214,7 @@ class LevelDBStore(KeyValueStore):
                         return
         except (plyvel.Error, RuntimeError) as error:
             raise self._read_error(start, error) from error
+        # The iterator ended before it yielded a key outside the range.
         raise StoreCorrupt(
             self.path, self._describe_tables(start), "the end of a range cannot be read"
         )

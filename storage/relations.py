@@ -1,13 +1,14 @@
 """Secondary indexes for two queries that a range scan of the state's keys cannot answer.
 
+An index entry is called a *relation*, and is stored as a key with an empty value. The key contains
+the *topic* of an asset or account (its encoded name, see :class:`storage.schema.Topic`), followed
+by the related id. The two queries are:
+
 * The holders of an asset. There is one relation from the asset to each holder's address. An account
   stays in this index when its balance falls to zero. Only an account's first balance of the asset
   causes a write, so a payment between existing holders adds no cost.
 * The settlements that currently lock funds of an account. There is one relation from the account to
   each settlement's id.
-
-A *relation* is stored as a key with an empty value. The key contains the *topic* of the asset or
-account (its encoded name, see :class:`storage.schema.Topic`), followed by the related id.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ def put_relations(batch: Batch, outcome: BlockOutcome) -> None:
         for event in receipt.events:
             if type(event) is Locked:
                 batch.put(_key_prefix(Topic.account(event.giver)) + event.settlement, b"")
-            elif type(event) is Delivered:
+            elif type(event) is Delivered:  # The funds were paid out, or returned to the giver.
                 batch.delete(_key_prefix(Topic.account(event.giver)) + event.settlement)
 
 
@@ -80,7 +81,7 @@ def related_ids(
         if descending:
             stop = prefix + after
         else:
-            start = prefix + after + b"\0"
+            start = prefix + after + b"\0"  # The smallest key above that of `after`.
     for key, _ in store.iterate(start, stop, reverse=descending):
         yield key[len(prefix) :]
 

@@ -9,8 +9,9 @@ height. The checker is a light client: it needs no copy of the chain. It works i
    the *certified header*. Each set is valid for one *epoch*, and signs the last header of that
    epoch, which names the next set.
 2. The file's *claim* is a transaction with its receipt, or a state key with its value, in one
-   block. From the claim and its Merkle paths, the checker computes that block's state root or
-   receipts root. The root that is not computed is read from the claim.
+   block. The checker needs that block's receipts root and state root. For a transaction, it
+   computes the receipts root from a Merkle path, and for a state key, the state root. The claim
+   supplies the other root.
 3. It verifies both roots against the certified header's *history root*, which is the root of a
    Merkle tree over the results of all executed blocks.
 
@@ -215,6 +216,7 @@ def verify_finalization(chain_id: bytes, header: Any, certificate: Any, validato
             2 * signed >= chamber_size, code, "no quorum: at least half of each chamber must sign"
         )
 
+    # The bytes that each validator signed. Integers are big-endian, and the tag is zero-padded.
     vote = struct.pack(
         ">16s32sQQBQ32s", b"MBI-VOTE-v1", chain_id, epoch, view, FINALIZE_VOTE, parent_view, digest
     )
@@ -268,7 +270,7 @@ def verify_set_changes(
         )
         require(belongs_to_epoch, "light_foreign_header", f"the header is not from epoch {epoch}")
         require(
-            checkpoints.get(epoch, base_hash) == base_hash,
+            epoch not in checkpoints or checkpoints[epoch] == base_hash,
             "light_checkpoint_mismatch",
             f"in this proof, block {base_hash.hex()} opens epoch {epoch}",
         )
@@ -276,7 +278,7 @@ def verify_set_changes(
 
         # LC2: the header is final.
         finalized_hash = verify_finalization(chain_id, header, certificate, validators)
-        if next_validators is None:
+        if next_validators is None:  # This is the certified header.
             require(
                 epoch >= max(checkpoints, default=0),
                 "light_checkpoint_mismatch",
@@ -418,7 +420,7 @@ def check_proof(data: bytes, chain_id: bytes, validators: Any, checkpoints: Any)
         certified_header, verified_checkpoints = verify_set_changes(
             parts, chain_id, validators, checkpoints
         )
-        history_path, header, claim = parts
+        history_path, header, claim = parts  # `header` is the header of the claim's block.
         facts, state_root, receipts_root = verify_claim(chain_id, header, claim)
         # LC4: the certified header commits to the execution result of the claim's block.
         history_root = merkle_root_from_path(

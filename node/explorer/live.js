@@ -96,6 +96,7 @@ function openStream() {
     receive({ blocks: mergeBlocks([JSON.parse(event.data)]) });
   });
   stream.addEventListener("consensus", (event) => receive({ network: JSON.parse(event.data) }));
+  // "alive" is a heartbeat. It changes no data, and only keeps the state from becoming stale.
   stream.addEventListener("alive", () => receive({}));
   // "lagged" means that this browser read the stream too slowly and has missed events.
   stream.addEventListener("lagged", () => location.reload());

@@ -11,7 +11,8 @@ const CSV_LINES_MAX = 10_000;
 
 /**
  * The transactions of an account, newest first. When one asset is selected, only the transactions
- * that changed its balance are listed, each with the resulting balance.
+ * that changed the account's balance of that asset are listed, each with the resulting balance.
+ * A change of `height` refreshes the list.
  */
 export function Statement({ address, height, balances }) {
   const [asset, setAsset] = useState(balances[0]?.asset ?? "");
@@ -112,6 +113,7 @@ function findCounterparty(transaction, change) {
   for (const event of transaction.events) {
     const isMovement = event.type === "transferred" || event.type === "delivered";
     if (!isMovement || event.asset !== change.asset) continue;
+    // A transfer names its payer `source`, and a settlement's delivery names it `giver`.
     const payer = event.source ?? event.giver;
     const payee = event.to;
     if (payer === payee) continue; // A cancelled settlement returns the assets to their owner.
@@ -179,6 +181,7 @@ async function downloadCsv(address, filters) {
   link.href = URL.createObjectURL(new Blob([text], { type: "text/csv" }));
   link.download = "statement.csv";
   link.click();
+  // Give the browser a second to start the download before the data is released.
   setTimeout(() => URL.revokeObjectURL(link.href), 1000);
 }
 

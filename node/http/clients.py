@@ -17,8 +17,8 @@ from node.config import HttpConfig
 from node.http.budget import ClientBudget
 
 RECENT_CLIENTS_MAX: Final = 4096
-"""Number of clients that are remembered after their last connection has closed, at about 1 KB each.
-A client that is forgotten gets a full budget again, but the total budget still applies."""
+"""Number of the newest clients that are kept even without a connection, at about 1 KB each. An
+evicted client returns with a full CPU budget. The budget that all clients share still applies."""
 PROXY_HOPS_MAX: Final = 16
 """Maximum number of ``X-Forwarded-For`` entries that are read, counting from the right."""
 IPV6_PREFIX_BITS: Final = 64

@@ -109,7 +109,7 @@ class NodeCollector(Collector):
 
     def _mempool_metrics(self) -> Iterable[Metric]:
         mempool = self._node.mempool
-        oldest = mempool.oldest(1)
+        oldest = mempool.oldest(count=1)
         age_ms = now_ms() - oldest[0].received_ms if oldest else 0
         yield _gauge("mempool_transactions", "Pending transactions", len(mempool))
         yield _gauge("mempool_weight", "Total weight of the pending transactions", mempool.weight)
@@ -205,7 +205,16 @@ def _family(
     values: float | Mapping[Any, float],
     *labels: str,
 ) -> Metric:
-    """Build a metric from one value, or from values keyed by a label or a tuple of labels."""
+    """Build a gauge or a counter.
+
+    Args:
+        kind: The class of the metric.
+        name: The metric's name, without the common prefix.
+        documentation: The help text.
+        values: One number if there are no labels. Otherwise, numbers keyed by the label's value,
+            or by a tuple of values if there are several labels.
+        *labels: The names of the labels.
+    """
     family = kind(f"{PREFIX}_{name}", documentation, labels=labels)
     samples = values if isinstance(values, Mapping) else {(): values}
     for key, value in samples.items():

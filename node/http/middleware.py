@@ -96,7 +96,7 @@ def _validate_headers(request: web.Request, config: HttpConfig) -> None:
         )
 
 
-@lru_cache(256)
+@lru_cache(maxsize=256)
 def _is_allowed_host(host: str, allowed_names: tuple[str, ...]) -> bool:
     """Return whether a Host header is an IP address, ``localhost``, or one of the allowed names.
 

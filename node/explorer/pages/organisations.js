@@ -53,8 +53,8 @@ export default function OrganisationsPage() {
 const formatClasses = (names) => names.map((name) => name.replaceAll("_", "-")).join(", ");
 
 /**
- * List an organisation's powers. More than nine powers that include enforcement are treated as all
- * powers, and are replaced by a short phrase to keep the table readable.
+ * List an organisation's powers. If it has enforcement and at least nine others, it is assumed to
+ * have all powers, and a short phrase replaces the list to keep the table readable.
  */
 function describePowers(powers) {
   const hasAllPowers = powers.includes("enforcement") && powers.length > 9;

@@ -97,7 +97,8 @@ async def genesis(node: Node, request: web.Request) -> dict[str, Any]:
     for offset in range(0, response.content_length, GENESIS_CHUNK_BYTES):
         await response.write(_read_chunk(path, offset))
         await request.writer.drain()
-        await asyncio.sleep(0)
+        await asyncio.sleep(0)  # Let other tasks run, even if the client reads without delay.
+    # The return annotation describes the JSON body for the OpenAPI document.
     return response  # type: ignore[return-value]
 
 
@@ -169,7 +170,7 @@ class Mempool(ResponseModel):
 async def mempool(node: Node) -> Mempool:
     """Get statistics of the pending transactions on this node."""
     pool = node.mempool
-    oldest = pool.oldest(1)
+    oldest = pool.oldest(count=1)
     return Mempool(
         transactions=len(pool),
         weight=pool.weight,
