@@ -89,6 +89,7 @@ class BlockTree:
         self, final: Header, final_hash: Digest, final_view: View, base_hash: Digest
     ) -> None:
         self._base_hash: Final = base_hash
+        # The base block is a boundary block too, but it closed the previous epoch.
         self.is_closed = is_boundary(final) and final_hash != base_hash
         """Whether this epoch's boundary block is final, so that no block can follow it (EP4)."""
         self.final = final
@@ -141,12 +142,16 @@ class BlockTree:
         self._blocks.pop(block_hash, None)
 
     def find_obstacle(self, block_hash: Digest) -> Unvalidated | Gap | None:
-        """Find the block that keeps a given block from being VALID, by following parent links.
+        """Find out why a block is not VALID yet, by walking from it towards the root.
 
         Returns:
-            :class:`Unvalidated` for the first block on the way that is INVALID or has a valid
-            parent, or a :class:`Gap` for the first missing block. None means that the path does
-            not lead to the finalized block, so the block conflicts with the finalized chain.
+            The first of these cases that the walk reaches:
+
+            * :class:`Unvalidated`: a block that is INVALID, or that is next to be validated
+              because its parent is valid.
+            * :class:`Gap`: a block that is missing.
+            * None: the walk reached the finalized height without meeting the root, so the given
+              block conflicts with the finalized chain.
         """
         child: KnownBlock | None = None
         while True:
@@ -233,12 +238,12 @@ class BlockTree:
 
     def contradicts_final_chain(self, certificate: Certificate) -> bool:
         """Return whether a certificate finalizes a block that is known not to be on the chain."""
-        is_remembered = certificate.view >= self._lowest_final_view
-        is_decided = certificate.view <= self.final_view or self.is_closed
+        is_view_remembered = certificate.view >= self._lowest_final_view
+        is_view_decided = certificate.view <= self.final_view or self.is_closed
         return (
             certificate.kind is VoteKind.FINALIZE
-            and is_remembered
-            and is_decided
+            and is_view_remembered
+            and is_view_decided
             and not self.certifies_final_block(certificate)
         )
 

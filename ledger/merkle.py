@@ -146,7 +146,8 @@ class DenseTree:
             node_count = _parent_count(node_count)
         self._staged_pages = staged
         self._staged_count = count
-        # An update without changes stages no top page, so the old top node remains.
+        # The top level has one page, number 0, which holds only the top node's digest. An update
+        # without changes does not stage that page, so the old top node remains.
         old_top = self._levels[-1] if count else ZERO_DIGEST
         top = staged[-1].get(0) or old_top
         return root_digest(count, bytes(top))
@@ -212,7 +213,7 @@ class History:
         self.count = count
         """The number of executed blocks, including genesis."""
         self._pages = pages
-        """The last page of each level, leaves first."""
+        """The last page of each level, leaves first. The final one is just the top digest."""
         self.root = root_digest(count, pages[-1] if count else ZERO_DIGEST)
 
     @classmethod
@@ -290,7 +291,7 @@ def history_path(read_page: ReadPage, count: int, height: Height) -> tuple[bytes
     path = []
     index = int(height)
     node_count = count
-    edge_digest = b""
+    edge_digest = b""  # The digest that the level's last node had when there were ``count`` leaves.
     level = 0
     while node_count > 1:
         last_index = node_count - 1

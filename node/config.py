@@ -188,7 +188,7 @@ def load_config(home: Path, environment: Mapping[str, str]) -> NodeConfig:
         if separator and variable.startswith(ENVIRONMENT_PREFIX):
             source += f", {variable}"
             table = document.setdefault(section, {})
-            if isinstance(table, dict):
+            if isinstance(table, dict):  # Otherwise, parse_settings reports the invalid section.
                 table[key] = text
     return parse_settings(document, NodeConfig, source)
 

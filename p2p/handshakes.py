@@ -32,7 +32,8 @@ class HandshakeLimiter:
         def new_bucket(_source: str) -> TokenBucket:
             return TokenBucket(limits.source_handshakes_per_s, limits.source_handshakes_burst)
 
-        self._bucket_of = lru_cache(SOURCES_MAX)(new_bucket)
+        self._bucket_of = lru_cache(maxsize=SOURCES_MAX)(new_bucket)
+        """Returns a source's token bucket, and creates it if the source is not in the cache."""
         self._shared_bucket = TokenBucket(limits.handshakes_per_s, limits.handshakes_burst)
         self._validator_sources: dict[PeerId, str] = {}
         """The source of each validator's latest connection."""

@@ -135,7 +135,7 @@ class Limits:
     validator_cpu: CpuShare = VALIDATOR_CPU
     observer_cpu: CpuShare = OBSERVER_CPU
     requests_max: int = 32
-    """Maximum number of this node's requests that are pending at one peer."""
+    """Maximum number of requests to one peer for which this node still awaits a response."""
     backoff_first_s: float = 0.1
     """Initial delay before redialing. It doubles with each failed attempt."""
     backoff_max_s: float = 5.0
@@ -220,7 +220,10 @@ class ClockOffset(NamedTuple):
 
     @property
     def certain_ms(self) -> int:
-        """The part of the estimate that network delays cannot explain."""
+        """The offset that network delays cannot explain.
+
+        This is the estimate moved towards zero by ``error_ms``, or 0 if the error is larger.
+        """
         if self.estimate_ms > 0:
             return max(0, self.estimate_ms - self.error_ms)
         return min(0, self.estimate_ms + self.error_ms)
@@ -231,7 +234,7 @@ def _wall_clock_ms() -> int:
 
 
 ChannelEvent = bytes | Message | ChannelError
-"""An output of :class:`Connection`, on which the owner of the socket must act:
+"""An output of :class:`Connection` (a *channel* is a connection). The socket's owner acts on it:
 
 * ``bytes`` are a frame to send.
 * A ``Message`` was received from the peer. The first message is always its Hello.
@@ -336,7 +339,11 @@ class Connection:
         return [frame_message(Ping(number=self._ping_number, height=height))]
 
     def _on_payload(self, payload: bytes, now_s: float) -> ChannelEvent | None:
-        """Process one payload. Raise ChannelError if the connection must close."""
+        """Process one payload, and return the resulting event, if any.
+
+        Raises:
+            ChannelError: The connection must close.
+        """
         traffic = self._traffic
         traffic.byte_bucket.take(len(payload), now_s)
         try:

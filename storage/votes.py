@@ -126,6 +126,7 @@ class VoteStore:
             head: The round of that block.
         """
         self._raise_sign_floor(batch, head)
+        # "Before view + 1" includes the head's own view, which the sign floor now covers.
         self._delete_before(batch, VOTES, head.epoch, head.view + 1)
         self._delete_before(batch, PROPOSALS, head.epoch, head.view + 1)
         oldest_kept_view = max(head.view - CERTIFICATE_VIEWS_KEPT, 0)

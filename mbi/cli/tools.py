@@ -47,7 +47,7 @@ def wait(session: Session, ready: bool, height: int | None) -> None:
     while True:
         try:
             if height is None:
-                client.get("/readyz")
+                client.get("/readyz")  # Raises an error unless the node is ready.
                 session.output.result({"ready": True}, f"node {client.url} is ready")
                 return
             current_height = int(client.status()["height"])
@@ -191,4 +191,7 @@ def completions(_: Session, shell: str) -> None:
     root_command = click.get_current_context().find_root().command
     completion_class = get_completion_class(shell)
     assert completion_class is not None
-    print_line(completion_class(root_command, {}, "mbi", "_MBI_COMPLETE").source())
+    completion = completion_class(
+        root_command, ctx_args={}, prog_name="mbi", complete_var="_MBI_COMPLETE"
+    )
+    print_line(completion.source())

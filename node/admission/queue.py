@@ -117,6 +117,7 @@ class FairQueue:
         """A heap with each source's served weight, a sequence number for ties, and the source."""
         self._sequence = count()
         self._least_served = 0
+        """The served weight of the source that got the latest turn, when that turn began."""
 
     def __bool__(self) -> bool:
         return bool(self._turns)
@@ -125,7 +126,11 @@ class FairQueue:
         return (batch for batches in self._batches.values() for batch in batches)
 
     def has_room(self, batch: Batch) -> bool:
-        """Return whether a batch fits into the free space, or into its source's equal share."""
+        """Return whether a batch fits into the free space, or into its source's equal share.
+
+        The second case may exceed ``QUEUE_WEIGHT_MAX``, so that a source which has filled the queue
+        cannot lock the others out. The share counts one extra source, to allow for a new one.
+        """
         if self._reserved_weight + batch.weight <= QUEUE_WEIGHT_MAX:
             return True
         share = QUEUE_WEIGHT_MAX // (len(self._reserved_by_source) + 1)
@@ -153,7 +158,7 @@ class FairQueue:
         self.ready_weight += batch.weight
 
     def start_turn(self) -> Batch:
-        """Return the first batch of the least served source. :meth:`end_turn` must follow."""
+        """Take the first batch of the least served source. :meth:`end_turn` must follow."""
         self._least_served, _, source = heappop(self._turns)
         return self._batches[source].popleft()
 
@@ -172,7 +177,8 @@ class FairQueue:
         elif batch.request is None:
             batches.appendleft(batch)  # A peer's transactions stay in their order of arrival.
         else:
-            batches.append(batch)  # Requests take turns, as users may share an IP address.
+            # One client's requests alternate, because several users may share its IP address.
+            batches.append(batch)
         if batches:
             served = self._least_served + served_weight
             heappush(self._turns, (served, next(self._sequence), batch.source))

@@ -141,7 +141,7 @@ class BlockPool:
                 del self._blocks[block_hash]
 
     def ancestors(self, parent_hash: Digest) -> Iterator[PoolBlock]:
-        """Yield the given parent and then its ancestors, as long as they are in the pool."""
+        """Yield the block ``parent_hash`` and its ancestors, until one is not in the pool."""
         block = self._blocks.get(parent_hash)
         while block is not None:
             yield block

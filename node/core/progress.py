@@ -43,7 +43,7 @@ class Sample:
     blocks: int = 0
     transactions: int = 0
     latency_sum_s: float = 0.0
-    """Sum of the times from arrival to execution, for transactions that were pending here."""
+    """Sum of the times from arrival to execution, for transactions from this node's mempool."""
     latency_count: int = 0
     """Number of transactions in ``latency_sum_s``."""
 
@@ -126,7 +126,10 @@ class Progress:
                 event.set()
 
     def samples(self, now_ms: TimeMs) -> Sequence[Sample]:
-        """Return the history up to now, oldest first, including intervals without a block."""
+        """Extend the throughput history up to now, and return it, oldest sample first.
+
+        An interval without a block gets an empty sample. The last sample is the current interval.
+        """
         current_start_ms = now_ms - now_ms % SAMPLE_INTERVAL_MS
         first_missing_ms = current_start_ms
         if self._samples:

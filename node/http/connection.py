@@ -63,7 +63,9 @@ class HttpConnection(asyncio.Protocol):
         self._header_bytes = 0
         """The size of the latest request's headers, which aiohttp keeps until the next one."""
         self._reserved_bytes = 0
+        """The memory that the request in progress has declared with :meth:`reserve`."""
         self._output_bytes = 0
+        """The size of the send buffer when writing was paused, or 0 if the buffer is empty."""
         self._expects_request = True
         """Whether the connection is idle, so that the next input is the start of a new request."""
         self._delayed_input: asyncio.Task[None] | None = None
@@ -74,7 +76,8 @@ class HttpConnection(asyncio.Protocol):
         self._transport = cast("asyncio.Transport", transport)
         # With a limit of zero, asyncio calls pause_writing as soon as any output is buffered.
         self._transport.set_write_buffer_limits(high=0)
-        # The peer name is missing if the client has already disconnected.
+        # The peer name is missing if the client has already disconnected. The unspecified IPv6
+        # address "::" then stands in for it.
         host, *_ = transport.get_extra_info("peername") or ("::",)
         self._peer = parse_ip_address(host)
         clients = self._table.clients
@@ -161,8 +164,10 @@ class HttpConnection(asyncio.Protocol):
         self.job = Job(client.budget)
         """The job that runs the requests."""
         self._input_job = Job(client.budget)
+        """The job that parses the input."""
 
     def _move_to(self, client: Client) -> None:
+        """Make another client responsible for the connection, unless it is already closed."""
         if self._table.remove(self):
             self._set_client(client)
             self._table.add(self)
@@ -175,17 +180,18 @@ class HttpConnection(asyncio.Protocol):
 
     async def _parse_later(self, data: bytes, earlier: asyncio.Task[None] | None) -> None:
         if earlier is not None:
-            await earlier  # aiohttp has resumed reading while earlier input was still waiting.
+            # aiohttp can resume reading while earlier input still waits. Keep the input in order.
+            await earlier
         job = self._input_job
         await self._table.scheduler.wait_turn(job)
-        if self._delayed_input is asyncio.current_task():
+        if self._delayed_input is asyncio.current_task():  # No later input is waiting.
             self._delayed_input = None
             if not self._transport.is_closing():
                 self._transport.resume_reading()
         self._table.scheduler.charge(job, self._parse(data))
 
     def _charge_client_only(self, seconds: float) -> None:
-        """Charge work that was done without a turn to the client, but not to the total budget."""
+        """Charge the client's own budget, but not the shared one, for work done without a turn."""
         if self.client.budget is not None:
             self.client.budget.charge(seconds, perf_counter())
 
@@ -236,11 +242,12 @@ class ConnectionTable:
         # A client may open twice as many connections as it may have requests in progress, so that
         # the extra connections can carry a health probe or receive an error response.
         is_client_full = len(connections) > 2 * self.config.client_connections_max
-        if client.budget is not None and is_client_full:
-            self._evict_oldest(client, spare=connection)
+        is_limited = client.budget is not None  # Trusted clients and proxies have no budget.
+        if is_limited and is_client_full:
+            self._evict_oldest(client, keep=connection)
         elif self._count > self.config.connections_max:
-            largest = self._client_with_most_connections(spare=connection)
-            self._evict_oldest(largest, spare=connection)
+            largest = self._client_with_most_connections(keep=connection)
+            self._evict_oldest(largest, keep=connection)
 
     def remove(self, connection: HttpConnection) -> bool:
         """Remove a connection, and return whether it was in the table."""
@@ -280,23 +287,23 @@ class ConnectionTable:
     def _contains(self, connection: HttpConnection) -> bool:
         return connection in self._by_client.get(connection.client, ())
 
-    def _client_with_most_connections(self, spare: HttpConnection) -> Client:
+    def _client_with_most_connections(self, keep: HttpConnection) -> Client:
         """Return the client that must give up a connection. A tie selects the oldest client.
 
-        A trusted client is exempt unless it has more than half of all connections. ``spare`` is a
+        A trusted client is exempt unless it has more than half of all connections. ``keep`` is a
         connection that must not be closed, so it is not counted.
         """
 
         def evictable_count(client: Client) -> int:
             connections = self._by_client[client]
             is_protected = client.is_trusted and 2 * len(connections) <= self._count
-            return 0 if is_protected else len(connections) - (spare in connections)
+            return 0 if is_protected else len(connections) - (keep in connections)
 
         return max(self._by_client, key=evictable_count)
 
-    def _evict_oldest(self, client: Client, spare: HttpConnection) -> None:
-        """Close the client's oldest connection other than ``spare``, preferring idle ones."""
-        others = [other for other in self._by_client[client] if other is not spare]
+    def _evict_oldest(self, client: Client, keep: HttpConnection) -> None:
+        """Close the client's oldest connection other than ``keep``, preferring idle ones."""
+        others = [other for other in self._by_client[client] if other is not keep]
         self.evict(min(others, key=attrgetter("is_busy")), "connections")
 
 

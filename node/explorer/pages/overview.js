@@ -26,7 +26,8 @@ export default function OverviewPage() {
   const { network, blocks, status } = useLive();
   const isHalted = network?.state === "halted";
   // Here "halted" means that no block can become final, for example because too many validators
-  // are offline. The page then polls the pending transactions every second.
+  // are offline. The page then reloads the pending transactions every second. Otherwise, it
+  // reloads the latest transactions when there is a new block (`blocks[0]` is the newest).
   const transactionsPath = isHalted
     ? "/v1/mempool/transactions"
     : `/v1/transactions?limit=${LIST_ROWS}`;
@@ -35,9 +36,10 @@ export default function OverviewPage() {
   const stats = useResource("/v1/stats", Math.floor(Date.now() / STATS_INTERVAL_MS)).data;
   if (!network || !status || !transactions) return null;
 
-  const isUnused = transactions.length === 0 && !isHalted;
-  const { title, lead } = headline({ network, status, isUnused, height: blocks[0]?.height ?? 0 });
-  const offersTestPayment = status.dev && !isUnused && !isHalted;
+  const isNewNetwork = transactions.length === 0 && !isHalted;
+  const height = blocks[0]?.height ?? 0;
+  const { title, lead } = headline({ network, status, isNewNetwork, height });
+  const offersTestPayment = status.dev && !isNewNetwork && !isHalted;
   const activity = html`<${RecentActivity}
     transactions=${transactions}
     blocks=${blocks}
@@ -51,15 +53,15 @@ export default function OverviewPage() {
         <p class="lead">${lead}</p>
         ${offersTestPayment && html`<p class="actions"><${TestPayment} /></p>`}
       </div>
-      ${!isUnused && stats && html`<${Statistics} stats=${stats} isHalted=${isHalted} />`}
+      ${!isNewNetwork && stats && html`<${Statistics} stats=${stats} isHalted=${isHalted} />`}
     </section>
-    ${isUnused && html`<${GettingStarted} isDevelopment=${status.dev} />`}
+    ${isNewNetwork && html`<${GettingStarted} isDevelopment=${status.dev} />`}
     <${Validators} network=${network} blocks=${blocks} />
-    ${!isUnused && activity}`;
+    ${!isNewNetwork && activity}`;
 }
 
 /** Return the page's heading (`title`) and the paragraph below it (`lead`). */
-function headline({ network, status, isUnused, height }) {
+function headline({ network, status, isNewNetwork, height }) {
   if (network.state === "halted") {
     return {
       title: `${status.network} is halted`,
@@ -72,7 +74,7 @@ function headline({ network, status, isUnused, height }) {
     return { title: "This node has a clock problem", lead: asSentence(network.reason) };
   if (network.state === "catching_up")
     return { title: "This node is catching up", lead: asSentence(network.reason) };
-  if (isUnused) {
+  if (isNewNetwork) {
     const online = network.validators.filter((validator) => validator.connected);
     return {
       title: "Your network is ready",
@@ -116,9 +118,12 @@ function Statistics({ stats, isHalted }) {
 
 /** The latest value of a series, with a chart and the range of the last five minutes. */
 function Statistic({ name, unit, values }) {
-  const digits = Math.max(...values) < 10 ? 1 : 0;
+  const decimalPlaces = Math.max(...values) < 10 ? 1 : 0;
   const format = (value) =>
-    value.toLocaleString("en-MY", { minimumFractionDigits: digits, maximumFractionDigits: digits });
+    value.toLocaleString("en-MY", {
+      minimumFractionDigits: decimalPlaces,
+      maximumFractionDigits: decimalPlaces,
+    });
   let latest = "–";
   let range = "Last 5 min: no data";
   if (values.length > 0) {

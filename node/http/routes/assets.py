@@ -54,7 +54,7 @@ async def holders(node: Node, id: str, page: PageRequest) -> Page[Holder]:
     topic = Topic.object(f"asset:{id}")
     addresses = related_ids(node.home.store, topic, page.after, descending=page.descending)
     items = []
-    for scanned, address in enumerate(map(Address, islice(addresses, SCAN_HOLDINGS_MAX)), 1):
+    for scanned, address in enumerate(map(Address, islice(addresses, SCAN_HOLDINGS_MAX)), start=1):
         holding = node.state.holding(address, id)
         if holding is not None and holding.amount > 0:
             (party,) = describe_parties(node, [address]).values()
@@ -67,8 +67,8 @@ async def holders(node: Node, id: str, page: PageRequest) -> Page[Holder]:
                 )
             )
         if len(items) == page.limit or scanned == SCAN_HOLDINGS_MAX:
-            return Page(items, address)
-    return Page(items, None)
+            return Page(items, last_position=address)
+    return Page(items, last_position=None)
 
 
 @get("/v1/assets/{id:.+}")

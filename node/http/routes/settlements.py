@@ -85,7 +85,7 @@ async def orders(node: Node, page: PageRequest) -> Page[OrderTransaction]:
             if isinstance(event, FreezeOrdered)
         }
         items.append(OrderTransaction(**asdict(transaction), orders=holds, frozen_until_ms=freezes))
-    return Page(items, transactions.last_position)
+    return Page(items, last_position=transactions.last_position)
 
 
 def _frozen_until_ms(node: Node, address: Address) -> TimeMs:
