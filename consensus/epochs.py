@@ -128,6 +128,7 @@ class Replica:
         self._config = config
         self._engine = Engine(config, restored)
         self._nonce = restored.nonce
+        """The value of ``Restored.nonce`` at startup, which every later engine reuses."""
         self._may_have_lost_votes = restored.quarantined
         """Whether this node's record of its votes was incomplete when the current engine began."""
         self._peers: Final[dict[PeerId, _PeerState]] = {}
@@ -256,10 +257,11 @@ class Replica:
             return []
         effects: list[Effect] = [CancelTimer(timer) for timer in old_status.timers]
 
-        # An observer's engine has no quarantine, so an observer never learns a safe sign floor (the
-        # round up to which it must not sign). If the observer may have lost votes from an earlier
-        # time as a validator, its quarantine begins when it becomes a validator again.
-        is_quarantine_deferred = self._config.own_index is None and self._may_have_lost_votes
+        # An observer may have lost votes from an earlier time as a validator. Only a validator's
+        # engine can go through quarantine, so the quarantine is deferred until the node becomes a
+        # validator again.
+        was_observer = self._config.own_index is None
+        is_quarantine_deferred = was_observer and self._may_have_lost_votes
         is_quarantine_unfinished = self._engine.quarantine is not None
         self._may_have_lost_votes = (
             event.restored.quarantined or is_quarantine_unfinished or is_quarantine_deferred

@@ -80,7 +80,11 @@ class RecordReader:
         return organisation
 
     def asset(self, asset_id: str) -> Asset | None:
-        """Return the asset with this id, or None. A title has its register's current settings."""
+        """Return the asset with this id, or None.
+
+        A *title* is a unique item, such as a plot of land, that is listed in a *register*. Both are
+        stored as assets. A title is returned with its register's current issuer, policy and terms.
+        """
         asset: Asset | None = self.record(Asset.prefix + asset_id.encode())
         if asset is None or not asset.is_title:
             return asset
@@ -160,6 +164,7 @@ class ExecutionContext(RecordReader):
         """Undo the writes made since the last commit or rollback."""
         while self.journal:
             key, old_record, _ = self.journal.pop()
+            # If this restores the record from before the block, the key is no longer changed.
             if old_record == self._load(key):
                 self.changed.pop(key, None)
             else:

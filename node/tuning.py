@@ -69,8 +69,11 @@ def _request_long_time_slices() -> None:
     syscall_number = SCHED_SETATTR_SYSCALL.get(os.uname().machine)
     if syscall_number is None or os.sched_getscheduler(0) != os.SCHED_OTHER:
         return
-    sched_attr = struct.Struct("II8xi4xQ16x")  # The fields are size, policy, nice and runtime.
-    attributes = sched_attr.pack(sched_attr.size, os.SCHED_OTHER, os.nice(0), TIME_SLICE_NS)
+    # The fields are size, policy, nice and runtime (the time slice). Each "x" is a zero byte.
+    sched_attr = struct.Struct("II8xi4xQ16x")
+    current_nice = os.nice(0)  # Adding 0 reads the value without changing it.
+    attributes = sched_attr.pack(sched_attr.size, os.SCHED_OTHER, current_nice, TIME_SLICE_NS)
+    # The arguments are the thread (0 means this one), the attributes and the flags (none).
     ctypes.CDLL(None).syscall(syscall_number, 0, attributes, 0)
 
 

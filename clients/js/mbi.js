@@ -114,10 +114,10 @@ const FALSE = 0xc2;
 const TRUE = 0xc3;
 const MINUS_ONE = 0xff;
 
-// Every value of these types starts with a number: the integer itself, or the length of the data. A
-// number below `fixedLimit` is encoded as the single byte `fixedCode + number`. A larger number is
-// encoded as a type code followed by 1, 2, 4 or 8 bytes. `codes` gives the type code for each
-// width.
+// Every value of the four types below starts with a number: the integer itself, or the length of
+// the data. A number below `fixedLimit` is encoded as the single byte `fixedCode + number`. A
+// larger number is encoded as a type code followed by 1, 2, 4 or 8 bytes. `codes` maps each of
+// these widths to its type code.
 const INTEGER = { fixedCode: 0x00, fixedLimit: 128, codes: { 1: 0xcc, 2: 0xcd, 4: 0xce, 8: 0xcf } };
 const BINARY = { fixedCode: 0x00, fixedLimit: 0, codes: { 1: 0xc4, 2: 0xc5, 4: 0xc6 } };
 const ARRAY = { fixedCode: 0x90, fixedLimit: 16, codes: { 2: 0xdc, 4: 0xdd } };
@@ -125,6 +125,7 @@ const STRING = { fixedCode: 0xa0, fixedLimit: 32, codes: { 1: 0xd9, 2: 0xda, 4: 
 
 /** Encode an integer, or the length that precedes a binary, an array or a string. */
 function packNumber(value, { fixedCode, fixedLimit, codes }) {
+  // The integer -1 also takes this branch, and wraps around to the byte MINUS_ONE.
   if (value < fixedLimit) return Uint8Array.of(fixedCode + Number(value));
   const digits = BigInt(value).toString(16);
   const width = [1, 2, 4, 8].find((bytes) => codes[bytes] && digits.length <= 2 * bytes);
@@ -338,6 +339,7 @@ function fieldsToWire(record, fields) {
  */
 export async function newKey(secret = hex(ed25519.utils.randomSecretKey())) {
   const publicKey = hex(await ed25519.getPublicKeyAsync(unhex(secret)));
+  // The account has one key of weight 1, and its transfer and admin thresholds are both 1.
   const address = await accountAddress([{ public_key: publicKey, weight: 1 }], 1, 1);
   return { secret, publicKey, address };
 }

@@ -112,13 +112,13 @@ class Benchmark:
         """Height of the first block that can contain transactions of the load."""
         self.started_s = 0.0
         self.due_s: dict[int, float] = {}
-        """Time at which each sent transaction was due."""
+        """Time at which each sent transaction was due, by transaction number."""
         self.accepted = 0
         """Number of transactions that a node accepted."""
         self.rejected: dict[int, str] = {}
         """Error code of each rejected transaction."""
         self.finalized_s: dict[int, float] = {}
-        """Time at which each transaction was seen in a finalized block."""
+        """Time at which each transaction was seen in a finalized block, by transaction number."""
         self.left_in_mempool = 0
         """Number of transactions that were still pending when the benchmark stopped waiting."""
         self.events: list[tuple[float, str]] = []
@@ -152,6 +152,7 @@ class Benchmark:
 
         self.started_s = time.monotonic()
         loop = asyncio.get_running_loop()
+        # In a closed loop, wake the waiting senders just after the run ends, so that they return.
         loop.call_later(self.plan.duration_s + POLL_INTERVAL_S, self._wake_senders.set)
         try:
             await _run_until_first_finishes(
@@ -219,13 +220,14 @@ class Benchmark:
                     with suppress(Unreachable):
                         response = await connection.request(path, self.load.request_bodies[index])
                         self._record_response(tx_numbers, response)
-                        if self.plan.in_flight is not None and response.retry_after_s:
+                        is_closed_loop = self.plan.in_flight is not None
+                        if is_closed_loop and response.retry_after_s:
                             await asyncio.sleep(response.retry_after_s)
                         break
 
     async def _wait_until_due(self, tx_numbers: range) -> float | None:
         """Wait until a request is due. Return its due time, or None if the run has ended."""
-        if self.plan.in_flight is None:
+        if self.plan.in_flight is None:  # open loop
             due_s = self.started_s + self.load.schedule_s[tx_numbers[0]]
             delay_s = due_s - time.monotonic()
             if delay_s > 0:

@@ -192,7 +192,7 @@ def log_tail(path: Path, lines: int = LOG_TAIL_LINES) -> list[str]:
     """Return the last lines of a log file, or an empty list if the file does not exist."""
     try:
         with path.open(encoding="utf-8", errors="replace") as file:
-            return [line.rstrip("\n") for line in deque(file, max(0, lines))]
+            return [line.rstrip("\n") for line in deque(file, maxlen=max(0, lines))]
     except FileNotFoundError:
         return []
 
@@ -223,7 +223,7 @@ def wait_ready(nodes: Iterable[NodeEntry], timeout_s: float) -> None:
             if process_of(node) is None:
                 raise ProcessFailed(describe_with_log(node))
             try:
-                Client(node.http, QUERY_TIMEOUT_S).get("/readyz")
+                Client(node.http, QUERY_TIMEOUT_S).get("/readyz")  # raises unless the node is ready
                 del not_ready[node]
             except NotReady as error:
                 not_ready[node] = str(error)

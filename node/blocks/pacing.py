@@ -55,7 +55,8 @@ EXECUTIONS_KEPT: Final = 4
 """Number of recent block execution times that are averaged. It is small so that the batching delay
 falls soon after a burst of load has ended."""
 DELAY_PER_EXECUTION: Final = 2
-"""Batching delay as a multiple of the execution time. It leaves half of the time for admission."""
+"""Batching delay as a multiple of the execution time. With 2, a node spends at most about half of
+the time between proposals on execution, and has the other half for admitting transactions."""
 DELAY_S_MAX: Final = 0.45
 """Longest batching delay. The other validators wait 0.8 s for a proposal."""
 IDLE_S: Final = 0.05
@@ -112,6 +113,7 @@ class Pacing:
         if validator_count == 1:
             return interval_left_s
         batching_s = min(DELAY_S_MAX, DELAY_PER_EXECUTION * fmean(self._execution_times_s))
+        # Batching ends when its time is up or when transactions stop arriving, whichever is first.
         batching_left_s = min(batching_s - elapsed_s, IDLE_S - admission_idle_s)
         return max(interval_left_s, batching_left_s)
 
@@ -191,7 +193,11 @@ class Pacing:
             self._size_limit = max(WEIGHT_MIN, self.target_weight // 2)
 
     def _on_view_ended(self, view: View, now_s: float) -> None:
-        """Adapt the size limit to the time from the view's proposal to the end of the view."""
+        """Adapt the size limit to the time from the view's proposal to the end of the view.
+
+        That time counts as the time to notarization, because ``_on_nullified`` has already
+        discarded the proposal of a nullified view.
+        """
         proposal = self._proposals.get(view)
         if proposal is None:
             return

@@ -71,15 +71,15 @@ class Epochs:
             validators=ValidatorSet(record.members),
         )
         """The epoch of the next block to be executed."""
-        self._scheduled = list(self._chain.schedules(base.header.executed_height))
+        self._scheduled = list(self._chain.schedules(above=base.header.executed_height))
         """The sets that may follow the current set, each with the height that scheduled it."""
 
     def next_set(self, executed_height: Height) -> ValidatorSet | None:
         """Return the next validator set that a block must carry (protocol rule V5).
 
-        A set is due once a block's ``executed_height`` reaches the height at which the set was
-        scheduled. Sets that were already due when the epoch began do not count. If several are due,
-        the one that was scheduled last applies.
+        A set that was scheduled at height ``h`` is due if
+        ``base.executed_height < h <= executed_height``, where ``base`` is the block that opened the
+        epoch. If several sets are due, the one that was scheduled last applies.
 
         Args:
             executed_height: The height whose state root and history root are in the block's header.

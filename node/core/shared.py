@@ -56,6 +56,6 @@ class Core:
         self.used_nonces = database.used_nonces
         self.epochs = Epochs(database.chain, database.state)
         self.progress = Progress(database.chain)
-        self.mempool = Mempool({})
+        self.mempool = Mempool(weights={})  # The organisations' weights are set later.
         self.cpu_timers = CpuTimers()
         self.metrics = Metrics()

@@ -60,6 +60,7 @@ def _field_docstrings(module: str) -> Mapping[tuple[str, str], str]:
         if not isinstance(definition, ast.ClassDef):
             continue
         for statements in pairwise(definition.body):
+            # A field docstring is a string literal that directly follows `name: type`.
             match statements:
                 case ast.AnnAssign(ast.Name(field)), ast.Expr(ast.Constant(str(text))):
                     docstrings[definition.name, field] = _unwrap(text)

@@ -97,7 +97,7 @@ def _describe_type(annotation: Any) -> dict[str, Any]:
         return _describe_type(get_args(annotation)[0])
     if isinstance(annotation, NewType):
         return _describe_type(annotation.__supertype__)
-    members = union_members(annotation)
+    members = union_members(annotation)  # None is left out, so one member means `X | None`.
     if len(members) == 1:
         return {**_describe_type(members[0]), "optional": True}
     if members:

@@ -4,6 +4,7 @@ import { request, useResource } from "../api.js";
 import { Account, Command, Facts, Id, Section } from "../components.js";
 import { useLive } from "../live.js";
 
+/** The amount that the faucet form requests, in minor units. */
 const FAUCET_AMOUNT = "10000";
 /** A response to "Try it" is cut off after this many characters. */
 const RESPONSE_CHARACTERS_MAX = 20_000;
@@ -120,8 +121,8 @@ function Route({ route, schemas }) {
     setResponseText(JSON.stringify(result, null, 2).slice(0, RESPONSE_CHARACTERS_MAX));
   }
   function renderContent(content = {}) {
-    const [firstMediaType] = Object.values(content);
-    return html`<${Schema} schema=${firstMediaType?.schema} schemas=${schemas} />`;
+    const [firstContent] = Object.values(content);
+    return html`<${Schema} schema=${firstContent?.schema} schemas=${schemas} />`;
   }
   const tryForm = html`<${TextForm}
     label="Path"

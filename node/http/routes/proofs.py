@@ -19,7 +19,7 @@ from node.node import Node
 def _parse_state_key(text: str) -> bytes:
     if len(text) > 2 * STATE_KEY_BYTES_MAX:
         raise ValueError(f"expected at most {2 * STATE_KEY_BYTES_MAX} hex digits, got {len(text)}")
-    return parse_hex(text, "a key", len(text) // 2)
+    return parse_hex(text, path="a key", size=len(text) // 2)
 
 
 StateKey = Annotated[bytes, Parser(_parse_state_key)]
@@ -57,8 +57,8 @@ async def state_proof(node: Node, key: StateKey) -> web.Response:
         key: The state key in hex: one byte for the type of record, followed by the record's id
             (protocol section 6.2).
     """
-    claim = node.prover.snapshot_key(key)
-    return await _wait_for_proof(node, lambda: node.prover.key_proof(claim))
+    snapshot = node.prover.snapshot_key(key)
+    return await _wait_for_proof(node, lambda: node.prover.key_proof(snapshot))
 
 
 async def _wait_for_proof(node: Node, build_proof: Callable[[], bytes | None]) -> web.Response:
