@@ -61,19 +61,21 @@ class Activity:
         """Whether the application has reported transactions (a) or a validator set change (b)."""
         self.abandoned_view = View(0)
         """The highest skipped (nullified) view whose proposal had transactions. Those transactions
-        count as waiting (a) until the finalized view reaches this view."""
+        count as waiting (a) while ``abandoned_view > final_view``, where ``final_view`` is the view
+        of the highest finalized block."""
         self.unfinalized_since_ms: int | None = None
         """The monotonic time since which a notarized block has been waiting to become final (c), or
         None if there is no such block."""
         self.is_seal_due = False
-        """Whether the SEAL timer has expired and a seal block is still needed (d)."""
+        """Whether a seal block is needed (d) and the engine's delay before it (the SEAL timer) has
+        passed."""
         self._sealed_height = head.executed_height
         """The height whose state root is in the highest finalized header."""
-        # If the head (the latest block) is empty, its header does not show whether a seal block is
-        # still needed. This node assumes that it is not needed, because a node that wrongly
-        # expected a seal block would stay active while all other nodes are idle. If the assumption
-        # is wrong, the other validators produce the seal block. If they have all restarted too, the
-        # next beacon block serves as the seal block.
+        # At startup, only the header of the head (the latest block) is known. If the head is empty,
+        # the height of the last change is unknown, and Height(0) means that no seal is needed.
+        # Assuming the opposite could keep this node active while all other nodes are idle. If a
+        # seal is in fact needed, the other validators produce it. If they have all restarted too,
+        # the next beacon block serves as the seal block.
         self._last_change_height = head.height if _changes_state(head) else Height(0)
         """The height of the last finalized block that is known to have changed the state."""
 

@@ -191,8 +191,8 @@ def _needs_passphrase(path: Path, content: bytes) -> bool:
         raise KeyFileError("key_file_damaged", path, "is not a private key in PEM form")
     # The library's error messages may quote key material, so they are suppressed.
     try:
-        _load(content, None)
-    except TypeError:
+        _load(content, passphrase=None)
+    except TypeError:  # The library raises this for an encrypted key without a passphrase.
         return True
     except UnsupportedAlgorithm:
         reason = "uses an unsupported cipher or key type; expected Ed25519"

@@ -42,6 +42,7 @@ second header covers it."""
 
 def with_checksum(data: bytes) -> bytes:
     """Return a proof file with its last field set to the checksum of all preceding bytes."""
+    # The checksum covers neither the placeholder digest nor the MessagePack framing before it.
     content = data[: -len(encode(ZERO_DIGEST))]
     return data[:-DIGEST_BYTES] + sha256(PROOF_TAG + content).digest()
 
@@ -139,6 +140,7 @@ class Prover:
     def _encode_file(
         self, executed: ExecutedBlock, certified: _CertifiedHeader, claim: list[object]
     ) -> bytes:
+        """Encode the proof of a claim about the block ``executed``, which ``certified`` covers."""
         header = certified.header
         for epoch in range(len(self._set_changes), header.epoch):
             self._set_changes.append(self._encode_set_change(Epoch(epoch)))
@@ -148,7 +150,7 @@ class Prover:
             self._set_changes[: header.epoch],
             header,
             certified.certificate,
-            self._state.history_path(header.executed_height + 1, executed.height),
+            self._state.history_path(count=header.executed_height + 1, height=executed.height),
             executed.header,
             claim,
             ZERO_DIGEST,  # A placeholder for the checksum.

@@ -107,6 +107,8 @@ class ChainStore:
         self._block_hashes_by_height: dict[int, set[Digest]] = {}
         """Hashes of the stored blocks, for each height whose abandoned blocks are not deleted
         yet."""
+        # A block's key starts with its height, and HEAD_KEY holds the height of the head. The scan
+        # therefore covers the blocks at or above the head, or all blocks if there is no head yet.
         start = BLOCKS.prefix + (store.get(HEAD_KEY) or b"")
         for key, _ in store.iterate(start, prefix_end(BLOCKS.prefix)):
             height, digest = _decode_block_key(key[len(BLOCKS.prefix) :])
@@ -257,7 +259,9 @@ class ChainStore:
         return HistoryPage(locations=locations, next_cursor=locations[-1] if has_more else None)
 
     def schedules(self, above: int) -> Iterator[tuple[Height, tuple[Validator, ...]]]:
-        """Iterate over the validator sets that were scheduled after a height, oldest first.
+        """Iterate over the validator sets scheduled at a ``height > above``, oldest first.
+
+        Each item is the height of the scheduling block and the set. Pass -1 to get all sets.
 
         The state holds only the latest scheduled set. Consensus also needs the earlier sets to
         decide whether a block must end its epoch (header rule V5, protocol section 8.7). That rule
@@ -283,7 +287,8 @@ class ChainStore:
             outcome: The genesis state.
         """
         digest = block_hash(self._chain_id, header)
-        self.add_block(batch, digest, Block(header, b"", [], ()))
+        block = Block(header, parent_certificate=b"", transactions=[], next_validators=())
+        self.add_block(batch, digest, block)
         self._put_executed(batch, digest, header, outcome)
 
     def add_block(self, batch: Batch, digest: Digest, block: Block) -> None:
@@ -327,6 +332,7 @@ class ChainStore:
             CERTIFICATES.put(batch, height_key, certificate)
         RECEIPTS.put(batch, height_key, outcome.receipts)
         put = batch.put
+        # ENCODED_INDEXES holds the encodings of 0, 1, 2, ... for the largest possible block.
         for receipt, index in zip(outcome.receipts, ENCODED_INDEXES, strict=False):
             put(TRANSACTION_PREFIX + receipt.transaction_id, height_key + index)
         topics = self._load_topic_index()
@@ -375,10 +381,9 @@ class ChainStore:
     def _delete_abandoned_blocks(self, batch: Batch, height: int) -> None:
         """Delete all blocks at an executed height, except the one that was finalized.
 
-        The caller passes the height before the block that it is adding. When a block is executed, a
-        batch that stores a competing block of the same height may still be waiting to be written,
-        so it is too early to delete the competing block. That batch is on disk before the next
-        block is executed.
+        The deletion lags by one block: adding block H + 1 deletes the abandoned blocks at height H.
+        It cannot happen with block H, because the batch that stores a competing block at height H
+        may then still be waiting to be written. That batch is on disk before H + 1 is executed.
         """
         stored = self._block_hashes_by_height.get(height, set())
         if len(stored) > 1:

@@ -99,14 +99,14 @@ async function verifyMembers(header, members) {
  * @param {Uint8Array} chain The chain id.
  * @param {object} header The result of {@link readHeader}.
  * @param {Array[]} members The validator set, in its encoded form, after {@link verifyMembers}.
- * @param {object} votes The certificate's `view`, its `parentView`, and `signatures`, which has a
- *   signature or null for each member.
+ * @param {object} votes The certificate's `view`, its `parentView` (the view that the proposal
+ *   builds on), and `signatures`, which has a signature or null for each member.
  * @returns {Promise<{government: number, commercial: number}>} The number of signers per chamber.
  */
 async function verifyFinality(chain, header, members, { view, parentView, signatures }) {
+  const code = "light_not_finalized";
   // Only the last block of an epoch (a boundary block) can be finalized in a later view than the
   // one in which it was first proposed.
-  const code = "light_not_finalized";
   const isBoundary = header.next_validator_set_hash !== ZERO_HASH;
   const isFinalizedInLaterView = header.view <= parentView && parentView < view;
   check(
@@ -250,6 +250,8 @@ export async function verifyProof(bytes, { chainId, validators, checkpoints = {}
 
 /**
  * Follow the validator sets from the genesis through one final header per epoch (LC1 and LC3).
+ * @param {Array[]} epochs One `[header, certificate, nextMembers]` per epoch, from epoch 0. The
+ *   last entry has no `nextMembers`.
  * @returns {Promise<object>} The last header, which is then known to be final.
  */
 async function verifyEpochs(chain, epochs, genesisMembers, checkpoints) {
@@ -276,7 +278,7 @@ async function verifyEpochs(chain, epochs, genesisMembers, checkpoints) {
       "light_foreign_header",
       `The header for epoch ${epoch} does not belong to that epoch.`,
     );
-    const checkpoint = checkpoints[epoch] ?? openingHash;
+    const checkpoint = checkpoints[epoch] ?? openingHash; // An epoch without a checkpoint passes.
     check(
       checkpoint === openingHash,
       "light_checkpoint_mismatch",
@@ -368,6 +370,7 @@ async function verifyTransactionClaim(chain, header, claim) {
 async function verifyStateClaim(claim) {
   const [tag, claimedKey, stateProof, stateRoot, receiptsRoot] = claim;
   const [leafKey, nextKey, value, index, count, path] = stateProof;
+  // The leaf encodes the length of a key in one byte.
   const isKey = (key) => key instanceof Uint8Array && key.length < 256;
   const isWellFormed =
     tag === STATE_CLAIM &&
@@ -388,6 +391,7 @@ async function verifyStateClaim(claim) {
 
   const key = hex(claimedKey);
   const isLargestKey = nextKey.length === 0;
+  // The leaf with the empty key is a sentinel, not a record.
   const isPresent = key !== "" && hex(leafKey) === key;
   const isAbsent = hex(leafKey) < key && (isLargestKey || key < hex(nextKey));
   check(

@@ -3,7 +3,8 @@
 The consensus engine checks the rules that need only headers and certificates. This module checks
 the rules that need a clock, execution results or transactions (``docs/protocol.md``): the block's
 time (rule V2), its state and history roots (V3), its next validator set (V5) and its body (V6). A
-block is valid, invalid, or cannot be validated yet.
+block is valid, invalid, or cannot be validated yet (``NOT_YET``). CPU time spent on collecting and
+checking its transactions is recorded under the stage name ``resolve``.
 
 A proposal does not contain its transactions. Its payload lists their wire hashes. The node looks
 up the transactions in its mempool and fetches the missing ones. The payload of a *boundary block*,
@@ -64,6 +65,9 @@ class BlockValidator:
     def clock_wait_ms(self, header: Header) -> int:
         """Return how long the caller should wait before it calls :meth:`validate` (rule V2).
 
+        The wait ends when ``header.time_ms <= now + TIME_AHEAD_MS_MAX``. The result is 0 if that
+        already holds, or if the wait would exceed ``CLOCK_WAIT_MS_MAX``.
+
         A leader can choose a timestamp that is slightly too far ahead of some nodes' clocks.
         Without this wait, those nodes would not validate the block until the engine's next retry, a
         second later. Until then, they could neither propose nor vote for its descendants.
@@ -80,6 +84,7 @@ class BlockValidator:
         verdict = self._validate_execution_results(header)
         if verdict is Verdict.INVALID:
             return verdict
+        # If the verdict is NOT_YET, local execution is behind. Check the body in the meantime.
         try:
             block = self._pool.get(request.block_hash) or await self._assemble(request)
             if block is None:
@@ -132,7 +137,7 @@ class BlockValidator:
         header = request.header
         certificate = request.parent_certificate
         is_boundary = header.next_validator_set_hash != ZERO_DIGEST
-        if is_boundary:
+        if is_boundary:  # It has no transactions, and its payload is the next validator set.
             return assemble(request.block_hash, header, certificate, [], decode_validators(payload))
         with self._core.cpu_timers.measure("resolve"):
             hashes = _split_hashes(payload)

@@ -9,6 +9,9 @@ All limits are in transaction *weight*, an estimate of CPU time that also grows 
 Organisations share the mempool and the space in a block in proportion to their throughput weights,
 and the senders of an organisation share its part of a block equally. The mempool reads no clock and
 does no I/O.
+
+A *new request* is a transaction that a client submits to this node. It is subject to lower limits
+than a transaction that a peer relays by gossip.
 """
 
 from __future__ import annotations
@@ -30,8 +33,9 @@ from ledger.weight import BLOCK_WEIGHT_MAX
 WEIGHT_MAX: Final = 4_000_000
 """Limit on the total weight: 26,000 payments, or at most 32 MB of encoded transactions."""
 SHARED_WEIGHT: Final = WEIGHT_MAX // 2
-"""Below this total weight, any organisation may add transactions. Above it, an organisation may add
-them only while its pending weight is below its share of ``SHARED_WEIGHT``."""
+"""While the mempool's total weight is below this, any organisation may add transactions. Otherwise
+an organisation may add them only while its pending weight is below its share, which is
+``SHARED_WEIGHT * its throughput weight / the sum of all throughput weights``."""
 ADMISSION_LIMIT_MIN: Final = BLOCK_WEIGHT_MAX
 """Lower bound of :attr:`Mempool.admission_limit`: one full block. An idle or briefly slow network
 has a low measured throughput, which must not throttle the next burst."""
@@ -111,7 +115,10 @@ class Mempool:
         self._finalized_by_second: Counter[int] = Counter()
         """The weight that was finalized in each second of the throughput window."""
         self.admission_limit = ADMISSION_LIMIT_MIN
-        """The total weight from which a new request waits if its organisation has used its share.
+        """The limit that takes the place of ``SHARED_WEIGHT`` for new requests.
+
+        A new request waits if ``weight >= admission_limit`` and its organisation has used its share
+        of this limit.
 
         The limit is the weight that the network can finalize in one second (ADR 0022). A longer
         queue adds latency but no throughput. The estimate uses the best second in the window,
@@ -205,9 +212,8 @@ class Mempool:
             organisation: The sender's organisation. None for an unknown sender, which has no share.
             unverified_weight: Weight that counts as if it were already pending from this sender.
             is_new_request: Whether to apply the lower limits for a client's transaction that is not
-                verified yet. Gossip has higher limits. If this node rejected a peer's transactions,
-                it would have to fetch them when that peer proposes them, just when this node is
-                busiest.
+                verified yet. The limits for gossip are higher, because a node that rejects a peer's
+                transactions has to fetch them later, when that peer proposes them in a block.
 
         Returns:
             The reason for a rejection, or None if there is room.
@@ -227,7 +233,7 @@ class Mempool:
         return MEMPOOL_FULL if used >= share else None
 
     def reserve(self, transaction: DecodedTransaction, organisation: str) -> None:
-        """Count a transaction against all limits. Its signatures must have been verified."""
+        """Count a verified transaction's weight against all limits, without making it pending."""
         sender = transaction.transaction.sender
         weight = transaction.weight
         self._weight_by_sender[sender] = self._weight_by_sender.get(sender, 0) + weight
@@ -315,9 +321,10 @@ class Mempool:
             return
         pending = entry.transaction
         self._remove(pending.wire_hash)
-        # The ledger releases a nonce at the end of the period in which its transaction expires. A
-        # transaction that is valid beyond that period could still become final, so it must not be
-        # reported as rejected.
+        # The pending transaction is reported as rejected, except in two cases:
+        # - It has the same id. It is then the finalized transaction with different signatures.
+        # - It expires in a later nonce period. The ledger releases the nonce at the end of the
+        #   period in which the finalized transaction expires, so it could still become final.
         pending_period = pending.transaction.until_ms // NONCE_PERIOD_MS
         finalized_period = finalized.transaction.until_ms // NONCE_PERIOD_MS
         if pending.id != finalized.id and pending_period <= finalized_period:
@@ -402,12 +409,12 @@ class Mempool:
         transactions = [entry.transaction for entry in entries]
         weight_left = min(target_weight + transactions[0].weight, parameters.block_weight_max)
         bytes_left = parameters.block_bytes_max
-        do_all_fit = (
+        fits_in_block = (
             len(transactions) <= parameters.block_transactions_max
             and sum(item.weight for item in transactions) <= weight_left
             and sum(len(item.wire) for item in transactions) <= bytes_left
         )
-        if do_all_fit:
+        if fits_in_block:
             return transactions
         chosen = []
         blocked_senders = set()

@@ -21,7 +21,7 @@ async function fetchResults(query) {
 export function Search({ navigate }) {
   const [results, setResults] = useState(null);
   const [selected, setSelected] = useState(0);
-  const latestRequest = useRef(0);
+  const latestRequest = useRef(0); // The sequence number of the latest search request.
   const input = useRef();
   const hasResults = Boolean(results?.length);
 

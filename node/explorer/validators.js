@@ -49,7 +49,8 @@ export const describeQuorum = ({ present, total, needed }) =>
 
 /**
  * One seat per validator of a chamber, with as many seats filled as there are validators online.
- * A mark shows how many validators a quorum needs.
+ * A mark shows how many validators a quorum needs. `rule` holds the chamber's counts from
+ * /v1/consensus: `present` (online), `needed` and `total`.
  */
 export function QuorumMeter({ chamber, rule }) {
   if (rule.total > SEATS_MAX) return null; // The text next to the meter gives the same numbers.
@@ -80,6 +81,7 @@ export function ParticipationChart({ name, blocks }) {
     // An SVG path for one vertical bar. The bars are 4 units apart and aligned at the bottom.
     return `M${4 * index + 1} ${BAR_HEIGHTS.proposed - height}v${height}`;
   });
+  // The viewBox fits 40 bars, the number of recent blocks that live.js keeps.
   return html`
     <svg
       class="participation"

@@ -92,6 +92,7 @@ class ClientBudget(Consumer):
 
     def __init__(self, share: float) -> None:
         self.bucket = TokenBucket(share, CLIENT_BURST_S)
+        """The client's balance. One token is one second of the event loop's time."""
         self.jobs: FairQueue[Job] = FairQueue()
         self.unpaid_s = 0.0
         """Time that was used outside the client's turns and has not been charged yet."""
@@ -100,7 +101,7 @@ class ClientBudget(Consumer):
         self.deposits_s = 0.0
         """The deposits for this client's turns that have been granted but have not started."""
         self.is_paused = False
-        """Whether the client is out of the queue until its bucket has refilled."""
+        """Whether the client is kept out of the scheduler's queue until its bucket has refilled."""
 
     def charge(self, seconds: float, now_s: float) -> None:
         """Charge time to this client, but not to the total budget."""
@@ -175,7 +176,7 @@ class Scheduler:
             try:
                 await job.granted
             finally:
-                self._set_deposit(job, budget, 0.0)
+                self._set_deposit(job, budget, seconds=0.0)  # Refund the deposit.
                 budget.jobs.waiting.pop(job, None)
                 if not budget.jobs.waiting:
                     self._clients.waiting.pop(budget, None)
@@ -233,7 +234,7 @@ class Scheduler:
         budget.jobs.on_served(job)
 
     def _has_time_left(self, budget: ClientBudget) -> bool:
-        """Return whether the client's and the total balance are both >= 0, ignoring deposits."""
+        """Return whether both buckets would have a balance >= 0 if all deposits were refunded."""
         now_s = perf_counter()
         # Taking zero tokens only refills a bucket for the time that has passed.
         self._bucket.take(0, now_s)
@@ -243,7 +244,7 @@ class Scheduler:
         return total_balance_s >= 0 and client_balance_s >= 0
 
     def _set_deposit(self, job: Job, budget: ClientBudget, seconds: float) -> None:
-        """Charge or refund a deposit, which limits how many turns are granted at once."""
+        """Set a job's deposit to ``seconds``, and charge or refund the difference."""
         change_s = seconds - job.deposit_s
         job.deposit_s = seconds
         budget.deposits_s += change_s

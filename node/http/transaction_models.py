@@ -156,6 +156,7 @@ def final_transactions(node: Node, height: Height, indices: Sequence[int]) -> It
     """
     block = require_block(node, height)
     for index, receipt in zip(indices, node.chain.receipts_at(height, indices), strict=True):
+        # The public keys in the operations were validated before the block became final.
         decoded = decode_transaction(node.chain_id, block.transactions[index], validate_keys=False)
         yield Transaction(
             time_ms=block.header.time_ms,

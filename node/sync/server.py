@@ -52,7 +52,7 @@ class SyncServer:
         return messages.BlockResponse(request.request_id, data)
 
     def _transactions_response(self, request: messages.GetTransactions) -> messages.Transactions:
-        empty = messages.Transactions(request.request_id, ())
+        empty = messages.Transactions(request.request_id, wires=())
         indexes = request.indexes
         # Indexes must ascend, so that a small request cannot repeat one large transaction.
         if any(earlier >= later for earlier, later in pairwise(indexes)):
@@ -68,7 +68,9 @@ class SyncServer:
     def _chain_response(self, request: messages.GetChain) -> messages.ChainResponse:
         """Return as many of the requested blocks as fit, without crossing the end of an epoch.
 
-        If any of these blocks has its own certificate, the response ends with the last such block.
+        Only some blocks have a finalization certificate of their own, which also proves that their
+        ancestors are final. The response is cut after the last block that has one, and includes
+        that certificate. If no block has one, all the blocks are sent without a certificate.
         """
         chain = self._core.chain
         head_height = chain.head().height

@@ -14,6 +14,7 @@ export default function AccountPage({ id }) {
   const balances = data.balances
     .filter((balance) => !isTitle(balance.asset))
     .sort((a, b) => b.amount - a.amount);
+  // The API lists the shares in a title, such as a plot of land, among the balances.
   const titles = data.balances.filter(
     (balance) => isTitle(balance.asset) && balance.amount !== "0",
   );

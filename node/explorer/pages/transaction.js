@@ -112,7 +112,7 @@ function explainStatus(transaction, problem, network) {
         "This transaction expired before a block included it, so it can never be executed. " +
         "No assets moved, and it is safe to sign a new one."
       );
-    default:
+    default: // rejected
       return `${cause} No assets moved. ${problem?.advice ?? ""}`;
   }
 }
@@ -253,7 +253,7 @@ function Details({ transaction, block }) {
     ],
     code && ["Error code", html`<a href="/problems/${code}">${code}</a>`],
     untilMs && ["Valid until", formatTime(untilMs)],
-    wire && ["Size", `${formatNumber(wire.length / 2)} bytes`],
+    wire && ["Size", `${formatNumber(wire.length / 2)} bytes`], // `wire` is in hex.
   ];
   return html`<${Section} title="Details"><${Facts} rows=${rows} /><//>`;
 }

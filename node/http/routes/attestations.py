@@ -47,6 +47,7 @@ async def document_attestations(
     Args:
         document: The SHA-256 hash of the document, as 64 hex digits.
     """
+    # The key of an attestation is this prefix followed by the id of the attesting organisation.
     prefix = Attestation.key(document)
     all_keys = node.state.keys(prefix, page.after, descending=page.descending)
     keys = list(islice(all_keys, page.limit))
@@ -54,7 +55,7 @@ async def document_attestations(
     # On an idle chain, an attestation may have expired since the latest block, so check the clock.
     time_ms = max(now_ms(), node.chain.head().header.time_ms)
     items = [_describe(node, key, key.removeprefix(prefix).decode(), time_ms) for key in keys]
-    return Page(items, keys[-1].removeprefix(prefix) if has_more else None)
+    return Page(items, last_position=keys[-1].removeprefix(prefix) if has_more else None)
 
 
 def _describe(node: Node, key: bytes, organisation_id: str, time_ms: int) -> AttestationDetail:
