@@ -44,14 +44,16 @@ Both calls return a list of *effects*, which are instructions for the driver.
    disk. Otherwise a restarted validator could contradict a vote that it has already sent.
 2. Deliver ``Send`` and ``Broadcast`` messages, and report the peers' activity as ``Received``,
    ``PeerConnected`` and ``PeerDisconnected``. Messages may be lost, repeated or reordered.
-3. Respond to requests with a later input: ``SetTimer`` with ``TimerFired``, ``RequestProposal``
-   with ``Built``, ``RequestVerification`` with ``Verified``, and ``FetchBlock`` and ``FetchChain``
-   with ``BlockReceived``. Consensus sees only block headers. Building and validating block bodies
-   is the task of the *application*, the part of the driver that knows the ledger.
+3. Respond to these effects with a later input: ``SetTimer`` with ``TimerFired``,
+   ``RequestProposal`` with ``Built``, ``RequestVerification`` with ``Verified``, and ``FetchBlock``
+   and ``FetchChain`` with ``BlockReceived``. Consensus sees only block headers. Building and
+   validating block bodies is the task of the *application*, the part of the driver that knows the
+   ledger.
 4. On ``Finalize``, execute and store the blocks and report ``Executed``. After a boundary block,
    also report ``EpochOpened``.
-5. Report ``WorkChanged`` when transactions start or stop waiting. An idle chain produces no blocks
-   apart from an occasional empty *beacon* block, a heartbeat which shows that it is still live.
+5. Report ``WorkChanged`` when transactions start or stop waiting for a block. While none are
+   waiting, the chain is *idle*. It then produces no blocks apart from an occasional empty *beacon*
+   block, a heartbeat which shows that it is still live.
 
 Modules
 -------

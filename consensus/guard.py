@@ -6,14 +6,17 @@ it. The *sign floor* is the round (epoch and view) at or below which the guard s
 votes up to the floor no longer have to be remembered. A signer that runs outside the node, such as
 a hardware module, would implement the same class on top of its own durable storage.
 
+A vote's *value* is its subject: a block's hash and the view of that block's parent. A NULLIFY vote
+is not about a block, and always has ``NULL_VALUE``.
+
 A validator that may have lost votes starts in :class:`Quarantine`. It follows the chain without
 voting until a quorum of other validators have reported their current views, each proven by a
 certificate of the preceding view. It then sets its sign floor to the highest reported view plus
 one. This is safe for the following reason. Suppose that the validator voted in view v before it
 lost its data. It could enter view v only after a quorum had signed a certificate of view v - 1. Any
 two quorums share an honest validator, so one of those signers is honest and is among the validators
-that reported. An honest validator never reports a lower view than it has reached. The highest
-reported view is therefore at least v - 1, and the new floor is at least v.
+that reported. That signer had reached view v - 1, and never reports a lower view than it has
+reached. The highest reported view is therefore at least v - 1, and the new floor is at least v.
 
 See protocol sections 8.5 (signing guard) and 8.12 (restart).
 
@@ -105,7 +108,7 @@ class Guard:
         Args:
             kind: The kind of the vote.
             view: The view of the vote, in the guard's epoch.
-            value: The value of the vote, which must be ``NULL_VALUE`` for NULLIFY.
+            value: The block to vote for and its parent's view, or ``NULL_VALUE`` for NULLIFY.
         """
         if not self.may_vote(view):
             return False
@@ -122,7 +125,7 @@ class Guard:
         Args:
             kind: The kind of the vote.
             view: The view of the vote, in the guard's epoch.
-            value: The value of the vote, which must be ``NULL_VALUE`` for NULLIFY.
+            value: The block to vote for and its parent's view, or ``NULL_VALUE`` for NULLIFY.
 
         Returns:
             The signed vote, or None if :meth:`permits` forbids it.
@@ -187,8 +190,8 @@ class Quarantine:
         """Record the proven view of the validator with this index.
 
         Returns:
-            The highest view in which this node may have voted, or None if the validators that have
-            reported so far are not a quorum.
+            The view for the new sign floor, which is the highest reported view plus one. None if
+            the validators that have reported so far are not a quorum.
         """
         self._reporters |= 1 << index
         self._highest_view = max(self._highest_view, view)

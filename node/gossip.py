@@ -1,8 +1,8 @@
 """Sends pending transactions to peers.
 
-The first validator that receives a transaction sends it to all of its peers. Transactions that come
-from a validator are therefore not relayed, and normally cross each link only once. Transactions
-from clients and observers are relayed to every other peer.
+A transaction from a client or an observer is relayed to every peer except its sender. A transaction
+from a validator is not relayed, because the first validator that received it has already sent it to
+all of its peers. A transaction therefore normally crosses each link only once.
 
 Gossip can be lost while a connection is down. The oldest pending transactions are therefore sent
 again periodically, and to each peer that connects.
@@ -71,6 +71,7 @@ class Gossip:
                 break
             wires.append(entry.transaction.wire)
         if wires:
+            # Gossip has no recipient argument, so every other peer is excluded instead.
             others = [other for other in self._network.connected() if other != peer]
             self._network.gossip(wires, exclude=others)
 

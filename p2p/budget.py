@@ -45,7 +45,7 @@ class TokenBucket:
 
     def wait_s(self, now_s: float) -> float:
         """Return the seconds until the balance is back at zero, or 0 if it is not negative."""
-        self.take(0, now_s)
+        self.take(0, now_s)  # Taking nothing only refills the bucket.
         return max(0.0, -self.tokens / self._rate)
 
 
@@ -68,12 +68,14 @@ class BudgetGroup:
         self._bucket = TokenBucket(share.together, share.together * BURST_S)
 
     def charge(self, cpu_s: float, now_s: float) -> float:
-        """Record a member's CPU time, and return the elapsed time in which its share earns it back.
+        """Charge a member's CPU time to the group, and return ``cpu_s / the member's share``.
 
-        For example, a member with a share of 0.2 needs 50 ms to earn 10 ms of CPU time.
+        The result is the elapsed time, in seconds, that the member needs to earn that CPU time. For
+        example, a member with a share of 0.2 needs 50 ms to earn 10 ms of CPU time.
         """
         member_share = self.share.each
-        if self._bucket.wait_s(now_s) > 0:
+        is_group_over_limit = self._bucket.wait_s(now_s) > 0
+        if is_group_over_limit:
             equal_part = self.share.together / max(1, self.connected_count)
             member_share = min(member_share, equal_part)
         self._bucket.take(cpu_s, now_s)

@@ -88,6 +88,7 @@ class SendQueue:
                 reading. The consensus engine retransmits its messages when the peer reconnects.
         """
         queue = self._queues[priority]
+        # An empty queue accepts a frame of any size.
         while queue and not self._has_room(priority, len(frame)):
             self._traffic.dropped[QUEUE_FULL_REASONS[priority]] += 1
             if priority is Priority.CONSENSUS:
@@ -211,6 +212,7 @@ class Channel(asyncio.Protocol):
         """Finish the channel after its socket has closed."""
         reason = "closed by the peer" if exc is None else type(exc).__name__
         if self._is_reading_paused and not self.is_closed:
+            # No new bytes have arrived, but frames may still be buffered from before the pause.
             self._owner.run_callback(self._process_frames, b"", CLOSING_FRAMES_MAX)
         self._owner.run_callback(self._finish, ChannelError("connection_lost", reason))
         self._owner.channels.discard(self)
@@ -251,7 +253,10 @@ class Channel(asyncio.Protocol):
         return is_accepted
 
     def heartbeat(self, height: int) -> None:
-        """Send a Ping, or close the channel if the peer is silent or has stopped reading."""
+        """Send a Ping with this node's height, or close the channel if the peer is unresponsive.
+
+        A peer is unresponsive if it has been silent for too long or has stopped reading.
+        """
         now_s = monotonic()
         timeout_s = self._owner.limits.write_stall_s
         paused_since_s = self._write_paused_since_s
@@ -292,7 +297,7 @@ class Channel(asyncio.Protocol):
     def _receive(self, data: bytes) -> None:
         """Process a few frames. Pause reading if frames remain or the peer must be slowed down."""
         if self._owner.has_backlog(self):
-            self._process_frames(data, frames_max=0)
+            self._process_frames(data, frames_max=0)  # Only buffer the bytes.
             pause_s = BACKLOG_POLL_S
         else:
             self._process_frames(data, TURN_FRAMES_MAX)
@@ -322,11 +327,11 @@ class Channel(asyncio.Protocol):
             if self.is_closed:
                 return
             match event:
-                case bytes():
+                case bytes():  # A frame that the connection itself sends, such as a Ping.
                     self.send(event, Priority.CONSENSUS)
                 case MessageError():
                     self._owner.on_error(self, event)
-                case ChannelError():
+                case ChannelError():  # Fatal, unlike a MessageError. Send any Goodbye, then close.
                     self._flush()
                     self._finish(event)
                 case Hello():

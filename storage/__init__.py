@@ -28,7 +28,7 @@ Each module imports only modules that are listed below it:
 * ``votes``: this validator's votes, proposals and recent certificates.
 * ``chain``: blocks, receipts and the ledger state.
 * ``index``: finds transactions by account, object or event type.
-* ``nonces``: the nonce keys that are still in use, packed in memory.
+* ``nonces``: a compact in-memory set of the (sender, nonce) pairs that cannot be reused yet.
 * ``relations``: finds the holders of an asset, and the settlements that lock an account's funds.
 * ``leveldb``: the LevelDB implementation of the key-value interface.
 * ``schema``: the layout of every key and value.

@@ -15,12 +15,14 @@ import { verifyProof } from "./verify.js";
  */
 export const PROOF_AGE_MS_MAX = 3 * 60_000;
 
-// The first bytes of state keys (protocol section 6.2), and the last bytes of a licence's key.
+// The first bytes of state keys, in hex (protocol section 6.2).
 const ORGANISATION_PREFIX = "02";
 const LICENCE_PREFIX = "09";
 const ATTESTATION_PREFIX = "0e";
+// A licence's key ends with its class. This is the class `membership` (10), as 8 bytes.
 const MEMBERSHIP_CLASS = "000000000000000a";
 
+// A record is encoded as an array of its fields. This is the index of a licence's `until_ms`.
 const LICENCE_UNTIL_INDEX = 4;
 const CHAMBER_NAMES = { 1: "government", 2: "commercial" };
 
@@ -61,12 +63,12 @@ export async function verifyDocument(client, document, trusted) {
   const attestations = [];
   while (proof.next_key.startsWith(prefix)) {
     const key = proof.next_key;
-    const id = key.slice(prefix.length);
+    const id = key.slice(prefix.length); // The id of the attesting organisation, in hex.
     const keys = [key, ORGANISATION_PREFIX + id, LICENCE_PREFIX + id + MEMBERSHIP_CLASS];
     const records = await Promise.all(keys.map((each) => proveKey(client, each, trusted)));
     attestations.push(readAttestation(...records));
     proofs.push(...records);
-    [proof] = records;
+    [proof] = records; // Continue from the attestation's own proof.
   }
   const oldest = proofs.reduce((a, b) => (a.height <= b.height ? a : b));
   return { attestations, height: oldest.height, timeMs: oldest.time_ms };
@@ -76,7 +78,10 @@ function failure(code, message) {
   return Object.assign(new Error(message), { code });
 }
 
-/** Download the proof of a state key, and return its facts if it is valid and recent. */
+/**
+ * Download and verify the proof of a state key, and check that it is recent. Return the facts that
+ * it proves, such as `value` (null for an absent key), `next_key`, `height` and `time_ms`.
+ */
 async function proveKey(client, key, trusted) {
   const facts = await verifyProof(await client.download(`/v1/state/${key}/proof`), trusted);
   if (facts.key !== key) throw failure("invalid_proof", "The proof is about a different record.");
@@ -100,6 +105,7 @@ function readAttestation(attestation, organisation, licence) {
   const [timeMs, untilMs, revokedMs] = unpack(unhex(attestation.value));
   const [id, name, chamber] = unpack(unhex(organisation.value));
   const licenceUntilMs = licence.value ? unpack(unhex(licence.value))[LICENCE_UNTIL_INDEX] : 0;
+  // If the local clock is behind the proofs, use their time, so that an expiry is not missed.
   const nowMs = Math.max(Date.now(), attestation.time_ms, licence.time_ms);
 
   let status = "valid";

@@ -1,9 +1,9 @@
 """Orders about a whole account: freezing it, and recovering it with new keys.
 
 A hold (``ledger.instruments.orders``) locks only the balance that is available when the hold is
-ordered. A *freeze* also covers value that arrives later and value that is locked in settlements. A
-frozen account can receive, but it cannot act or co-sign, and a settlement in which it is a giver
-cannot be delivered.
+ordered. A *freeze* also covers assets that arrive later and assets that are locked in settlements.
+A frozen account can receive, but it cannot act or co-sign, and a settlement in which it gives an
+asset cannot be delivered.
 
 Orders come from *agencies*, which are organisations with the enforcement power. A single agency can
 freeze an account for at most three days, and only if the account has not been frozen in the last 30
@@ -50,8 +50,8 @@ JOINT_FREEZE_MS_MAX: Final = 366 * DAY_MS
 """The longest freeze that two agencies can order. They must then review it and order it again."""
 
 LIFT_FREEZE: Final = 0
-"""The value of ``until_ms`` that lifts a freeze. Any other past time is rejected. Otherwise a
-freeze order that was delayed beyond its ``until_ms`` would lift the existing freeze by accident."""
+"""The value of ``until_ms`` that lifts a freeze. Any other past time is rejected. If every past
+time lifted the freeze, an order that was delayed beyond its ``until_ms`` would lift it too."""
 
 
 class FreezeOrdered(Event, frozen=True, tag=23):
@@ -183,6 +183,7 @@ class RecoverAccount(Operation, frozen=True, tag=24):
             raise SecondAgencyMissing(
                 f"{sponsor.id} sponsors the account, so two other agencies must sign its recovery"
             )
+        # The sponsor must still be licensed to register accounts. This raises if it is not.
         require_licence(context, sponsor.id, AssetClass.MEMBERSHIP)
         if not context.has_signed(sponsor.admin, as_admin=True):
             raise InsufficientSignatures(

@@ -94,13 +94,14 @@ def run(arguments: list[str]) -> int:
     # JSON.
     session = Session(is_json="--json" in arguments)
     try:
-        # click returns None on success, or the code of a `click.exceptions.Exit`.
+        # With `standalone_mode=False`, click raises errors instead of printing them and exiting.
+        # It returns None on success, or the code of a `click.exceptions.Exit`.
         exit_code = cli.main(arguments, prog_name="mbi", standalone_mode=False, obj=session)
         return exit_code or ExitCode.OK
     except click.ClickException as error:
         failure = _usage_failure(error)
     except (click.Abort, KeyboardInterrupt):
-        failure = _Failure(ExitCode.INTERRUPTED, "interrupted", "interrupted")
+        failure = _Failure(ExitCode.INTERRUPTED, code="interrupted", detail="interrupted")
     except MbiError as error:
         failure = _Failure(error.exit_code, error.code, str(error))
     except (LedgerError, NodeError, IdentityError, OpenError) as error:

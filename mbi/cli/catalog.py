@@ -13,7 +13,8 @@ class CommandEntry(NamedTuple):
     """A top-level command."""
 
     module: str
-    """Module that defines the command, in a function with the command's name."""
+    """Module that defines the command, in a function with the command's name. The commands in
+    ``RECORD_COMMANDS`` are built by the module's ``make_record_group`` instead."""
     summary: str
     """One-line description for ``mbi --help``."""
 

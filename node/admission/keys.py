@@ -24,7 +24,14 @@ class KeyValidator:
         self._weight_since_yield = 0
 
     async def validate(self, decoded: DecodedTransaction) -> DecodedTransaction:
-        """Finish the validation that ``validate_keys=False`` skipped, or raise ``LedgerError``."""
+        """Run the checks that ``decode_transaction(..., validate_keys=False)`` skipped.
+
+        Returns:
+            The transaction with ``has_unvalidated_keys`` cleared.
+
+        Raises:
+            LedgerError: An operation that contains keys is invalid.
+        """
         if not decoded.has_unvalidated_keys:
             return decoded
         for operation in decoded.transaction.operations:

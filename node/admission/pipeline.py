@@ -47,7 +47,8 @@ FULL_GROUP_SIZE_WEIGHT: Final = GROUP_WEIGHT // 4
 their weight is estimated from their size alone. For a payment, this estimate is about a quarter of
 the full weight."""
 SLICE_WEIGHT: Final = 25_000
-"""Weight that is decoded before yielding to the event loop. For payments, this work takes 2 ms."""
+"""Weight of a *slice*: the transactions that are decoded between two yields to the event loop. A
+slice of payments takes 2 ms."""
 GOSSIP_KEY_SLICE_WEIGHT: Final = 4_000
 """Weight of the gossiped public keys that are validated before yielding to the event loop."""
 LOCAL_KEY_SLICE_WEIGHT: Final = 1_000
@@ -95,6 +96,7 @@ class Admission:
         self._on_admitted = on_admitted
         self._control = AdmissionControl(core, self.rejected)
         self._in_flight = self._control.in_flight
+        """Wire hashes of the transactions that are being validated, or are queued as gossip."""
         self._local_keys: asyncio.Queue[Candidate] = asyncio.Queue()
         self._gossip_keys: asyncio.Queue[Candidate] = asyncio.Queue()
         """These two queues hold verified transactions whose public keys are not validated yet. The
@@ -202,9 +204,10 @@ class Admission:
     def _serve_slice(self, begin: Callable[[Submission], int]) -> int:
         """Serve the queues until a slice is full, and return its weight.
 
-        A *slice* is the work between two yields to the event loop. Gossip goes first, because peers
-        will soon propose those transactions. Clients get at least one turn, so that a flood of
-        gossip cannot starve them.
+        ``begin`` is called with each submission that leaves a queue, and returns its weight.
+
+        Gossip goes first, because peers will soon propose those transactions. The clients' queue
+        gets at least one turn, so that a flood of gossip cannot starve it.
         """
         control = self._control
         gossip_weight = 0
@@ -280,6 +283,7 @@ class Admission:
                     result = self._reject(None, error.code, str(error))
             self._core.mempool.release(transaction, submission.organisation)
             if result is None:
+                # The keys are now marked as validated, so this does not queue it a second time.
                 self._admit([(submission, transaction)])
             else:
                 self._complete(submission, result, transaction.weight)
@@ -443,6 +447,7 @@ class Admission:
         """
         batch = submission.batch
         self._in_flight.discard(submission.wire_hash)
+        # A client's batch has a request that awaits the result. A gossip batch has a peer instead.
         if batch.request is not None:
             batch.request.set_result(submission.index, result)
         elif batch.peer is not None:
@@ -454,8 +459,9 @@ class Admission:
             is_late = result.status != "rejected"
             if is_late:
                 wasted_weight = 0
-            # An honest peer never sends malformed bytes or a bad signature. All other rejections
-            # depend on this node's clock and state, which the peer could not know.
+            # An honest peer never sends malformed bytes (a result without an id) or a bad
+            # signature. All other rejections depend on this node's clock and state, which the peer
+            # could not know.
             elif result.id is None or result.code == InvalidSignature.code:
                 self._penalize(batch.peer, result.code or "malformed")
         self._control.charge_waste(batch, wasted_weight or size_weight(len(submission.wire)))
@@ -463,7 +469,7 @@ class Admission:
     # ------------------------------------------------------------------ transactions of blocks
 
     async def prioritize(self, wire_hashes: Iterable[Digest]) -> None:
-        """Take these transactions out of the gossip queue, if present, and validate them now."""
+        """Validate a proposal's transactions now, if they are waiting in the gossip queue."""
         wanted = self._in_flight.intersection(wire_hashes)
         if not wanted:
             return

@@ -28,7 +28,10 @@ export const REGISTER_CLASSES = ["land", "property", "receivable", "goods"];
 /** Return whether an asset id names a title. Title ids have the form REGISTER:REFERENCE. */
 export const isTitle = (assetId) => assetId.includes(":");
 
-/** Return "MYR" for "issuer/MYR", or the reference of a title, which may contain slashes. */
+/**
+ * Return the short name of an asset: "MYR" for "issuer/MYR". For a title, it is the reference after
+ * the colon, which may contain slashes: "GRN-1024" for "gov-2/LAND:GRN-1024".
+ */
 export const assetCode = (assetId) => assetId.split(isTitle(assetId) ? ":" : "/").at(-1);
 
 /**

@@ -125,7 +125,10 @@ const OPERATION_PHRASES = {
   transfer: (operation) => ["pay", account(operation.to)],
   mint: (operation) => ["issue to", account(operation.to)],
 };
-/** The words before such a verb, by transaction status, as in "alice is waiting to pay bob". */
+/**
+ * The words before such a verb, by transaction status, as in "alice is waiting to pay bob". Any
+ * other status gets "could not".
+ */
 const AUXILIARY_VERBS = { pending: "is waiting to", finalized: "did" };
 
 /**
@@ -136,6 +139,7 @@ function account(address) {
   return (parties) => html`<${Account} address=${address} parties=${parties} />`;
 }
 
+/** Return the events in which a settlement or an order paid out or returned locked assets. */
 function deliveries(transaction) {
   return transaction.events.filter((event) => event.type === "delivered");
 }

@@ -87,7 +87,10 @@ class ResponseModel(Struct, kw_only=True):
 
 
 class KeyedRecord(NamedTuple, Generic[T]):
-    """A state record with its key. Its JSON form also has the fields stored only in the key."""
+    """A state record with its key.
+
+    Some records store a field, such as their id, only in the key. The JSON form includes it.
+    """
 
     key: bytes
     record: T
@@ -128,7 +131,7 @@ def serializer_for(annotation: Any) -> Callable[[Any], Any]:
     origin = get_origin(annotation)
     arguments = get_args(annotation)
     members = union_members(annotation)
-    if len(members) == 1:  # The type is "X | None".
+    if len(members) == 1:  # The members omit None, so the type is "X | None".
         serialize = serializer_for(members[0])
         return lambda value: None if value is None else serialize(value)
     if origin is Literal or _JSON_SCALARS.issuperset(members or [annotation]):
@@ -137,7 +140,7 @@ def serializer_for(annotation: Any) -> Callable[[Any], Any]:
         return bytes.hex
     if origin is KeyedRecord:
         return lambda keyed: record_to_json(keyed.key, keyed.record)
-    if origin in (Page, list, tuple):  # For a Page, the function receives the items.
+    if origin in (Page, list, tuple):  # A Page's serializer is called with its items.
         serialize = serializer_for(arguments[0])
         return lambda values: [serialize(value) for value in values]
     if origin is dict:
@@ -194,7 +197,7 @@ def parser_for(annotation: Any) -> Parser:
     if annotation is str:
         return Parser(_parse_text)
     # The remaining types are integers, such as heights and times.
-    return Parser(lambda text: parse_decimal(text, "a number", 0, AMOUNT_MAX))
+    return Parser(lambda text: parse_decimal(text, "a number", minimum=0, maximum=AMOUNT_MAX))
 
 
 def _parse_choice(choices: tuple[str, ...], text: str) -> str:
@@ -229,8 +232,10 @@ PAGE_ITEMS_MAX: Final = 100
 PAGE_MEMORY_BYTES: Final = 256 * 1024
 """Estimated memory of a page that is being built. It counts toward ``http.buffer_mib``."""
 FINGERPRINT_BYTES: Final = 8
-"""Length of a cursor's fingerprint, which detects a cursor from another list but not a forgery."""
+"""Length of a cursor's fingerprint, a hash of the request's path and parameters. It detects a
+cursor from another list. It does not prevent forgery, because any client can compute it."""
 POSITION_NUMBER_BYTES: Final = 8
+"""Length of each integer in a position."""
 
 PAGE_PARAMETERS: Final = {
     "limit": (
@@ -306,7 +311,8 @@ def decode_position(page: PageRequest, count: int) -> tuple[int, ...] | None:
 
 def _pop_page_request(request: web.Request, texts: dict[str, str]) -> PageRequest:
     """Parse the pagination parameters, and remove them from ``texts``."""
-    limit = parse_decimal(texts.pop("limit", str(PAGE_ITEMS)), "limit", 1, AMOUNT_MAX)
+    limit_text = texts.pop("limit", str(PAGE_ITEMS))
+    limit = parse_decimal(limit_text, "limit", minimum=1, maximum=AMOUNT_MAX)
     order = _parse_choice(("desc", "asc"), texts.pop("order")) if "order" in texts else None
     after = _decode_cursor(request, texts.pop("cursor")) if "cursor" in texts else None
     return PageRequest(limit=min(limit, PAGE_ITEMS_MAX), after=after, order=order)
@@ -402,7 +408,7 @@ class Route:
             elif hint is web.Request:
                 self._request_argument = argument.name
             elif not is_body:
-                (annotation,) = union_members(hint) or [hint]
+                (annotation,) = union_members(hint) or [hint]  # Reduce "X | None" to X.
                 self.parameters[argument.name.rstrip("_")] = Parameter(
                     argument=argument.name,
                     annotation=annotation,
@@ -457,6 +463,7 @@ class Route:
     def _parse_parameters(self, request: web.Request) -> dict[str, Any]:
         """Return the function arguments that come from the path and the query."""
         texts = {**request.query, **request.match_info}
+        # A repeated name counts once in `texts`, but every time in the query and the path.
         if len(texts) < len(request.query) + len(request.match_info):
             raise InvalidParameter("a parameter is repeated; give each parameter only once")
         arguments: dict[str, Any] = {}

@@ -53,8 +53,9 @@ class Fetcher:
             admission: Decodes and verifies transactions.
             send_request: Sends a request to a peer with a timeout in seconds, and returns the
                 response or raises ``RequestError``.
-            spawn: Starts a task for each request.
-            charging: Charges a peer for decoding and hashing its responses.
+            spawn: Starts a task for each request. Its first argument is a key for the task.
+            charging: Returns a context manager that charges a peer for the CPU time spent inside
+                it, which here is the time to decode and hash the peer's responses.
         """
         self._context = context
         self._admission = admission

@@ -57,15 +57,16 @@ if the block has been certified in the meantime."""
 SEGMENT_PAGES_MAX: Final = 32
 """Maximum number of pages in a segment. If none has a certificate, they are all discarded. These
 pages use little memory: in a run of blocks without a finalization, only the first few blocks may
-contain transactions (rule V4 of the protocol)."""
+contain transactions (header validity rule V4 in section 8 of ``docs/protocol.md``)."""
 SEGMENT_TIMEOUT_MS: Final = 10_000
 """Time limit for all pages of one segment."""
 REJOIN_INTERVAL_MS: Final = 2_000
-"""Interval at which a running chain fetch adds all connected peers to its round again. Otherwise
-the other peers could drop out one by one, and a slow peer would be left as the only source."""
+"""Interval at which a running chain fetch adds all connected peers to its round again. A peer drops
+out of the round when one request to it fails, so a slow peer could otherwise end up as the only
+source."""
 PREFERENCE_FACTOR: Final = 10
-"""Factor by which a chain fetch multiplies its total wait for a peer that is not preferred. The
-peer with the lowest result is asked next, so the preferred peers supply most of the segments."""
+"""How strongly a chain fetch favours its *preferred* peers, which consensus named as likely to have
+the blocks. ``ChainFetch._rank`` has the formula."""
 BACKLOG_BLOCKS_MAX: Final = 64
 """Number of fetched but unexecuted blocks at which a chain fetch pauses."""
 BACKLOG_WEIGHT_MAX: Final = 6_000_000
@@ -388,8 +389,8 @@ class ChainFetch(Fetch):
     the fetch has waited the least in total, so fast peers supply most of the segments. A peer that
     times out, sends invalid data or has no more blocks is dropped from the round.
 
-    If the request has no ``target`` certificate, only a peer's claim suggests that more blocks
-    exist. The fetch then has a single round.
+    The request's ``target`` is a certificate which proves that more blocks exist. Without one, only
+    a peer's claim suggests that they do, and the fetch has a single round.
     """
 
     stagger_ms = 60_000  # Longer than any segment takes, so only one peer is asked at a time.
@@ -446,8 +447,9 @@ class ChainFetch(Fetch):
     def _rank(self, peer: PeerId) -> int:
         """Return the key by which peers are ordered. The peer with the lowest key is asked next.
 
-        The key is the total time spent waiting for the peer. For a peer that is not preferred, it
-        is increased so that the preferred peers come first unless they are much slower.
+        The key is the total time spent waiting for the peer. A peer that is not preferred starts
+        with one request timeout, and its total is multiplied by ``PREFERENCE_FACTOR``. The
+        preferred peers therefore come first unless they are much slower.
         """
         taken_ms = self._time_taken_ms[peer]
         if peer in self._preferred_peers:
@@ -545,13 +547,16 @@ class ChainFetch(Fetch):
             self._required_height = last_block.header.height
         else:
             self._required_height = self._first_height - BACKLOG_BLOCKS_MAX
-        self._rounds_left = 0  # Consensus starts a new fetch if blocks are still missing.
-        self._peers_to_ask.append(peer)
+        # After a successful segment, the fetch starts no further round: it ends once every peer has
+        # dropped out. Consensus starts a new fetch if blocks are still missing.
+        self._rounds_left = 0
+        self._peers_to_ask.append(peer)  # This peer stays in the round.
         if now_ms >= self._rejoined_ms + REJOIN_INTERVAL_MS:
             self._rejoined_ms = now_ms
             self._add_connected_peers()
         self.wake_ms = now_ms
         self._accepted_ms = now_ms
+        # The engine finalizes the delivered blocks when it receives their certificate.
         self._core.post(ports.Received(peer, CertificateMessage((certificate,))))
 
 
@@ -568,7 +573,7 @@ def _decode_and_match(chain_id: Digest, data: bytes) -> FetchedBlock:
     certificate_hash = ZERO_DIGEST
     if block.parent_certificate:
         certificate_hash = Digest(sha256(block.parent_certificate).digest())
-        _decode_certificate(block.parent_certificate)
+        _decode_certificate(block.parent_certificate)  # Raises if the certificate is malformed.
     if certificate_hash != header.parent_certificate_hash:
         raise BadResponse("the parent certificate does not match the header")
     if len(block.transactions) != header.transaction_count:

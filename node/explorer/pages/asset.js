@@ -40,8 +40,9 @@ export default function AssetPage({ id }) {
   if (!data || !holders.items) return html`<${LoadingOrError} error=${error} />`;
 
   const { asset, parties } = data;
-  const isTitle = asset.document !== null;
+  const isTitle = asset.document !== null; // Only a title has a registered document.
   const isRegister = !isTitle && REGISTER_CLASSES.includes(asset.asset_class);
+  // The charges and caveats that have not expired.
   const encumbrances = asset.encumbrances.filter(
     ({ until_ms: untilMs }) => untilMs === null || untilMs >= Date.now(),
   );
@@ -146,6 +147,7 @@ function ShareBar({ owners, supply }) {
   const segments = [];
   let x = 0;
   for (const owner of owners) {
+    // BigInt division truncates, so divide in hundredths of a percent to keep two decimals.
     const percent = Number((10_000n * BigInt(owner.amount)) / BigInt(supply)) / 100;
     const widthWithoutGap = Math.max(percent - 0.5, 0.1);
     segments.push(html`<rect x=${x} width=${widthWithoutGap} height="8" />`);
@@ -223,6 +225,7 @@ function titleFacts(title) {
 }
 
 function assetFacts({ id, supply, decimals, policy, terms }, isRegister) {
+  // `Facts` skips the rows whose condition is false.
   return [
     ["Id", html`<${Id} value=${id} label="asset id" showAll />`],
     !isRegister && ["Total supply", formatAmount(supply, decimals)],

@@ -3,6 +3,7 @@ import { html } from "../vendor/preact-htm.js";
 import { useResource } from "../api.js";
 import { LoadingOrError, Table } from "../components.js";
 
+/** The router also sends unknown URLs here. `pageName` is the first segment of the URL's path. */
 export default function ProblemPage({ pageName, id }) {
   if (pageName !== "problems") {
     return html`

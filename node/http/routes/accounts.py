@@ -160,6 +160,7 @@ async def _wait_durable(node: Node) -> None:
     Until then, the balances include transactions that the stored history does not list yet, so past
     balances would be computed wrongly.
     """
+    # `state.height` is the latest executed block, and `progress.height` is the latest stored one.
     while node.state.height > node.progress.height:
         await node.progress.wait_above(node.progress.height)
 
@@ -210,14 +211,14 @@ def _read_locked_amounts(node: Node, address: Address) -> list[LockedAmount]:
 async def _changes_since(node: Node, address: Address, first: Height) -> Counter[str] | None:
     """Return the net change per asset in block ``first`` and all later blocks.
 
-    The result is None if a scan of ``SCAN_TRANSACTIONS_MAX`` transactions does not reach an earlier
-    block or the start of the account's history.
+    The account's history is scanned backward, until a block before ``first`` or the start of the
+    history. The result is None if ``SCAN_TRANSACTIONS_MAX`` transactions are not enough for that.
 
     The history is read before the first ``await``, so the result is consistent with any balances
     that the caller read immediately before the call.
     """
     topic = Topic.account(address)
-    history = node.chain.history(topic, None, SCAN_TRANSACTIONS_MAX, newest_first=True)
+    history = node.chain.history(topic, after=None, limit=SCAN_TRANSACTIONS_MAX, newest_first=True)
     total: Counter[str] = Counter()
     for location in history.locations:
         if location.height < first:
@@ -265,7 +266,7 @@ def _encode_statement_position(after: Location, balance: int | None) -> bytes:
 
 
 def _decode_statement_position(page: PageRequest) -> _StatementPosition | None:
-    numbers = decode_position(page, 3)
+    numbers = decode_position(page, count=3)
     if numbers is None:
         return None
     height, index, balance_plus_one = numbers
@@ -312,6 +313,7 @@ async def account_transactions(
                 StatementEntry(**asdict(item), balance=None if balance is None else Amount(balance))
             )
             if balance is not None:
+                # Balances are shown only newest first, so undo the change for the next entry.
                 balance -= change
                 if not 0 <= balance <= AMOUNT_MAX:  # Only a forged cursor can cause this.
                     raise InvalidCursor(INVALID_CURSOR_DETAIL)
@@ -334,6 +336,7 @@ async def _first_statement_position(
     if not page.newest_first:
         after = None
         if heights.start > 0:
+            # The last possible location in the block before the period.
             after = Location(Height(heights.start - 1), BLOCK_TRANSACTIONS_MAX - 1)
         return _StatementPosition(after=after, balance=None)
 
@@ -344,7 +347,7 @@ async def _first_statement_position(
         later_changes = await _changes_since(node, address, end)
         if later_changes is not None:
             closing_balance = current_balance - later_changes[asset]
-    return _StatementPosition(after=Location(end, 0), balance=closing_balance)
+    return _StatementPosition(after=Location(end, index=0), balance=closing_balance)
 
 
 def _heights_in_period(node: Node, from_ms: int | None, to_ms: int | None) -> range:
