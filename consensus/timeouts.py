@@ -49,8 +49,8 @@ ROTATIONS_KEPT: Final = 16
 """Number of recent rotations from which the duration of a good turn is derived."""
 
 SLOW_TURN_FACTOR: Final = 2
-"""A turn is slow if it takes more than this multiple of the time that the fastest quorum of leaders
-needed for their turns."""
+"""A turn is slow if it takes longer than ``SLOW_TURN_FACTOR * t``, where ``t`` is the shortest time
+within which a quorum of leaders completed each of their recent successful turns."""
 
 TRIAL_ROTATIONS: Final = 64
 """The interval, in rotations, between trial rotations. In a trial, even a suspect that keeps
@@ -63,7 +63,7 @@ never loses its turn permanently. On a busy chain, these turns take less than 1%
 
 
 class Backoff:
-    """The factor that lengthens the LEAD and VIEW timeouts while the network is slow.
+    """The factor that lengthens the proposal and view timeouts while the network is slow.
 
     The factor decays gradually. If one fast view reset it, most views would time out on a network
     whose speed varies.
@@ -105,7 +105,8 @@ class _Turn(NamedTuple):
 
     leader: int
     duration_ms: int | None
-    """The time from becoming active until the block was certified, or None if it was nullified."""
+    """The time from when the view became active (needed a block) until its block was certified, or
+    None if the view was nullified."""
 
 
 class Timeouts:
@@ -117,7 +118,7 @@ class Timeouts:
     def __init__(self, validators: ValidatorSet, timing: Timing) -> None:
         self._validators = validators
         self._timing = timing
-        self._good_turn_ms_min = timing.min_block_interval_ms + timing.relay_ms
+        self._slow_threshold_ms_min = timing.min_block_interval_ms + timing.relay_ms
         """A turn of this length is never slow, however fast the other leaders are."""
         self._backoff = Backoff()
         self._turns: dict[View, _Turn] = {}
@@ -137,9 +138,12 @@ class Timeouts:
 
     def record_success(self, current: CurrentView, duration_ms: int) -> None:
         """Record that a block was certified ``duration_ms`` after its view became active."""
-        is_slow = duration_ms > self._good_turn_ms_min and duration_ms > self._good_turn_ms()
+        is_slow = (
+            duration_ms > self._slow_threshold_ms_min and duration_ms > self._slow_threshold_ms()
+        )
         self._add_score(current.leader, BAD_TURN_SCORE if is_slow else -1)
         self._turns[current.view] = _Turn(current.leader, duration_ms)
+        # The timeouts shrink only after a turn that took less than half of the proposal timeout.
         may_decay = self._backoff.factor > BACKOFF_MIN and 2 * duration_ms < self.lead_ms
         if may_decay and not self._is_network_failing(current, also_failed=0):
             self._backoff.decay()
@@ -159,7 +163,8 @@ class Timeouts:
         """Grow the backoff after a normal timeout, unless a few faulty leaders explain it (TI1)."""
         leader_bit = 1 << current.leader
         # An unavailable leader is no sign that the timeout was too short.
-        if not current.unavailable & leader_bit and self._is_network_failing(current, leader_bit):
+        is_leader_available = not current.unavailable & leader_bit
+        if is_leader_available and self._is_network_failing(current, also_failed=leader_bit):
             self._backoff.grow()
 
     def shortened_view_ms(self, current: CurrentView) -> int | None:
@@ -178,7 +183,7 @@ class Timeouts:
             interval_left_ms = max(0, self._timing.min_block_interval_ms - current.age_ms)
             timeout_ms = interval_left_ms + self._timing.brief_ms
         else:
-            timeout_ms = self._good_turn_ms()
+            timeout_ms = self._slow_threshold_ms()
         return timeout_ms if timeout_ms < self.view_ms else None
 
     def _is_stalled(self, current: CurrentView) -> bool:
@@ -186,7 +191,10 @@ class Timeouts:
         return current.view - current.decided_view > self._validators.size
 
     def _is_network_failing(self, current: CurrentView, also_failed: int) -> bool:
-        """Return whether the chain has stalled, or too many leaders failed in their last turn."""
+        """Return whether the chain has stalled, or too many leaders failed in their last turn.
+
+        ``also_failed`` is a bit mask of leaders whose failure has not been recorded yet.
+        """
         size = self._validators.size
         failed = also_failed
         for view, turn in self._turns.items():
@@ -199,22 +207,23 @@ class Timeouts:
         have_many_failed = failed.bit_count() > 1 and not self._validators.has_quorum(others)
         return have_many_failed or self._is_stalled(current)
 
-    def _good_turn_ms(self) -> int:
+    def _slow_threshold_ms(self) -> int:
         """Return the longest duration of a turn that does not count as slow.
 
         The leaders are ranked by their longest successful turn, and the fastest ones are selected
         until they form a quorum. The result is a multiple of the longest turn in that quorum, so
-        the slowest leaders do not influence it.
+        the slowest leaders do not influence it. If the leaders with a successful turn do not form a
+        quorum, the result is the normal view timeout.
         """
         longest_ms: dict[int, int] = {}
         for leader, duration_ms in self._turns.values():
             if duration_ms is not None and duration_ms >= longest_ms.get(leader, 0):
                 longest_ms[leader] = duration_ms
-        fastest = 0
+        fastest = 0  # A bit mask of the leaders selected so far.
         for leader, duration_ms in sorted(longest_ms.items(), key=lambda item: item[1]):
             fastest |= 1 << leader
             if self._validators.has_quorum(fastest):
-                return max(self._good_turn_ms_min, SLOW_TURN_FACTOR * duration_ms)
+                return max(self._slow_threshold_ms_min, SLOW_TURN_FACTOR * duration_ms)
         return self.view_ms
 
     def _is_suspect(self, current: CurrentView) -> bool:
@@ -227,7 +236,7 @@ class Timeouts:
         leader_score = self._scores[current.leader]
         if leader_score <= BAD_TURN_SCORE:
             return False
-        better = 0
+        better = 0  # A bit mask of the validators with a lower score than the leader's.
         for index, score in enumerate(self._scores):
             if score < leader_score:
                 better |= 1 << index

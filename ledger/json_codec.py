@@ -123,7 +123,7 @@ def record_to_json(key: bytes, record: Record) -> dict[str, Any]:
     key_values: dict[str, Any] = {}
     remaining = key[1:]  # The first byte is the prefix of the record type.
     for name, field_type in record.key_only_fields:
-        if field_type is str:
+        if field_type is str:  # A string has no fixed length, so it takes the rest of the key.
             key_values[name] = remaining.decode()
         else:
             size = _KEY_PART_BYTES[field_type]

@@ -45,7 +45,8 @@ class ClockComparison:
             if peer.clock_offset is not None and validators.index_of_node(peer.peer_id) is not None
         ]
         if validators.index_of_node(self._network.node_id) is not None:
-            offsets_ms.append(0)
+            offsets_ms.append(0)  # This node is a validator too, and agrees with its own clock.
+        # The offsets say how far the peers are ahead of this node, so the sign is reversed.
         return -median_offset_ms(offsets_ms, validators)
 
     def log_changes(self) -> None:

@@ -59,7 +59,7 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
     configure_logging(config.log, config.name)
     # A core dump would contain the validator key.
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    self_test()
+    self_test()  # Raises if an Ed25519 library gives a wrong result for a known signature.
     tune_process()
     if not IS_NATIVE:
         log.warning(
@@ -73,7 +73,7 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
     except (Exception, BaseExceptionGroup) as error:
         cause = _root_cause(error)
         if isinstance(cause, FatalError):
-            code = cause.cause
+            code = cause.cause  # FatalError.cause is an error code, not another exception.
         else:
             log.error("task_failed", exc_info=cause)
             code = type(cause).__name__

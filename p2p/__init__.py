@@ -17,7 +17,8 @@ Typical use::
 
     network.broadcast(vote, priority=Priority.CONSENSUS)
     network.gossip(encoded_transactions)
-    response = await network.request(peer_id, GetBlock(0, block_hash), timeout_s=2)
+    request = GetBlock(request_id=0, block_hash=block_hash)  # The network assigns the real id.
+    response = await network.request(peer_id, request, timeout_s=2)
 
 Incoming messages are passed to ``handler``, a :class:`p2p.network.Handler`. Call every method from
 the event loop's thread. Sending never blocks and does not guarantee delivery: a message is lost if

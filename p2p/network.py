@@ -76,8 +76,8 @@ delay."""
 
 SENT_BYTE_CPU_S: Final = 1e-8
 """CPU time that a peer is charged for the encryption of each byte that :meth:`Network.send` sends
-to it. Broadcasts and gossip are free. Because all observers together have a CPU share of 0.2, this
-charge limits the responses to them to 20 MB per second in total."""
+to it. Broadcasts and gossip are free. All observers together may use 0.2 s of CPU time per second,
+so this charge limits the responses to them to 0.2 / 1e-8 bytes, or 20 MB, per second in total."""
 
 Arguments = TypeVarTuple("Arguments")
 
@@ -195,6 +195,7 @@ class Network:
                 for peer in self._peers.values():
                     self._start_dialing(peer)
                 try:
+                    # This waits until the task is cancelled, unless a callback fails first.
                     raise await self._callback_errors.get()
                 finally:
                     self._tasks = None
@@ -272,10 +273,12 @@ class Network:
         if peer is None:
             return
         was_banned = peer.banned_for_s > 0
-        if not peer.add_penalty(reason, points):
+        has_reached_limit = peer.add_penalty(reason, points)
+        if not has_reached_limit:
             return
         if not was_banned:
             log.warning("peer_banned", extra={"peer": peer.name, "reason": reason})
+        # A banned validator stays connected, because consensus needs its votes.
         if peer.channel is not None and not peer.config.is_validator:
             detail = f"too many protocol violations, most recently {reason}"
             peer.channel.close(ChannelError("misbehaved", detail))
@@ -413,7 +416,7 @@ class Network:
             raise ChannelError("unknown_peer", f"node {node_id.hex()} is not on the peer list")
         if self._leave_error is not None:
             raise ChannelError(self._leave_error.code, str(self._leave_error))
-        if peer.excluded_for_s > 0:
+        if peer.excluded_for_s > 0:  # Only banned observers are excluded, never validators.
             raise ChannelError("peer_banned", f"banned for another {peer.excluded_for_s:.0f} s")
         channel_count = sum(other.peer is peer and not other.is_closed for other in self.channels)
         if channel_count > self.limits.peer_channels_max:
@@ -462,7 +465,8 @@ class Network:
     def on_message(self, channel: Channel, message: Message) -> None:
         """Pass a response to its pending request, and any other message to the handler.
 
-        The gossip of a banned validator is dropped. All its other messages are still handled.
+        A banned validator stays connected. Its transactions and evidence are dropped, and all its
+        other messages are still handled.
 
         Raises:
             MessageError: The message is a response that matches no request.

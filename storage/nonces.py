@@ -1,8 +1,9 @@
 """Keeps the nonce keys of the finalized chain in memory, more compactly than ``UsedNonces`` does.
 
-A node must remember every nonce key until its transaction expires, for up to eleven minutes. No
-key can be evicted earlier, because that would allow a replay. Keys are grouped by *period*: the
-interval of ``NONCE_PERIOD_MS`` in which their transaction expires.
+A *nonce key* is a transaction's sender and nonce. A node must remember every nonce key until its
+transaction expires, for up to eleven minutes. No key can be evicted earlier, because that would
+allow a replay. Keys are grouped by *period*: the interval of ``NONCE_PERIOD_MS`` in which their
+transaction expires.
 
 In a Python set, a key takes about 110 bytes. When the sets hold more than ``UNPACKED_KEYS_MAX``
 keys, the excess moves into a *packed* hash table, whose buckets are byte strings. There a key takes
@@ -48,6 +49,7 @@ class _PackedKeys(NamedTuple):
             offset = bucket.find(nonce_key)
             while offset >= 0:
                 period = bucket[offset + KEY_BYTES : offset + ENTRY_BYTES]
+                # A match counts only if it starts at an entry boundary and has not expired.
                 if offset % ENTRY_BYTES == 0 and period >= self.first_period:
                     return False
                 offset = bucket.find(nonce_key, offset + 1)
@@ -65,6 +67,7 @@ class FinalNonces(UsedNonces):
         """The packed table. It is an empty list unless a packed key is still in use."""
         self._current_period = 0
         self._last_packed_period = 0
+        """The latest period of any packed key. Once it has passed, the whole table is dropped."""
 
     def merge_block(self, time_ms: TimeMs, block_nonces: UsedNonces) -> None:
         """Add the next block's nonce keys, and prune the keys that have expired by ``time_ms``."""

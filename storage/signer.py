@@ -234,9 +234,9 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
     marker = read_marker(marker_path)
     reason = quarantine_reason(identity, marker)
     if reason is None:
-        # A crash may have left the marker's count one below the database's. Update the marker
-        # first, because a second such crash would make the difference two and cause a needless
-        # quarantine.
+        # A crash may have left the marker's count one below the database's. Make them equal before
+        # this start is counted. Otherwise, another crash between the two writes below would make
+        # the difference two and cause a needless quarantine.
         write_marker(marker_path, identity)
     # The new count exceeds the old counts of both the database and the marker, so that an older
     # copy of either one is detected if it is restored later.

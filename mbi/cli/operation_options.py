@@ -75,7 +75,7 @@ class FieldOption(click.Option):
     def __init__(self, operation_type: type[Operation], field: FieldInfo) -> None:
         flag = f"--{field.name.replace('_', '-')}"
         # A time can be given in days too, so `--until-ms` also has the shorter name `--until`.
-        flags = dict.fromkeys([flag.removesuffix("-ms"), flag])
+        flags = dict.fromkeys([flag.removesuffix("-ms"), flag])  # Removes a duplicate name.
         is_optional = NoneType in get_args(field.type) or field.name in OPTION_DEFAULTS
         super().__init__(
             [field.name, *flags], required=field.required and not is_optional, metavar="VALUE"
@@ -111,11 +111,12 @@ def parse_fields(
     for field in structs.fields(structure):
         text = texts[field.name]
         if text is None:
+            # `keys` is declared before the thresholds, so it has already been parsed.
             if field.name in _THRESHOLD_FIELDS and len(values["keys"]) > 1:
                 raise UsageError(
                     "with several keys, specify both --transfer-threshold and --admin-threshold"
                 )
-            if field.required:
+            if field.required:  # The structure has no default, so use the CLI's default or None.
                 values[field.name] = OPTION_DEFAULTS.get(field.name)
             continue
         if _is_decimal_amount(structure, field):
@@ -154,6 +155,7 @@ def _parse_value(session: Session, text: str, annotation: Any, option: str) -> A
 def _split_fields(text: str, names: tuple[str, ...]) -> list[str]:
     """Split a structure's text at spaces, except for the spaces inside the id of a title."""
     words = text.split()
+    # If there are more words than fields, the surplus words may belong to a title id in `asset`.
     surplus = len(words) - len(names)
     if "asset" in names and surplus > 0:
         start = names.index("asset")

@@ -40,8 +40,8 @@ WAIT_S: Final = 1.0
 """Time for which a new request waits for capacity before it is rejected."""
 WAIT_S_MAX: Final = 8.0
 """Longest wait for capacity. It applies to a request that keeps making progress, and to a request
-that is retried after its ``Retry-After``. Such a request can wait until the new requests ahead of
-it have been served or rejected. The value stays below the usual client timeout of 10 s."""
+that is retried after its ``Retry-After``. Such a request outlasts the new requests ahead of it,
+which wait only for ``WAIT_S``. The value stays below the usual client timeout of 10 s."""
 RETRY_AFTER_S: Final = 1
 """Delay after which a client should retry. Several blocks free capacity in that time."""
 RETRY_TIMES_MAX: Final = 100_000
@@ -52,8 +52,9 @@ WASTE_ALLOWANCE: Final = 100_000
 """Wasted weight above which a source is paused: 2,400 expired payments, or 650 forged ones."""
 WASTE_PER_S: Final = 100_000
 """Weight that is subtracted per second from the recorded waste, in equal parts for all sources that
-have any. Once they have used their allowances, all clients together can therefore waste about a
-tenth of a core, and so can all peers. Each new client address brings a new allowance."""
+have any. A unit of weight is about a microsecond, so this is a tenth of a core. Once they have used
+their allowances, all clients together can waste no more than that, and the same holds for all
+peers. Each new client address brings a new allowance."""
 WASTE_INTERVAL_S: Final = 0.1
 """Shortest interval between two subtractions of ``WASTE_PER_S``."""
 WASTE_SOURCES_MAX: Final = 4_096
@@ -90,6 +91,7 @@ class WasteBudget:
         return self._debts.get(source, 0) > WASTE_ALLOWANCE
 
     def _forgive(self) -> None:
+        """Reduce the debts by ``WASTE_PER_S`` in total for each second since the last reduction."""
         elapsed_s = monotonic() - self._forgiven_s
         if elapsed_s < WASTE_INTERVAL_S:
             return
@@ -137,6 +139,8 @@ class AdmissionControl:
             The request that collects the results, and the batch with its transactions.
         """
         now_s = monotonic()
+        # Transactions are served in order, so a request that was rejected in part is recognized by
+        # its last transaction.
         retry_s = self._retry_times_s.pop(hash(wires[-1]), None)
         is_due_retry = retry_s is not None and retry_s <= now_s
         request = ClientRequest(
@@ -154,6 +158,7 @@ class AdmissionControl:
         return request, batch
 
     def _schedule_request(self, request: ClientRequest, batch: Batch) -> None:
+        # A batch is *reserved* once it counts against the queue's capacity.
         # A small request is always queued, so that large requests from the same IP address cannot
         # block it. The limit on connections bounds the number of small requests.
         if not batch.is_reserved and (batch.weight <= TURN_WEIGHT or self.local.has_room(batch)):

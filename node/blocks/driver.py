@@ -95,9 +95,10 @@ class Driver:
             builder: Builds this node's proposals.
             signer: Provides this node's consensus key for each epoch.
             timing: The engine's timeouts.
-            execute: Queues a final block for execution, with its own certificate if it has one.
+            execute: Queues a final block for execution, with its finalization certificate. The
+                certificate is None if the block became final only as an ancestor of another block.
             new_nonce: Returns random bytes by which an engine recognizes responses to its requests.
-            charging: Charges a peer for the time that the engine spends on its messages.
+            charging: Returns a context manager that charges the enclosed CPU time to a given peer.
 
         Raises:
             StoreCorrupt: A stored vote, certificate or block is damaged.
@@ -114,7 +115,9 @@ class Driver:
         """Number of each peer's messages in the inbox."""
         self._deferred_stores: list[ports.Store] = []
         self._has_reported_work = False
+        """Whether the last report to the engine said that a block is needed."""
         self._view = View(0)
+        """The engine's view after the previous turn, used to detect a change of view."""
         self.inbox: deque[ports.Input] = deque()
         """The inputs that wait for the engine's next turn."""
         self.dropped_total = 0

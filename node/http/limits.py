@@ -83,6 +83,7 @@ class RequestLimiter:
                 retry_after_s=1,
             )
             # A rejection also needs a turn, which limits how fast a client can cause rejections.
+            # The result is ignored, because the rejection is sent even if the wait times out.
             await self._start_first_turn(connection)
             return await self._scheduler.run(connection.job, self._reject(request, problem))
 
@@ -92,6 +93,7 @@ class RequestLimiter:
                 return await self._scheduler.run(connection.job, self._respond(request))
         finally:
             client.requests -= 1
+        # The request did not get its first turn within QUEUE_WAIT_S_MAX.
         assert client.budget is not None, "a client without a budget never waits"
         rate_limited = RateLimited(
             f"{client.name} has used up its share of this node's CPU time; the request was not "
@@ -121,6 +123,7 @@ class RequestLimiter:
     async def _reject(self, request: web.BaseRequest, problem: Problem) -> web.StreamResponse:
         response = problem.response()
         self._metrics.http_rejected.labels(problem.code).inc()
+        # The request was never routed, so its route label is "none".
         self._metrics.http_requests["none", str(response.status)] += 1
         return await _send(request, response)
 

@@ -65,7 +65,11 @@ function orderRow(order, transaction) {
   };
 }
 
-/** Return the link to an order's page (`href`), a `summary` of its effect, and its `expiry`. */
+/**
+ * Return the link to an order's page (`href`), a `summary` of its effect, and its `expiry`. The
+ * second argument is the order's transaction. A hold is stored as a settlement, and `orders` gives
+ * its current state by settlement id. `frozenUntilMs` gives each account's current freeze expiry.
+ */
 function describeOrder(order, { id, decimals, orders, frozen_until_ms: frozenUntilMs }) {
   const expiry = html`<${Expiry} ms=${order.until_ms} />`;
   if (order.type === "hold_ordered") {

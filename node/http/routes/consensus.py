@@ -209,8 +209,8 @@ def _validator_statuses(node: Node) -> tuple[ValidatorStatus, ...]:
 
 
 def _describe_quorum(members: ValidatorSet, connected: set[int]) -> Quorum:
-    # The argument 0 is an empty bitmap of voters, so the votes still missing are a whole quorum.
-    quorum_sizes = members.missing_for_quorum(0)
+    # With an empty mask of voters, the votes that are still missing are a whole quorum.
+    quorum_sizes = members.missing_for_quorum(mask=0)
 
     def chamber_rule(chamber: Chamber, needed: int) -> QuorumRule:
         indices = {index for index, member in enumerate(members) if member.chamber == chamber}

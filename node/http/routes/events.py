@@ -189,6 +189,7 @@ async def _stream_messages(
     node: Node, feed: Feed, after: Position, topics: frozenset[str]
 ) -> AsyncIterator[bytes]:
     """Yield the messages after a position. The stream ends only if the client lags too far."""
+    # A transaction index beyond any real one means that the whole block is to be skipped.
     is_block_complete = after.transaction >= BLOCK_TRANSACTIONS_MAX
     height = Height(after.height + 1 if is_block_complete else after.height)
     has_caught_up = False
@@ -233,6 +234,7 @@ async def _block_messages(
     if topics <= {"blocks", "consensus"}:
         return
     count = node.chain.require_executed(height).header.transaction_count
+    # Start at the cursor's own transaction, because some of its events may not have been sent yet.
     index = max(after.transaction, 0) if after.height == height else 0
     while index < count:
         messages, last_position, index = feed.read(Position(height, index), after, topics)

@@ -152,7 +152,8 @@ async def submit_batch(
     results = await submit_for_client(node, request, body)
 
     # Serializing each outcome separately would be slow. Most outcomes are "pending" and differ only
-    # in their id. Under overload, most of the others are the same rejection.
+    # in their id, so they are copied from one template. Under overload, most of the others are the
+    # same rejection, so those are cached.
     serialize = serializer_for(Outcome)
     pending = serialize(Outcome(id=None, status="pending"))
 
@@ -258,14 +259,16 @@ async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     # Validating the public keys inside operations is expensive, so it is done only after the
     # signatures have shown that the transaction comes from a registered account.
     unverified = decode_transaction(node.chain_id, body, validate_keys=False)
-    AdmissionRules(node.state, time_ms, node.chain.head().header.time_ms).validate(unverified)
-    await asyncio.sleep(0)
+    head_time_ms = node.chain.head().header.time_ms
+    AdmissionRules(node.state, time_ms, head_time_ms).validate(unverified)
+    await asyncio.sleep(0)  # Let other tasks run between the expensive steps.
     # The signatures of one transaction are few enough to be verified on the event loop. The CPU
     # time then counts against the client's budget, and no work stays queued in a thread if the
     # client disconnects.
     if not all(await node.verifier.verify(unverified.signature_items())):
         raise InvalidSignature(f"transaction {unverified.id.hex()}: a signature is not valid")
     await asyncio.sleep(0)
+    # Validate the public keys that decoding skipped above.
     transaction = await KeyValidator(node.cpu_timers, LOCAL_KEY_SLICE_WEIGHT).validate(unverified)
     await asyncio.sleep(0)
     receipt, detail = simulate(node.state, transaction, time_ms)
