@@ -135,6 +135,9 @@ def record_to_json(key: bytes, record: Record) -> dict[str, Any]:
 def record_from_json(record_type: type[Record], value: object, path: str) -> tuple[bytes, Record]:
     """Convert a JSON object to a state record. This is the inverse of ``record_to_json``.
 
+    The state key is built from the ``key_only_fields``, which the record does not store, followed
+    by the ``key_fields``, which it does store.
+
     Args:
         record_type: The type of the record.
         value: The parsed JSON value.
@@ -168,7 +171,7 @@ def operation_from_json(value: object, path: str = "$") -> Operation:
 
     Raises:
         InvalidField: The type or a field is unknown, missing or invalid.
-        LedgerError: A text is invalid, or the operation's ``validate`` method rejects it.
+        LedgerError: A string field fails ``validate_text``, or ``operation.validate`` fails.
     """
     operation: Operation = codec_for(AnyOperation).read(value, path)
     validate_text_fields(operation)

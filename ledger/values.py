@@ -1,8 +1,9 @@
 """The basic types of the ledger, their text forms, and the canonical binary encoding.
 
 Digests, addresses, heights and similar values are ``NewType``s of ``bytes`` or ``int``. The type
-checker can then tell a height from a view at no run-time cost. These types and the ``*Field``
-aliases also carry the length or range that the decoder enforces.
+checker can then tell a height from a view at no run-time cost. Most of these types are annotated
+with a length or range, which the decoder enforces. ``Amount`` and ``TimeMs`` get their ranges from
+aliases such as ``AmountField`` and ``TimeField``.
 
 All data that is sent, hashed or signed is canonical msgpack: structures are arrays, and each value
 has exactly one encoding. Ordinary msgpack decoders also accept integers and lengths that are wider
@@ -87,8 +88,8 @@ ORGANISATION_PATTERN: Final = r"[a-z][a-z0-9-]{1,31}"
 ASSET_CODE_PATTERN: Final = r"[A-Z][A-Z0-9.]{0,11}"
 REFERENCE_BYTES_MAX: Final = 64
 ANCHOR_REFERENCE_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9./-]{0,63}"
-"""The reference under which an account records (*anchors*) a document's hash. The reference
-serves as an idempotency key, so it is compared byte for byte."""
+"""The reference under which an account records (*anchors*) a document's hash. An account can use
+each reference only once. References are compared byte for byte, so ``a1`` and ``A1`` differ."""
 TITLE_REFERENCE_PATTERN: Final = r"[A-Z0-9]( ?[A-Z0-9.()/-])*"
 """The reference of a title, such as a plot of land, in its register. Lower case, extra spaces and
 Unicode look-alikes are excluded, so that they cannot be used to register the same thing twice."""
@@ -160,7 +161,7 @@ def units_text(amount: int, decimals: int) -> str:
 
 
 def time_text(time_ms: int) -> str:
-    """Format a time as RFC 3339 in UTC. Times after the year 9999 are shown as its end."""
+    """Format a time as RFC 3339 in UTC. The result is capped at the end of the year 9999."""
     moment = UNIX_EPOCH + timedelta(milliseconds=min(time_ms, TIME_TEXT_MS_MAX))
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 

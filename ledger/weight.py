@@ -26,13 +26,14 @@ KEY_WEIGHT: Final = 60
 """Validating one new public key."""
 
 EVENT_WEIGHT: Final = 10
-"""One step of an operation, with the event that it emits and the index entries of that event."""
+"""Emitting and indexing one event, plus the basic work of the action that the event reports."""
 UPDATE_WEIGHT: Final = 10
 """Reading and writing a record that must already exist."""
 INSERT_WEIGHT: Final = 40
 """Writing a record that may be new, and so may have to be inserted into the state tree."""
 AUTHORITY_WEIGHT: Final = 15
-"""Checking that an account has signed. At worst, its 16 keys are looked up among 32 signers."""
+"""Checking that an account has signed. At worst, the account has 16 keys, and each is looked up
+among the 32 signatures that a transaction can carry."""
 
 TRANSACTION_WEIGHT_MAX: Final = 250_000
 """The limit on a transaction's weight, which is enough for 100 operations with 16 keys each. A

@@ -57,14 +57,17 @@ class _PackedKeys(NamedTuple):
 
 
 class FinalNonces(UsedNonces):
-    """Gives the same results as ``UsedNonces``, but packs the keys that exceed a limit."""
+    """The nonce keys of the finalized chain, with the same lookup results as ``UsedNonces``.
+
+    At most ``UNPACKED_KEYS_MAX`` keys stay in sets. The others move into the packed table.
+    """
 
     __slots__ = ("_buckets", "_current_period", "_last_packed_period")
 
     def __init__(self) -> None:
         super().__init__()
         self._buckets: list[bytes] = []
-        """The packed table. It is an empty list unless a packed key is still in use."""
+        """The packed table. It is created on first use, and emptied once all its keys expire."""
         self._current_period = 0
         self._last_packed_period = 0
         """The latest period of any packed key. Once it has passed, the whole table is dropped."""

@@ -30,7 +30,7 @@ const CHAMBER_NAMES = { 1: "government", 2: "commercial" };
  * @typedef {object} Attestation Its times are milliseconds since the Unix epoch.
  * @property {string} organisation The id of the attester.
  * @property {string} name The attester's name. Always show it together with the status.
- * @property {"government"|"commercial"} kind
+ * @property {"government"|"commercial"} kind The chamber of the attester.
  * @property {"valid"|"expired"|"revoked"} status
  * @property {boolean} isLicensed Whether the attester's `membership` licence is still in force.
  * @property {number} timeMs
@@ -45,7 +45,8 @@ const CHAMBER_NAMES = { 1: "government", 2: "commercial" };
  * @param {string} document The SHA-256 hash of the document, in lower-case hex.
  * @param {object} trusted The chain id and genesis validators, as for {@link verifyProof}.
  * @returns {Promise<{attestations: Attestation[], height: number, timeMs: number}>} The
- *   attestations in order of organisation id, and the block of the oldest proof that was used.
+ *   attestations in order of organisation id, with a block height and time. The proofs can come
+ *   from different blocks, so `height` and `timeMs` are those of the oldest of these blocks.
  * @throws {Error} If the node is not ready (code `not_ready`), a proof is too old (`stale_proof`),
  *   a proof is invalid, or a request fails.
  */

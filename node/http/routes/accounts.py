@@ -212,7 +212,7 @@ async def _changes_since(node: Node, address: Address, first: Height) -> Counter
     """Return the net change per asset in block ``first`` and all later blocks.
 
     The account's history is scanned backward, until a block before ``first`` or the start of the
-    history. The result is None if ``SCAN_TRANSACTIONS_MAX`` transactions are not enough for that.
+    history. If the scan reaches neither within ``SCAN_TRANSACTIONS_MAX`` transactions, return None.
 
     The history is read before the first ``await``, so the result is consistent with any balances
     that the caller read immediately before the call.
@@ -255,7 +255,7 @@ class _StatementPosition(NamedTuple):
     """The point at which a page of a statement starts."""
 
     after: Location | None
-    """The page starts after this location. None means the account's oldest transaction."""
+    """The page starts after this location. If None, it starts at the oldest transaction."""
     balance: int | None
     """The balance to show on the first entry, or None if balances are not shown."""
 
@@ -318,6 +318,7 @@ async def account_transactions(
                 if not 0 <= balance <= AMOUNT_MAX:  # Only a forged cursor can cause this.
                     raise InvalidCursor(INVALID_CURSOR_DETAIL)
         is_end_of_history = location == history.locations[-1] and history.next_cursor is None
+        # If the history continues beyond `scan_limit`, `next_cursor` is the last location read.
         is_end_of_scan = location == history.next_cursor
         if not is_end_of_history and (is_end_of_scan or is_page_full(entries, page)):
             return Page(entries, _encode_statement_position(location, balance))

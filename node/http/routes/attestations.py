@@ -21,8 +21,8 @@ class AttestationDetail(ResponseModel):
     organisation_name: str
     status: AttestationStatus
     is_licensed: bool
-    """Whether the organisation's `membership` licence is still in force. If the licence expires or
-    is revoked, `status` does not change."""
+    """Whether the organisation's licence to sponsor accounts (class `membership`) is still in
+    force. If the licence expires or is revoked, `status` does not change."""
     time_ms: TimeMs
     """The time at which the document was attested."""
     until_ms: TimeMs | None
