@@ -10,7 +10,6 @@ import asyncio
 import errno
 import socket
 import ssl
-import sys
 from contextlib import suppress
 from threading import Thread
 from time import monotonic
@@ -206,7 +205,8 @@ def _set_socket_options(sock: socket.socket) -> None:
     """Configure a socket for low latency: no Nagle delay, and a small backlog of unsent data."""
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    if sys.platform in ("linux", "darwin"):
+    # Some Linux builds of Python, such as conda-forge's, lack this constant.
+    if hasattr(socket, "TCP_NOTSENT_LOWAT"):
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
 
 

@@ -60,6 +60,15 @@ async def test_the_handler_runs_inside_the_measuring_context(lab: Lab) -> None:
     assert depth == 0
 
 
+async def test_peers_connect_on_a_python_build_without_tcp_notsent_lowat(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr("socket.TCP_NOTSENT_LOWAT", raising=False)
+    first, second = await lab.start_pair()
+    first.network.gossip([b"wire"])
+    await until(lambda: bool(second.recorder.messages))
+
+
 async def test_gossip_is_batched_and_crosses_each_link_once(lab: Lab) -> None:
     first, second = await lab.start_pair()
     wires = [i.to_bytes(160, "big") for i in range(5000)]
