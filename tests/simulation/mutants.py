@@ -45,7 +45,7 @@ Replacement = tuple[object, str, object]
 """The arguments of ``patch.object``: a module or class, an attribute name, and the new value."""
 
 
-def do_nothing(*_: object) -> None:
+def do_nothing(*_arguments: object, **_keywords: object) -> None:
     """Replace a check with a function that accepts everything."""
 
 

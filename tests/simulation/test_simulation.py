@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import multiprocessing
 import os
 import subprocess
 import sys
+from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from itertools import count, islice
 from pathlib import Path
 
@@ -133,6 +135,9 @@ def test_command_names_failed_seeds_and_how_to_replay_them(
         return Result(options.seed, virtual_ms=3_600_000, healed_ms=options.seed)
 
     monkeypatch.setattr(campaign, "run", run)
+    # Only forked workers inherit the replaced function, and Python 3.14 does not fork by default.
+    forking_pool = partial(ProcessPoolExecutor, mp_context=multiprocessing.get_context("fork"))
+    monkeypatch.setattr(campaign, "ProcessPoolExecutor", forking_pool)
     out = tmp_path / "summary.json"
     assert campaign.main(["--seeds", seeds, "--out", str(out)]) == bool(failed)
     printed = capsys.readouterr()
