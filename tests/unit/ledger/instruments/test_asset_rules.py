@@ -74,6 +74,15 @@ def test_a_sandbox_licence_does_not_allow_minting_another_asset(chain: Chain) ->
     chain.expect_failure("sandbox_exceeded", "issuer", mint("alice", 1, "bank/OTHER"))
 
 
+def test_a_sandbox_licence_does_not_cover_another_asset_that_restricts_its_holders(
+    chain: Chain,
+) -> None:
+    chain.expect_ok("bank", create("bank/OTHER", policy=RESTRICTED))
+    chain.expect_ok("issuer", authorise("alice", "bank/OTHER"), mint("alice", 1, "bank/OTHER"))
+    start_sandbox(chain)
+    chain.expect_failure("sandbox_exceeded", "issuer", mint("alice", 1, "bank/OTHER"))
+
+
 def test_a_sandboxed_asset_circulates_until_the_last_millisecond_of_its_licence(
     chain: Chain,
 ) -> None:

@@ -147,6 +147,14 @@ def test_a_caveat_binds_until_its_last_millisecond(chain: Chain) -> None:
     chain.expect_ok("alice", pay("dave", 1, LOT), time_ms=until_ms + 1)
 
 
+def test_the_holder_of_a_caveat_may_consent_in_a_transaction_with_other_operations(
+    chain: Chain,
+) -> None:
+    """Only a charge requires the transfer to be the only operation."""
+    chain.expect_ok("land", caveat("carol", chain.until()))
+    chain.expect_ok("alice+carol", pay("dave", 1, LOT), pay("bob", 1, LOT))
+
+
 def test_a_caveat_against_one_owner_binds_only_that_owner(chain: Chain) -> None:
     chain.expect_ok("land", caveat("carol", chain.until(), owner="alice"))
     chain.expect_failure("consent_missing", "alice", pay("dave", 1, LOT))

@@ -25,7 +25,7 @@ from node.core import mempool
 from tests.unit.waiting import DEADLINE_S, NEVER_S
 from tests.world.chain import Chain
 from tests.world.genesis import GENESIS_TIME_MS
-from tests.world.node import InlineVerifier, make_core, until
+from tests.world.node import InlineVerifier, make_core, running, until
 from tests.world.operations import DOCUMENT, affirm, large_operation, pay, register
 
 PEER = PeerId(b"p" * 32)
@@ -95,9 +95,8 @@ class Harness:
 async def harness(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Harness]:
     monkeypatch.setattr(control, "WAIT_S_MAX", NEVER_S)
     harness = Harness(monkeypatch)
-    task = asyncio.create_task(harness.admission.run())
-    yield harness
-    task.cancel()
+    with running(harness.admission.run()):
+        yield harness
 
 
 def with_bad_signature(wire: bytes) -> bytes:

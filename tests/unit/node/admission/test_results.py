@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from unittest.mock import ANY, Mock
+from typing import Any
+from unittest.mock import ANY, Mock, patch
 
 import msgspec
 import pytest
 
 from consensus.ports import PeerId
 from ledger.crypto import SignatureItem
+from ledger.errors import InvalidSignature
 from ledger.instruments import accounts
 from ledger.instruments.accounts import SetKeys, SetStatus
 from ledger.records import AccountStatus, KeyWeight
 from ledger.transaction import TRANSACTION_TAG, DecodedTransaction, decode_transaction
 from ledger.values import Height, PublicKey, encode
+from ledger.weight import size_weight
 from node.admission import control
 from node.admission.control import RETRY_AFTER_S
 from node.admission.keys import KeyValidator
@@ -24,9 +27,9 @@ from node.admission.queue import SubmitResult
 from node.core import mempool
 from node.core.clock import CpuTimers
 from tests.world.chain import Chain
-from tests.world.genesis import address, key_weight, make_key
-from tests.world.node import InlineVerifier, make_core, until
-from tests.world.operations import pay
+from tests.world.genesis import GENESIS_TIME_MS, address, key_weight, make_key
+from tests.world.node import InlineVerifier, make_core, running, until
+from tests.world.operations import pay, register
 
 PEER = PeerId(b"p" * 32)
 
@@ -79,6 +82,16 @@ class Pipeline:
         await until(lambda: bool(self.verifier.group_sizes))
         return task
 
+    async def start_verifying_gossip(self, *wires: bytes) -> None:
+        """Deliver transactions from a peer, and pause the pipeline while it verifies them."""
+        self.verifier.gate.clear()
+        self.admission.on_gossip(PEER, wires)
+        await until(lambda: bool(self.verifier.group_sizes))
+
+    async def finish_verifying(self) -> None:
+        self.verifier.gate.set()
+        await until(lambda: self.admission.idle_s > 0)
+
     def make_pending(self, transaction: DecodedTransaction) -> None:
         self.core.mempool.add(transaction, "bank", self.chain.next_time_ms)
 
@@ -90,11 +103,8 @@ class Pipeline:
 @pytest.fixture
 async def pipeline() -> AsyncIterator[Pipeline]:
     pipeline = Pipeline()
-    task = asyncio.create_task(pipeline.admission.run())
-    yield pipeline
-    if task.done():
-        task.result()  # The pipeline crashed, so raise its error.
-    task.cancel()
+    with running(pipeline.admission.run()):
+        yield pipeline
 
 
 def with_bad_signature(transaction: DecodedTransaction) -> bytes:
@@ -220,13 +230,14 @@ async def test_a_pending_transaction_stays_known_after_its_sender_is_suspended(
     assert (await pipeline.submit(payment.wire)).status == "known"
 
 
+@pytest.mark.parametrize(("spare_weight", "expected"), [(0, "kk.kk.kk.kk.k"), (1, "kkk.kkk.kkk")])
 async def test_key_validation_yields_to_the_event_loop_after_each_slice(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, spare_weight: int, expected: str
 ) -> None:
-    """In the recorded steps, "k" validates one key and "." yields."""
+    """In the recorded steps, "k" validates one key and "." yields. Payments do not count."""
     rotation = SetKeys(None, (key_weight("joint"),), 1, 1)
     chain = Chain()
-    wire = chain.wire("alice", *[rotation] * 3)
+    wire = chain.wire("alice", *[pay("bob", 1)] * 4, *[rotation] * 3)
     steps = []
 
     async def sleep(delay_s: float) -> None:
@@ -235,8 +246,253 @@ async def test_key_validation_yields_to_the_event_loop_after_each_slice(
 
     monkeypatch.setattr("node.admission.keys.asyncio", Mock(sleep=sleep))
     monkeypatch.setattr(accounts, "validate_public_key", lambda _: steps.append("k"))
-    keys = KeyValidator(CpuTimers(), slice_weight=2 * rotation.weight())
-    for _ in range(2):
+    keys = KeyValidator(CpuTimers(), slice_weight=2 * rotation.weight() + spare_weight)
+    for _ in range(3):
         unvalidated = decode_transaction(chain.chain_id, wire, validate_keys=False)
         assert not (await keys.validate(unvalidated)).has_unvalidated_keys
-    assert "".join(steps) == "kk.kk.kk"
+    assert "".join(steps) == expected
+
+
+def with_weak_key(pipeline: Pipeline) -> DecodedTransaction:
+    """Return a correctly signed transaction that contains an invalid public key."""
+    rotation = SetKeys(None, (KeyWeight(PublicKey(bytes(32)), 1),), 1, 1)
+    with patch.object(accounts, "validate_public_key"):
+        return pipeline.chain.transaction("alice", rotation)
+
+
+def expired_payment(pipeline: Pipeline) -> DecodedTransaction:
+    return pipeline.chain.transaction("alice", pay("bob", 1), until_ms=GENESIS_TIME_MS - 1)
+
+
+@pytest.fixture
+def charges(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The wasted weights that are charged to clients and peers."""
+    weights: list[int] = []
+    monkeypatch.setattr(control.WasteBudget, "charge", lambda _, __, weight: weights.append(weight))
+    return weights
+
+
+async def test_a_rejection_before_signature_verification_is_charged_by_size(
+    pipeline: Pipeline, charges: list[int]
+) -> None:
+    wires = [bytes(800), expired_payment(pipeline).wire]
+    await pipeline.admission.submit(wires)
+    await pipeline.gossip(*wires)
+    assert charges == [size_weight(len(wire)) for wire in wires] * 2
+
+
+async def test_a_bad_signature_or_key_is_charged_the_full_weight(
+    pipeline: Pipeline, charges: list[int]
+) -> None:
+    payment = pipeline.payment()
+    weak = with_weak_key(pipeline)
+    wires = [with_bad_signature(payment), weak.wire]
+    await pipeline.admission.submit(wires)
+    await pipeline.gossip(*wires)
+    assert charges == [payment.weight, weak.weight] * 2
+
+
+async def test_gossip_that_loses_a_race_is_charged_in_full_only_if_it_is_rejected(
+    pipeline: Pipeline, charges: list[int]
+) -> None:
+    late = pipeline.payment()
+    rival = pipeline.payment(2, nonce=500)
+    await pipeline.start_verifying_gossip(late.wire, rival.wire)
+    pipeline.make_pending(late)
+    pipeline.make_pending(pipeline.payment(1, nonce=500))
+    await pipeline.finish_verifying()
+    assert charges == [size_weight(len(late.wire)), rival.weight]
+    pipeline.penalize.assert_not_called()
+
+
+FULL_LIMITS = pytest.mark.parametrize(
+    ("limits", "rejection"),
+    [
+        (["SENDER_WEIGHT_MAX"], mempool.SENDER_QUOTA),
+        (["SHARED_WEIGHT", "WEIGHT_MAX"], mempool.MEMPOOL_FULL),
+        (["SHARED_WEIGHT"], mempool.MEMPOOL_FULL),
+    ],
+    ids=["sender", "mempool", "organisation"],
+)
+
+
+@FULL_LIMITS
+async def test_a_limit_that_is_reached_during_verification_causes_a_temporary_rejection(
+    pipeline: Pipeline,
+    monkeypatch: pytest.MonkeyPatch,
+    limits: list[str],
+    rejection: mempool.CapacityRejection,
+) -> None:
+    payment = pipeline.payment()
+    submission = await pipeline.start_verifying(payment.wire)
+    pipeline.make_pending(pipeline.payment())
+    for limit in limits:
+        monkeypatch.setattr(mempool, limit, 1)
+    pipeline.verifier.gate.set()
+    assert await submission == SubmitResult(
+        id=payment.id,
+        status="rejected",
+        code=rejection.code,
+        detail=rejection.detail,
+        retry_after_s=RETRY_AFTER_S,
+    )
+    assert len(pipeline.core.mempool) == 1
+
+
+@FULL_LIMITS
+async def test_a_peer_is_not_charged_if_a_limit_is_reached_during_verification(
+    pipeline: Pipeline,
+    monkeypatch: pytest.MonkeyPatch,
+    charges: list[int],
+    limits: list[str],
+    rejection: mempool.CapacityRejection,
+) -> None:
+    await pipeline.start_verifying_gossip(pipeline.payment().wire)
+    pipeline.make_pending(pipeline.payment())
+    for limit in limits:
+        monkeypatch.setattr(mempool, limit, 1)
+    await pipeline.finish_verifying()
+    assert pipeline.admission.rejected == {rejection.code: 1}
+    assert charges == []
+
+
+async def test_an_organisation_keeps_its_share_if_another_fills_the_mempool_during_verification(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    submission = await pipeline.start_verifying(pipeline.payment().wire)
+    other = pipeline.chain.transaction("regulator", pay("bob", 1))
+    pipeline.core.mempool.add(other, "regulator", pipeline.chain.next_time_ms)
+    monkeypatch.setattr(mempool, "SHARED_WEIGHT", other.weight)
+    pipeline.verifier.gate.set()
+    assert (await submission).status == "accepted"
+
+
+@pytest.mark.parametrize("turn_weight", [1, control.TURN_WEIGHT])
+async def test_a_request_is_verified_only_up_to_the_quota_of_its_sender(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch, turn_weight: int
+) -> None:
+    payments = [pipeline.payment() for _ in range(5)]
+    monkeypatch.setattr(mempool, "SENDER_WEIGHT_MAX", 3 * payments[0].weight)
+    monkeypatch.setattr(control, "WAIT_S", 0)
+    monkeypatch.setattr(control, "TURN_WEIGHT", turn_weight)
+    results = await pipeline.admission.submit([payment.wire for payment in payments])
+    assert [result.code for result in results] == [None] * 3 + [mempool.SENDER_QUOTA.code] * 2
+    assert pipeline.verifier.group_sizes == [3]
+
+
+async def test_the_rejected_transactions_of_a_request_neither_use_nor_extend_the_quota(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each group has two transactions, so each rejection is known before the quota is reached."""
+    payments = [pipeline.payment() for _ in range(5)]
+    weight = payments[0].weight
+    monkeypatch.setattr(mempool, "SENDER_WEIGHT_MAX", 3 * weight)
+    monkeypatch.setattr(control, "WAIT_S", 0)
+    monkeypatch.setattr(control, "TURN_WEIGHT", 2 * weight)
+    monkeypatch.setattr("node.admission.pipeline.SLICE_WEIGHT", 1)
+    monkeypatch.setattr("node.admission.pipeline.GROUP_WEIGHT", 1)
+    expired = [expired_payment(pipeline).wire for _ in range(2)]
+    forged = [with_bad_signature(pipeline.payment()) for _ in range(2)]
+    valid = [payment.wire for payment in payments]
+    results = await pipeline.admission.submit([*expired, *forged, *valid])
+    assert [result.code for result in results[4:]] == [None] * 3 + [mempool.SENDER_QUOTA.code] * 2
+
+
+async def test_keys_are_not_validated_if_the_nonce_was_taken_while_they_were_queued(
+    pipeline: Pipeline,
+) -> None:
+    rotation = SetKeys(None, (key_weight("joint"),), 1, 1)
+    queued = pipeline.chain.transaction("alice", rotation, nonce=500)
+    payment = pipeline.payment(nonce=500)
+    with patch.object(accounts, "validate_public_key") as validate_public_key:
+        results = await pipeline.admission.submit([queued.wire, payment.wire])
+    assert [result.code for result in results] == ["nonce_reserved", None]
+    assert pipeline.core.mempool.weight == payment.weight
+    validate_public_key.assert_not_called()
+
+
+async def test_gossiped_keys_overtake_as_many_keys_of_a_client(pipeline: Pipeline) -> None:
+    local = pipeline.chain.transaction("bank", *[register("dave")] * 100)
+    gossiped = pipeline.chain.transaction("bank", *[register("erin")] * 100)
+    submission = asyncio.create_task(pipeline.submit(local.wire))
+    await until(lambda: pipeline.core.mempool.weight == local.weight)
+    pipeline.admission.on_gossip(PEER, [gossiped.wire])
+    await submission
+    oldest = [entry.transaction.id for entry in pipeline.core.mempool.oldest(2)]
+    assert oldest == [gossiped.id, local.id]
+
+
+async def test_the_keys_of_a_block_are_not_validated_if_a_signature_is_bad(
+    pipeline: Pipeline,
+) -> None:
+    with pytest.raises(InvalidSignature):
+        await pipeline.admission.decode_and_verify([with_bad_signature(with_weak_key(pipeline))])
+
+
+async def test_a_key_is_validated_even_if_an_operation_without_keys_precedes_it(
+    pipeline: Pipeline,
+) -> None:
+    (rotation,) = with_weak_key(pipeline).transaction.operations
+    with patch.object(accounts, "validate_public_key"):
+        wire = pipeline.chain.wire("alice", pay("bob", 1), rotation)
+    assert (await pipeline.submit(wire)).code == "weak_public_key"
+
+
+async def test_the_keys_of_a_pending_transaction_are_not_validated_again_for_a_block(
+    pipeline: Pipeline,
+) -> None:
+    wire = pipeline.chain.wire("bank", register("dave"))
+    await pipeline.submit(wire)
+    with patch.object(accounts, "validate_public_key") as validate_public_key:
+        (transaction,) = await pipeline.admission.decode_and_verify([wire])
+    assert transaction.has_unvalidated_keys is False
+    validate_public_key.assert_not_called()
+
+
+@pytest.mark.parametrize(("spare_weight", "expected"), [(0, "ddd.ddd.d"), (-1, "dd.dd.dd.d")])
+async def test_decoding_a_block_yields_to_the_event_loop_after_each_slice(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch, spare_weight: int, expected: str
+) -> None:
+    """In the recorded steps, "d" decodes one transaction and "." yields."""
+    payments = [pipeline.payment() for _ in range(7)]
+    steps = []
+
+    async def sleep(delay_s: float) -> None:
+        assert delay_s == 0
+        steps.append(".")
+
+    def decode(*arguments: Any, **options: Any) -> DecodedTransaction:
+        steps.append("d")
+        return decode_transaction(*arguments, **options)
+
+    slice_weight = 2 * payments[0].weight + spare_weight
+    with monkeypatch.context() as patches:
+        patches.setattr("node.admission.pipeline.SLICE_WEIGHT", slice_weight)
+        patches.setattr("node.admission.pipeline.decode_transaction", decode)
+        patches.setattr("node.admission.pipeline.asyncio", Mock(wraps=asyncio, sleep=sleep))
+        await pipeline.admission.decode_and_verify([payment.wire for payment in payments])
+    assert "".join(steps) == expected
+
+
+async def test_gossip_of_a_transaction_that_is_being_verified_is_ignored(
+    pipeline: Pipeline, charges: list[int]
+) -> None:
+    wire = pipeline.payment().wire
+    submission = await pipeline.start_verifying(wire)
+    pipeline.admission.on_gossip(PEER, [wire])
+    await pipeline.finish_verifying()
+    assert (await submission).status == "accepted"
+    await pipeline.gossip(pipeline.payment().wire)
+    assert charges == []
+
+
+async def test_a_bad_key_neither_uses_nor_extends_the_share_of_an_organisation(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await pipeline.submit(with_weak_key(pipeline).wire)
+    other = pipeline.chain.transaction("regulator", pay("bob", 1))
+    pipeline.core.mempool.add(other, "regulator", pipeline.chain.next_time_ms)
+    monkeypatch.setattr(mempool, "SHARED_WEIGHT", other.weight)
+    monkeypatch.setattr(control, "WAIT_S", 0)
+    assert (await pipeline.submit(pipeline.payment().wire)).status == "accepted"
+    assert (await pipeline.submit(pipeline.payment().wire)).code == mempool.MEMPOOL_FULL.code

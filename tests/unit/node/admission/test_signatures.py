@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from unittest.mock import Mock
 
@@ -16,7 +15,7 @@ from node.admission.pipeline import Admission
 from node.core.shared import Core
 from tests.world.chain import Chain
 from tests.world.genesis import make_key
-from tests.world.node import InlineVerifier, make_core, until
+from tests.world.node import InlineVerifier, make_core, running, until
 from tests.world.operations import pay
 
 PEER = PeerId(b"p" * 32)
@@ -38,9 +37,8 @@ async def admission(core: Core) -> AsyncIterator[Admission]:
     admission = Admission(
         core, InlineVerifier(), publish=Mock(), penalize=Mock(), on_admitted=Mock()
     )
-    task = asyncio.create_task(admission.run())
-    yield admission
-    task.cancel()
+    with running(admission.run()):
+        yield admission
 
 
 def cosigned(chain: Chain) -> bytes:
