@@ -255,6 +255,31 @@ SHARED_TYPES: Final = (msgspec.Struct, Enum, FunctionType, Net, ValidatorSet, Ti
 change for all copies at once."""
 
 
+class _SharingPickler(pickle.Pickler):
+    """Stores objects of ``SHARED_TYPES`` in a dictionary instead of copying them."""
+
+    def __init__(self, buffer: BytesIO, shared: dict[int, Any]) -> None:
+        super().__init__(buffer, protocol=5)
+        self._shared = shared
+
+    def persistent_id(self, item: object) -> int | None:
+        if not isinstance(item, SHARED_TYPES):
+            return None
+        self._shared[id(item)] = item
+        return id(item)
+
+
+class _SharingUnpickler(pickle.Unpickler):
+    """Takes shared objects from the dictionary that a ``_SharingPickler`` filled."""
+
+    def __init__(self, buffer: BytesIO, shared: dict[int, Any]) -> None:
+        super().__init__(buffer)
+        self._shared = shared
+
+    def persistent_load(self, key: int) -> Any:
+        return self._shared[key]
+
+
 class Snapshot:
     """The saved state of an instance, which can be restored any number of times."""
 
@@ -264,20 +289,10 @@ class Snapshot:
         node.times.clear()
         node.effects.clear()
         buffer = BytesIO()
-        pickler = pickle.Pickler(buffer, protocol=5)
-        pickler.persistent_id = self._share  # type: ignore[method-assign]
-        pickler.dump(node)
+        _SharingPickler(buffer, self._shared).dump(node)
         self._data = buffer.getvalue()
-
-    def _share(self, item: object) -> int | None:
-        if not isinstance(item, SHARED_TYPES):
-            return None
-        self._shared[id(item)] = item
-        return id(item)
 
     def restore(self) -> Instance:
         """Return a fresh copy."""
-        unpickler = pickle.Unpickler(BytesIO(self._data))
-        unpickler.persistent_load = self._shared.__getitem__  # type: ignore[method-assign]
-        instance: Instance = unpickler.load()
+        instance: Instance = _SharingUnpickler(BytesIO(self._data), self._shared).load()
         return instance
