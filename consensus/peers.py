@@ -78,8 +78,6 @@ class PeerBook:
         self._own_mask = 0 if own_index is None else 1 << own_index
         self._peers: dict[PeerId, _PeerState] = {}
         self._response_windows: dict[PeerId, _ResponseWindow] = {}
-        self._last_seen_ms: dict[int, int] = {}
-        """The monotonic time of each validator's last message or connection, by validator index."""
 
     @property
     def all(self) -> tuple[PeerId, ...]:
@@ -121,20 +119,13 @@ class PeerBook:
             for state in self._peers.values()
         )
 
-    def connect(self, peer: PeerId, now_ms: int) -> None:
+    def connect(self, peer: PeerId) -> None:
         """Record a new connection. The peer may have restarted, so its progress is reset."""
         self._peers[peer] = _PeerState(index=self._validators.index_of_node(peer))
-        self.record_activity(peer, now_ms)
 
     def disconnect(self, peer: PeerId) -> None:
         """Record that the connection to a peer has closed."""
         self._peers.pop(peer, None)
-
-    def record_activity(self, peer: PeerId, now_ms: int) -> None:
-        """Record that a peer has connected or sent a message."""
-        index = self._validators.index_of_node(peer)
-        if index is not None:
-            self._last_seen_ms[index] = now_ms
 
     def select(self, mask: int) -> tuple[PeerId, ...]:
         """Return the validators in a mask that are connected.
@@ -145,28 +136,17 @@ class PeerBook:
         connected = tuple(peer for peer in candidates if peer in self._peers)
         return connected or self.all
 
-    def unreachable(self, now_ms: int, inactive_ms: int) -> int:
-        """Return the validators that are disconnected or have gone quiet, as a bit mask.
+    def unreachable(self) -> int:
+        """Return the validators that are disconnected, as a bit mask.
 
-        Disconnected validators count only if a quorum is connected, and quiet validators only if a
-        quorum has recently been active. Without a quorum, the fault may be in this node's network.
-
-        Args:
-            now_ms: The monotonic time.
-            inactive_ms: The time without messages after which a validator counts as quiet.
+        They count only if a quorum is connected. Without a quorum, the fault may be in this node's
+        network.
         """
         connected = self.connected
-        recently_seen = self._own_mask
-        for index, last_seen_ms in self._last_seen_ms.items():
-            if now_ms - last_seen_ms < inactive_ms:
-                recently_seen |= 1 << index
+        if not self._validators.has_quorum(connected):
+            return 0
         all_validators = (1 << self._validators.size) - 1
-        mask = 0
-        if self._validators.has_quorum(connected):
-            mask |= all_validators & ~connected
-        if self._validators.has_quorum(recently_seen):
-            mask |= connected & ~recently_seen
-        return mask
+        return all_validators & ~connected
 
     def record_vote(self, peer: PeerId, vote: Vote) -> None:
         """Record the progress that a peer shows by sending its own vote."""

@@ -11,7 +11,7 @@ validator has one turn.
   not change.
 * If so many leaders fail that the rest do not form a quorum, or if no block becomes final in a
   whole rotation, the network is at fault. The :class:`Backoff` then lengthens the timeouts for all
-  leaders.
+  leaders, and no leader is a suspect.
 
 Every leader has a *fault score*, which rises with its failed and slow turns. A *good turn* is
 neither failed nor slow. In an occasional *trial* rotation, suspects get more time, so that they can
@@ -148,10 +148,21 @@ class Timeouts:
         if may_decay and not self._is_network_failing(current, also_failed=0):
             self._backoff.decay()
 
-    def record_failure(self, view: View, leader: int) -> None:
-        """Record a nullified view. Later blocks may skip it, even if it was also notarized."""
-        self._add_score(leader, BAD_TURN_SCORE)
+    def record_failure(self, current: CurrentView, view: View, leader: int) -> None:
+        """Record a nullified view. Later blocks may skip it, even if it was also notarized.
+
+        Args:
+            current: The engine's current view, which may differ from the nullified one.
+            view: The nullified view.
+            leader: The index of the nullified view's leader.
+        """
         self._turns[view] = _Turn(leader, duration_ms=None)
+        if self._is_network_failing(current, also_failed=0):
+            # Failures during an outage say nothing about the leaders. If they counted, the last
+            # leader to get a turn after the outage would have the highest score and be skipped.
+            self._scores = [0] * self._validators.size
+        else:
+            self._add_score(leader, BAD_TURN_SCORE)
 
     def prune(self, current_view: View) -> None:
         """Delete the turns that are more than ``ROTATIONS_KEPT`` rotations old."""

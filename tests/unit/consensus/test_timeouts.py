@@ -64,7 +64,7 @@ class Rotations:
             else:
                 if shortened[-1] is None:
                     self.timeouts.on_timeout(current)
-                self.timeouts.record_failure(current.view, current.leader)
+                self.timeouts.record_failure(current, current.view, current.leader)
             self.view += 1
             self.timeouts.prune(View(self.view))
         return shortened[-size:]
@@ -134,6 +134,25 @@ def test_the_wait_is_brief_after_two_failures_and_normal_again_after_recovery() 
     rotations.run({3: FAILS}, count=10)
     assert rotations.run({}, count=2)[3] == 2 * GOOD_MS
     assert rotations.run({}, count=SCORE_MAX - BAD_TURN_SCORE)[3] is None
+
+
+@pytest.mark.parametrize("failed_views", range(2, 24))
+@pytest.mark.parametrize("chambers", [(2, 2), (4, 3)])
+def test_no_leader_is_a_suspect_after_an_outage_of_the_whole_network(
+    chambers: tuple[int, int], failed_views: int
+) -> None:
+    rotations = Rotations(*chambers)
+    size = sum(chambers)
+    rotations.run(dict.fromkeys(range(size), FAILS), count=failed_views // size)
+    assert rotations.run(dict.fromkeys(range(failed_views % size), FAILS)) == [None] * size
+    for _ in range(3):
+        assert rotations.run({}) == [None] * size
+
+
+def test_a_faulty_leader_becomes_a_suspect_again_after_an_outage() -> None:
+    rotations = Rotations()
+    rotations.run(EVERYONE_FAILS, count=5)
+    assert rotations.run({3: FAILS}, count=4)[3] == BRIEF_MS
 
 
 def test_the_brief_wait_in_a_view_that_was_idle_omits_the_block_interval() -> None:
