@@ -4,6 +4,7 @@
 
     MbiError                    an expected failure; the command prints it without a traceback
     ├── UsageError           2  the arguments or the configuration are invalid
+    ├── Declined             1  the user did not confirm the action
     ├── Unreachable          3  the node did not respond, or is not ready
     ├── OutcomeUnknown       4  the request timed out or its response was lost
     ├── IntegrityViolation   5  a node's data fails verification
@@ -50,6 +51,12 @@ class UsageError(MbiError):
 
     code = "usage"
     exit_code = ExitCode.USAGE
+
+
+class Declined(MbiError):
+    """The user was asked to confirm an action and did not, so nothing was done."""
+
+    code = "declined"
 
 
 class Unreachable(MbiError):

@@ -28,6 +28,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from node.errors import NodeError
+from node.files import create_file, replace_file
 
 KEY_FILE_BYTES_MAX: Final = 16 * 1024
 """Limit on the size of a key file. A real one has about 500 bytes."""
@@ -83,31 +84,24 @@ def write_key(path: Path, seed: bytes, passphrase: bytes | None) -> None:
 
 
 def create_private_file(path: Path, content: bytes) -> None:
-    """Create a file that only its owner can access, and sync it to disk.
+    """Atomically create a file that only its owner can access.
 
     Raises:
         KeyFileError: The file already exists or cannot be created.
     """
     try:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE_FILE_MODE)
+        create_file(path, content, PRIVATE_FILE_MODE)
     except FileExistsError as error:
         raise KeyFileError(
             "key_file_exists", path, "already exists; choose another name"
         ) from error
     except OSError as error:
         raise KeyFileError("key_file", path, f"cannot be created: {error.strerror}") from error
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
 
 
 def replace_private_file(path: Path, content: bytes) -> None:
     """Atomically create or replace a file that only its owner can access."""
-    temporary = path.with_name(f".{path.name}.{os.getpid()}")
-    temporary.unlink(missing_ok=True)
-    create_private_file(temporary, content)
-    temporary.replace(path)
+    replace_file(path, content, PRIVATE_FILE_MODE)
 
 
 def read_key(path: Path, passphrase: bytes | None, *, require_encryption: bool = False) -> bytes:

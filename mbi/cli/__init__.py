@@ -7,6 +7,7 @@ module defines the root command and turns expected exceptions into error message
 from __future__ import annotations
 
 import contextlib
+import errno
 import importlib
 import os
 import sys
@@ -112,7 +113,7 @@ def run(arguments: list[str]) -> int:
         failure = _os_failure(error)
     # Printing can fail too, because the original error may have been a failed write to stdout or
     # stderr. The exit code is returned in any case.
-    with contextlib.suppress(OSError, click.exceptions.Exit):
+    with contextlib.suppress(OSError):
         session.output.error(failure.detail)
         session.output.document({"error": failure._asdict()})
     return failure.exit_code
@@ -131,4 +132,8 @@ def _os_failure(error: OSError) -> _Failure:
     if error.filename is None:
         return _Failure(ExitCode.FAILED, "os_error", f"operating system error: {reason}")
     path = os.fsdecode(error.filename)
+    if isinstance(error, FileExistsError):
+        return _Failure(ExitCode.USAGE, "os_error", f"{path} already exists; choose another name")
+    if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
+        return _Failure(ExitCode.FAILED, "os_error", f"{path} was not written: {reason}")
     return _Failure(ExitCode.USAGE, "os_error", f"{path} cannot be used: {reason}")

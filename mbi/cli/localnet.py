@@ -24,7 +24,8 @@ import click
 
 from ledger.values import units_text
 from mbi.cli.base import PATH, MbiCommand, MbiGroup, Session
-from mbi.cli.output import Output
+from mbi.cli.confirm import YES_OPTION, confirm
+from mbi.cli.output import Output, escape_controls, print_stream_line
 from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.localnet import processes
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network
@@ -191,6 +192,8 @@ def status(session: Session, network: LocalNetwork, watch: bool) -> None:
     """Show the state and block height of each node."""
     while watch:
         click.clear()
+        if not session.output.is_json:
+            print_stream_line(f"{network.directory} at {time.strftime('%H:%M:%S')}")
         _print_status(session, network, is_stream=True)
         time.sleep(REFRESH_INTERVAL_S)
     _print_status(session, network)
@@ -209,28 +212,27 @@ def logs(session: Session, name: str, network: LocalNetwork, follow: bool, lines
     """
     path = network.node(name).log_path
     for line in processes.log_tail(path, lines):
-        click.echo(line)
+        print_stream_line(escape_controls(line))
     if not follow:
         return
     with path.open("rb") as file:
         file.seek(0, os.SEEK_END)
+        unfinished = b""
         while True:
-            if chunk := file.read():
-                click.echo(chunk.decode(errors="replace"), nl=False)
-            else:
-                time.sleep(POLL_INTERVAL_S)
+            *complete_lines, unfinished = (unfinished + file.read()).split(b"\n")
+            for new_line in complete_lines:
+                print_stream_line(escape_controls(new_line.decode(errors="replace")))
+            time.sleep(POLL_INTERVAL_S)
 
 
-@localnet.command()
+@localnet.command(params=[YES_OPTION])
 @_network_argument
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
     """Stop the network and delete its blocks.
 
     The genesis file, keys and configuration are kept.
     """
-    if not yes and not session.output.is_json:
-        click.confirm(f"Delete all blocks of {network.directory}?", abort=True, err=True)
+    confirm(f"Delete all blocks of {network.directory}?", yes=yes)
     _stop_nodes(session, network.nodes)
     with session.output.busy("creating empty databases"):
         reset_network(network)

@@ -18,11 +18,12 @@ from typing import Any, Final
 import click
 
 _CONTROL_CHARACTERS: Final = re.compile(
-    r"\x1b(?!\[[0-9;]*m)|[\x00-\x08\x0b-\x1a\x1c-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]"
+    r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
 )
-"""Matches Unicode text direction overrides and terminal control characters other than colors.
+"""Matches terminal control characters, line breaks, text direction marks and lone surrogates.
 
-They are replaced before printing, because an untrusted node could use them to falsify the display.
+They are escaped before printing, because a node or the author of a file could use them to hide
+text or to forge a line of output.
 """
 _ERASE_LINE: Final = "\r\x1b[K"
 
@@ -54,26 +55,29 @@ class Output:
     def document(self, value: Any) -> None:
         """Print the command's JSON document. Does nothing in text mode."""
         if self.is_json:
-            print_line(json.dumps(value, indent=2, ensure_ascii=False))
+            print_line(json_text(value))
 
     def stream_item(self, value: Any) -> None:
         """Print one line of a JSON stream. Does nothing in text mode."""
         if self.is_json:
-            print_line(json.dumps(value, ensure_ascii=False))
+            print_stream_line(json_text(value, indent=None))
 
     def text(self, line: str, style: str = "") -> None:
         """Print one line of the result. Does nothing in JSON mode."""
         if not self.is_json:
-            print_line(_sanitize(_styled(line, style)))
+            print_line(_styled(escape_controls(line), style))
 
     def fields(self, values: Mapping[str, Any], title: str = "") -> None:
         """Print one name and value per line, omitting empty values. Does nothing in JSON mode."""
+        if self.is_json:
+            return
         if title:
             self.text(title, "bold")
         shown = {name: value for name, value in values.items() if value not in (None, "", [], {})}
         width = max(map(len, shown), default=0)
         for name, value in shown.items():
-            self.text(_styled(f"  {name.ljust(width)}  ", "dim") + _format_value(value))
+            label = escape_controls(name).ljust(width)
+            print_line(_styled(f"  {label}  ", "dim") + _format_value(value))
 
     def table(self, columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
         """Print a table with aligned columns. Does nothing in JSON mode."""
@@ -85,15 +89,15 @@ class Output:
 
     def note(self, line: str, style: str = "dim") -> None:
         """Print a progress message or a hint to stderr."""
-        print_line(_sanitize(_styled(line, style)), err=True)
+        print_line(_styled(escape_controls(line), style), err=True)
 
-    def warn(self, line: str) -> None:
+    def warn(self, message: str) -> None:
         """Print a warning to stderr."""
-        self.note(f"warning: {line}", "yellow")
+        print_line(_styled(f"warning: {_indent_later_lines(message)}", "yellow"), err=True)
 
-    def error(self, line: str) -> None:
+    def error(self, message: str) -> None:
         """Print an error message to stderr."""
-        self.note(_styled("error: ", "bold red") + line, style="")
+        print_line(_styled("error: ", "bold red") + _indent_later_lines(message), err=True)
 
     def progress(self, label: str, length: int) -> AbstractContextManager[Any]:
         """Return a progress bar on stderr, which is hidden unless stderr is a terminal."""
@@ -113,10 +117,14 @@ class Output:
                 click.echo(_ERASE_LINE, err=True, nl=False)
 
 
-def print_line(text: str, *, err: bool = False) -> None:
+def print_line(text: str, *, err: bool = False) -> bool:
     """Print a line to stdout, or to stderr if ``err`` is set, regardless of the output mode.
 
-    If the reader has closed the pipe, as in ``mbi ... | head``, the command exits with code 0.
+    If the reader has closed the pipe, as in ``mbi ... | head``, the line is discarded. The command
+    still completes its work, so its exit code reports the real outcome.
+
+    Returns:
+        False if this line revealed that the pipe is closed.
     """
     try:
         click.echo(text, err=err, color=False if "NO_COLOR" in os.environ else None)
@@ -124,11 +132,30 @@ def print_line(text: str, *, err: bool = False) -> None:
         # Python flushes the stream again at exit. Redirect it, or that flush would fail too.
         stream = sys.stderr if err else sys.stdout
         os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
-        raise click.exceptions.Exit(0) from None
+        return False
+    return True
 
 
-def _sanitize(text: str) -> str:
-    return _CONTROL_CHARACTERS.sub("?", text)
+def print_stream_line(text: str) -> None:
+    """Print a line of a long or endless stream. Exit with code 0 if the reader has left."""
+    if not print_line(text):
+        raise click.exceptions.Exit(0)
+
+
+def json_text(value: Any, indent: int | None = 2) -> str:
+    """Encode a value as JSON that is safe to print on a terminal."""
+    lines = json.dumps(value, indent=indent, ensure_ascii=False).split("\n")
+    return "\n".join(map(escape_controls, lines))
+
+
+def escape_controls(text: str) -> str:
+    """Replace each control character by its JSON escape sequence."""
+    return _CONTROL_CHARACTERS.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
+
+
+def _indent_later_lines(message: str) -> str:
+    """Mark the later lines of a message, such as a log, so that none can pass for other output."""
+    return "\n  | ".join(map(escape_controls, message.split("\n")))
 
 
 def _align(cells: Sequence[str], widths: Sequence[int]) -> str:
@@ -151,5 +178,5 @@ def _format_value(value: Any) -> str:
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, dict | list):
-        return json.dumps(value, ensure_ascii=False)
-    return str(value)
+        return json_text(value, indent=None)
+    return escape_controls(str(value))

@@ -199,7 +199,7 @@ def log_tail(path: Path, lines: int = LOG_TAIL_LINES) -> list[str]:
 
 def describe_with_log(node: NodeEntry, event: str = "has exited") -> str:
     """Return the message "node NAME EVENT", followed by the last lines of the node's log."""
-    lines = "".join(f"\n    {line}" for line in log_tail(node.log_path))
+    lines = "".join(f"\n{line}" for line in log_tail(node.log_path))
     return f"node {node.name} {event}; last lines of {node.log_path}:{lines or ' none'}"
 
 

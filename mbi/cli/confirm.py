@@ -1,0 +1,122 @@
+"""Shows what a command is about to sign or delete, and asks the user to confirm it (ADR 0040).
+
+A command that signs something prepared elsewhere follows these steps::
+
+    preview = Preview("Change of the validators", fingerprint(signed_digest))
+    preview.add("Validator bank-1", {"power": change_text(1, 3)})
+    preview.show(session.output)
+    confirm("Approve this change?", yes=yes)
+    ...  # Sign.
+    session.output.result({"file": ..., "preview": preview.to_json()}, "approved")
+
+The preview and the question go to stderr, so they appear with ``--json`` too, and when stdout is
+redirected to a file. The preview is also printed with ``--yes``, for the log of the script.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import click
+
+from mbi.cli.output import Output
+from mbi.errors import Declined, UsageError
+
+FINGERPRINT_BYTES: Final = 16
+"""Length of a fingerprint. A dishonest author could find two documents with the same fingerprint
+in about 2**64 attempts. With half of this length, a laptop would find them."""
+
+YES_OPTION: Final = click.Option(
+    ["--yes", "-y"], is_flag=True, help="Do not ask for confirmation. Scripts need this option."
+)
+
+
+def fingerprint(digest: bytes) -> str:
+    """Return the start of a hash in groups of four hex digits, for people to compare by phone."""
+    return digest[:FINGERPRINT_BYTES].hex(" ", 2)
+
+
+def change_text(before: object, after: object) -> str:
+    """Describe a value before and after a change."""
+    return f"{after} (unchanged)" if before == after else f"{before} -> {after}"
+
+
+@dataclass
+class Preview:
+    """The whole effect of a document that is about to be signed."""
+
+    title: str
+    fingerprint: str
+    """The result of :func:`fingerprint` for a hash that covers everything that is signed."""
+    sections: list[tuple[str, dict[str, str]]] = field(default_factory=list)
+    """The heading of each section, and its values by label."""
+    warnings: list[str] = field(default_factory=list)
+    """Dangers, and facts that could not be checked. They are printed last, above the question."""
+
+    def add(self, heading: str, values: Mapping[str, object]) -> None:
+        """Append a section. Every value is shown, even an empty one."""
+        self.sections.append((heading, {label: str(value) for label, value in values.items()}))
+
+    def lines(self) -> list[tuple[str, str]]:
+        """Return the text and the style of each line, without the warnings."""
+        lines = [(self.title, "bold")]
+        for heading, values in self.sections:
+            lines.append((heading, "bold"))
+            width = max(map(len, values), default=0)
+            lines += [(f"  {label.ljust(width)}  {value}", "") for label, value in values.items()]
+        lines.append((f"Fingerprint: {self.fingerprint}", "bold"))
+        return lines
+
+    def show(self, output: Output) -> None:
+        """Print the preview to stderr."""
+        for text, style in self.lines():
+            output.note(text, style)
+        for warning in self.warnings:
+            output.warn(warning)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the preview in the form in which a command includes it in its JSON result."""
+        return {
+            "title": self.title,
+            "fingerprint": self.fingerprint,
+            "sections": [{"heading": name, "values": values} for name, values in self.sections],
+            "warnings": self.warnings,
+        }
+
+
+def confirm(question: str, *, yes: bool) -> None:
+    """Return if the user agrees, either with ``--yes`` or by answering the question.
+
+    Raises:
+        Declined: The answer was not "y" or "yes".
+        UsageError: There is no terminal to ask on. ``--json`` does not imply ``--yes``.
+    """
+    if yes:
+        return
+    answer = _ask(f"{question} [y/N] ")
+    if answer is None:
+        raise UsageError(
+            f'cannot ask "{question}" without a terminal, so nothing was done; '
+            "to confirm, run the command again with --yes"
+        )
+    if answer.strip().lower() not in ("y", "yes"):
+        raise Declined("you did not confirm, so nothing was done")
+
+
+def _ask(prompt: str) -> str | None:
+    """Read a line from the terminal. Return None if the user could not see the prompt."""
+    if not sys.stderr.isatty():
+        return None
+    if sys.stdin is not None and sys.stdin.isatty():
+        click.echo(prompt, err=True, nl=False)
+        return sys.stdin.readline()
+    # Piped input is never taken as an answer, because it may be the document that is being signed.
+    try:
+        with open("/dev/tty", encoding="utf-8", errors="replace") as terminal:
+            click.echo(prompt, err=True, nl=False)
+            return terminal.readline()
+    except OSError:
+        return None

@@ -1,0 +1,69 @@
+"""Writes files atomically, so that a full disk or an interruption never leaves a partial file."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import shutil
+from pathlib import Path
+from typing import Final
+
+DEFAULT_FILE_MODE: Final = 0o666
+"""The usual mode of a new file. The user's umask removes permissions from it."""
+
+
+def create_file(path: Path, content: bytes, mode: int = DEFAULT_FILE_MODE) -> None:
+    """Create a file with its complete content, or not at all.
+
+    Args:
+        path: The file to create.
+        content: The whole content.
+        mode: The file's permissions, before the umask is applied.
+
+    Raises:
+        FileExistsError: The file already exists. It is left unchanged.
+        OSError: The file cannot be written. The error's ``filename`` is ``path``.
+    """
+    _write(path, content, mode, may_replace=False)
+
+
+def replace_file(path: Path, content: bytes, mode: int | None = None) -> None:
+    """Create or replace a file. After a failure, the previous content is still there.
+
+    Args:
+        path: The file to write. A symbolic link is followed.
+        content: The whole content.
+        mode: The file's permissions. If None, an existing file keeps its permissions.
+
+    Raises:
+        OSError: The file cannot be written.
+    """
+    if path.exists() and not path.is_file():
+        path.write_bytes(content)  # A device or a pipe, such as /dev/stdout, cannot be replaced.
+        return
+    _write(path.resolve() if path.is_symlink() else path, content, mode, may_replace=True)
+
+
+def _write(path: Path, content: bytes, mode: int | None, *, may_replace: bool) -> None:
+    """Write the content to a temporary file in the same directory, and then rename that file."""
+    temporary = path.parent / f".mbi-{secrets.token_hex(8)}.tmp"
+    try:
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+        descriptor = os.open(temporary, flags, DEFAULT_FILE_MODE if mode is None else mode)
+        try:
+            with os.fdopen(descriptor, "wb") as file:
+                if mode is None and path.exists():
+                    shutil.copymode(path, temporary)
+                file.write(content)
+                file.flush()
+                os.fsync(descriptor)
+            if not may_replace:
+                # Claim the name first, because a rename overwrites. A hard link would do both in
+                # one step, but the file systems of USB drives have no hard links.
+                path.touch(exist_ok=False)
+            temporary.replace(path)
+        finally:
+            temporary.unlink(missing_ok=True)
+    except OSError as error:
+        # Name the file that the caller asked for, not the temporary file.
+        raise OSError(error.errno, error.strerror, os.fspath(path)) from error
