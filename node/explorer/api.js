@@ -1,10 +1,22 @@
 // Requests to the node's HTTP API, and Preact hooks that load data for a page.
 import { useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
 
+/**
+ * The path under which the node is served, with a final slash. It is "/" unless a proxy adds a
+ * prefix. The node declares it in the <base> element, to which all links are relative.
+ */
+export const ROOT_PATH = new URL(document.baseURI).pathname;
+/** The URL of the node, without a final slash and without any credentials for a proxy. */
+export const NODE_URL = location.origin + ROOT_PATH.slice(0, -1);
+
 /** Error codes that mean that the node did not process the request, so it is safe to retry. */
 const RATE_LIMIT_CODES = ["rate_limited", "too_many_connections"];
 const RATE_LIMIT_RETRIES = 3;
 const RETRY_AFTER_S_MAX = 10;
+/** Ends a request on a dead connection. The node itself holds a request for up to 10 seconds. */
+const TIMEOUT_MS = 15_000;
+/** The time after which a page's data is requested again after a temporary error. */
+const RELOAD_AFTER_MS = 2000;
 
 /** An error response. It has the fields of the JSON error body: `code`, `status` and `detail`. */
 export class ApiError extends Error {
@@ -12,88 +24,161 @@ export class ApiError extends Error {
     super(problem.detail);
     Object.assign(this, problem);
   }
+
+  /** Whether the same request may succeed later. */
+  get isTemporary() {
+    return this.code === "unreachable" || this.status === 429 || this.status >= 500;
+  }
+}
+
+/** Send one request. A response that is not the node's JSON, such as a proxy's 502, is an error. */
+async function fetchJson(path, options) {
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
+  const response = await fetch(NODE_URL + path, { signal, ...options }).catch(() => {
+    throw new ApiError({ code: "unreachable", status: 0, detail: "The node is not responding." });
+  });
+  const body = await response.json().catch(() => null);
+  const isFromNode = body !== null && (response.ok || body.code);
+  if (!isFromNode) {
+    const detail = `The response (HTTP ${response.status}) is incomplete or not from the node.`;
+    throw new ApiError({ code: "unreachable", status: 0, detail });
+  }
+  return { response, body };
 }
 
 /**
  * Send a request to the node and return the decoded JSON response. If the node rate-limits this
  * browser, the request is retried after the `Retry-After` delay, up to three times.
- * @param {string} path
+ * @param {string} path A path of the API, such as `/v1/status`.
  * @param {RequestInit} [options]
  * @throws {ApiError} If the node is unreachable or responds with an error.
  */
 export async function request(path, options) {
   for (let retries = 0; ; retries += 1) {
-    const response = await fetch(path, options).catch(() => {
-      throw new ApiError({ code: "unreachable", status: 0, detail: "The node is not responding." });
-    });
-    const body = await response.json();
+    const { response, body } = await fetchJson(path, options);
     if (response.ok) return body;
     if (!RATE_LIMIT_CODES.includes(body.code) || retries === RATE_LIMIT_RETRIES) {
-      throw new ApiError(body);
+      throw new ApiError({ ...body, status: response.status });
     }
     const seconds = Math.min(Number(response.headers.get("Retry-After") ?? 1), RETRY_AFTER_S_MAX);
     await new Promise((resolve) => setTimeout(resolve, 1000 * seconds));
   }
 }
 
+/** Request every page of a list, and return `{ items }`. `path` must have a query string. */
+export async function requestAll(path) {
+  let page = await request(path);
+  const items = [...page.items];
+  while (page.next_cursor) {
+    page = await request(`${path}&cursor=${page.next_cursor}`);
+    items.push(...page.items);
+  }
+  return { items };
+}
+
+/** Holds one entry for each resource of the current page that is waiting for a retry. */
+export const failedLoads = new Set();
+
 /**
- * Load a resource, and reload it whenever `refreshKey` changes.
+ * Load a resource, and reload it whenever `refreshKey` changes or a temporary error has occurred.
  * @param {string|null} path The path to load, or null to load nothing.
  * @param {*} [refreshKey]
- * @returns {{data?: *, error?: ApiError}} An empty object until the first response arrives. If a
- *   reload fails, `data` keeps its previous value.
+ * @param {Function} [load] The function that requests the path: `request` or `requestAll`.
+ * @returns {{data?: *, error?: ApiError}} An empty object until the first response arrives. After
+ *   a temporary error, `data` keeps its previous value, and the header says that it is out of date.
  */
-export function useResource(path, refreshKey) {
+export function useResource(path, refreshKey, load = request) {
   const [result, setResult] = useState({});
+  // Holds the function that reloads the current path.
+  const reload = useRef(null);
+
   // A layout effect starts the request immediately; a normal effect would wait for the next frame.
   useLayoutEffect(() => {
-    let isCurrent = true;
-    function update(changes) {
-      if (!isCurrent) return;
-      setResult((previous) => {
-        const retained = previous.path === path ? previous : {};
-        return { ...retained, path, ...changes };
-      });
-    }
-    if (path) {
-      request(path).then(
-        (data) => update({ data, error: null }),
-        (error) => update({ error }),
-      );
-    }
-    return () => {
-      isCurrent = false;
-    };
+    if (!path) return undefined;
+    const loader = createLoader(path, load, setResult);
+    reload.current = loader.reload;
+    return loader.stop;
+  }, [path]);
+  useLayoutEffect(() => {
+    if (path) reload.current();
   }, [path, refreshKey]);
   return result.path === path ? result : {};
 }
 
 /**
- * Load a paginated list.
+ * Return the functions that `reload` a path and `stop` doing so. Only one request runs at a time,
+ * so a node that responds more slowly than it makes blocks still fills the page.
+ */
+function createLoader(path, load, onResult) {
+  let data;
+  let isLoading = false;
+  let isReloadDue = false;
+  let isStopped = false;
+  let retryTimer = null;
+
+  async function reload() {
+    isReloadDue = isLoading;
+    if (isLoading) return;
+    isLoading = true;
+    clearTimeout(retryTimer);
+    let error = null;
+    try {
+      data = await load(path);
+    } catch (caught) {
+      error = caught;
+    }
+    isLoading = false;
+    if (isStopped) return;
+
+    failedLoads.delete(reload);
+    if (error?.isTemporary) {
+      failedLoads.add(reload);
+      retryTimer = setTimeout(reload, RELOAD_AFTER_MS);
+    } else if (error) {
+      data = undefined;
+    }
+    onResult({ path, data, error });
+    if (isReloadDue) reload();
+  }
+
+  function stop() {
+    isStopped = true;
+    clearTimeout(retryTimer);
+    failedLoads.delete(reload);
+  }
+  return { reload, stop };
+}
+
+/**
+ * Load a paginated list. `ListEnd` in components.js renders the controls for the result.
  *
  * The first page is reloaded whenever `refreshKey` changes. That stops once the user has loaded a
  * second page, because new items would shift the first page and leave a gap before the second.
  * @param {string} path A path that already has a query string.
  * @param {*} [refreshKey]
- * @returns {{items?: object[], loadMore: Function|null}} `items` is undefined until the first page
- *   arrives. `loadMore` appends the next page, and is null at the end of the list.
+ * @returns {{items?: object[], error?: ApiError, loadMore: ?Function, refresh: ?Function}} `items`
+ *   is undefined until the first page arrives. `loadMore` appends the next page, and is null at
+ *   the end of the list. `refresh` returns to the first page, and is null while the list is current.
  */
 export function usePagedList(path, refreshKey) {
-  // `loaded` holds the pages after the first, and the path that they belong to.
+  // Once there is a second page, `loaded` holds all pages, their path and their refresh key.
   const [loaded, setLoaded] = useState({});
   if (loaded.path && loaded.path !== path) setLoaded({});
-  const extraPages = loaded.path === path ? loaded.extraPages : [];
+  const isExtended = loaded.path === path;
 
-  const firstPageKey = useRef(refreshKey);
-  if (extraPages.length === 0) firstPageKey.current = refreshKey;
-  const firstPage = useResource(path, firstPageKey.current).data;
-  if (!firstPage) return { items: undefined, loadMore: null };
+  const { data: firstPage, error } = useResource(path, isExtended ? loaded.refreshKey : refreshKey);
+  if (!firstPage) return { items: undefined, error, loadMore: null, refresh: null };
 
-  const pages = [firstPage, ...extraPages];
+  const pages = isExtended ? loaded.pages : [firstPage];
   const cursor = pages.at(-1).next_cursor;
   async function loadMore() {
     const page = await request(`${path}&cursor=${cursor}`);
-    setLoaded({ path, extraPages: [...extraPages, page] });
+    setLoaded({ refreshKey, ...loaded, path, pages: [...pages, page] });
   }
-  return { items: pages.flatMap((page) => page.items), loadMore: cursor ? loadMore : null };
+  const isOutdated = isExtended && loaded.refreshKey !== refreshKey;
+  return {
+    items: pages.flatMap((page) => page.items),
+    loadMore: cursor ? loadMore : null,
+    refresh: isOutdated ? () => setLoaded({}) : null,
+  };
 }

@@ -3,9 +3,13 @@
 // The explorer is a single-page application that reads the node's public HTTP API. It uses Preact
 // with htm templates, so it needs no build step. htm drops whitespace that contains a line break
 // next to a tag or a ${value}; write ${" "} where such a space is needed.
+//
+// Links have no leading slash. They are relative to the <base> element, so they also work when a
+// proxy serves the node under a sub-path.
 import { html, render, useState } from "./vendor/preact-htm.js";
-import { LoadingOrError } from "./components.js";
-import { asSentence, formatNumber, formatTime } from "./format.js";
+import { ROOT_PATH, failedLoads } from "./api.js";
+import { nowMs } from "./clock.js";
+import { asSentence, formatDateTime, formatNumber } from "./format.js";
 import { followNode, live, useLive } from "./live.js";
 import { Search } from "./search.js";
 
@@ -32,11 +36,11 @@ const PAGE_MODULES = {
 // --- Header and footer ---------------------------------------------------------------------------
 
 const MENU = [
-  { href: "/", label: "Overview" },
-  { href: "/organisations", label: "Organisations" },
-  { href: "/orders", label: "Orders" },
-  { href: "/verify", label: "Verify" },
-  { href: "/developers", label: "Developers" },
+  { href: "", label: "Overview" },
+  { href: "organisations", label: "Organisations" },
+  { href: "orders", label: "Orders" },
+  { href: "verify", label: "Verify" },
+  { href: "developers", label: "Developers" },
 ];
 
 /** The label and the CSS class (`tone`) for each `state` of /v1/consensus. */
@@ -44,6 +48,8 @@ const NETWORK_STATES = {
   finalizing: { tone: "good", label: "Finalizing" },
   ready: { tone: "good", label: "Ready" },
   catching_up: { tone: "", label: "Catching up" },
+  not_voting: { tone: "", label: "Not voting" },
+  stopped: { tone: "bad", label: "Node stopped" },
   halted: { tone: "bad", label: "Halted" },
   clock_wrong: { tone: "bad", label: "Clock error" },
 };
@@ -55,25 +61,37 @@ const NETWORK_STATES = {
 const RECENT_BLOCK_MS = 5000;
 
 /** Return the `tone` and `label` of the status indicator, and a `reason` if something is wrong. */
-function describeNetwork({ network, blocks, isStale, lastEventMs }) {
-  if (isStale && lastEventMs) {
-    const reason = `Last updated at ${formatTime(lastEventMs)}. Reconnecting to the node.`;
-    return { tone: "", label: "Disconnected", reason };
+function describeNetwork({ network, blocks, isStale, updatedMs }) {
+  if (isStale) {
+    const age = updatedMs ? `This page shows the state of ${formatDateTime(updatedMs)}. ` : "";
+    const reason = `The node is not responding. ${age}Reconnecting…`;
+    return { tone: "bad", label: "Disconnected", reason };
   }
   if (!network) return { tone: "", label: "Loading" };
-  const hasRecentBlock = Date.now() - (blocks[0]?.time_ms ?? 0) < RECENT_BLOCK_MS;
+  const hasRecentBlock = nowMs() - (blocks[0]?.time_ms ?? 0) < RECENT_BLOCK_MS;
   const state = network.state === "ready" && hasRecentBlock ? "finalizing" : network.state;
   return { ...NETWORK_STATES[state], reason: asSentence(network.reason) };
 }
+
+const INCOMPLETE_NOTICE =
+  "Part of this page could not be loaded, so it is missing or out of date. Trying again…";
+const CHAIN_CHANGE_NOTICE =
+  "The node now serves a different chain, for example because the network was reset. " +
+  "This page shows the new chain.";
+
+/** The notice of a different chain stays until the user goes to another page. */
+let acknowledgedChainChanges = 0;
 
 function Header({ path }) {
   const state = useLive();
   const { tone, label, reason } = describeNetwork(state);
   const [latestBlock] = state.blocks;
+  const isIncomplete = failedLoads.size > 0 && !state.isStale;
+  const hasChainChanged = state.chainChanges > acknowledgedChainChanges;
   const renderMenuItem = (item) =>
     html`<a href=${item.href} aria-current=${item.href === path ? "page" : null}>${item.label}</a>`;
   return html`
-    <a class="skip-link button" href="#content">Skip to content</a>
+    <a class="skip-link button" href="${path}#content">Skip to content</a>
     <header class="site-header">
       <div>
         <${Brand} status=${state.status} />
@@ -83,11 +101,13 @@ function Header({ path }) {
         ${latestBlock && html`<${LatestHeight} height=${latestBlock.height} />`}
       </div>
       ${reason && html`<p class="reason ${tone}">${reason}</p>`}
+      ${isIncomplete && html`<p class="reason bad" role="alert">${INCOMPLETE_NOTICE}</p>`}
+      ${hasChainChanged && html`<p class="reason" role="alert">${CHAIN_CHANGE_NOTICE}</p>`}
     </header>`;
 }
 
 function Brand({ status }) {
-  return html`<a class="brand" href="/" title=${status?.network}>
+  return html`<a class="brand" href="./" title=${status?.network}>
     <svg viewBox="0 0 26 16" aria-hidden="true">
       <rect class="government" x="1" y="1" width="14" height="14" rx="2" />
       <circle class="commercial" cx="18" cy="8" r="7" />
@@ -99,7 +119,7 @@ function Brand({ status }) {
 
 function LatestHeight({ height }) {
   const text = formatNumber(height);
-  return html`<a class="height" href="/block/${height}" aria-label="Latest block, ${text}">
+  return html`<a class="height" href="block/${height}" aria-label="Latest block, ${text}">
     ${text}
   </a>`;
 }
@@ -144,38 +164,59 @@ function Footer() {
 
 /**
  * The whole document. The page component receives the parts of the path as properties: for
- * /asset/issuer/MYR, `pageName` is "asset" and `id` is "issuer/MYR".
+ * asset/issuer/MYR, `pageName` is "asset" and `id` is "issuer/MYR". On a different chain the page
+ * gets a new key, which discards all its data.
  */
 function App({ path, Page }) {
-  const { isStale } = useLive();
-  const [pageName, ...idSegments] = path.slice(1).split("/").map(decodeURIComponent);
+  const { isStale, chainChanges } = useLive();
+  const [pageName, ...idSegments] = path.split("/").map(decodeSegment);
   return html`
     <${Header} path=${path} />
     <main id="content" class=${isStale ? "stale" : ""} tabindex="-1">
-      <${Page} key=${path} pageName=${pageName} id=${idSegments.join("/")} />
+      <${Page} key="${chainChanges} ${path}" pageName=${pageName} id=${idSegments.join("/")} />
     </main>
     <${Footer} />`;
 }
 
-function UnreachablePage() {
-  const error = { detail: "The node did not respond. Reload the page to try again." };
-  return html`<${LoadingOrError} error=${error} />`;
+function decodeSegment(segment) {
+  try {
+    return decodeURIComponent(segment);
+  } catch {
+    return segment; // The page reports that no object has this malformed id.
+  }
 }
+
+/**
+ * Replaces a page whose module could not be downloaded. A browser does not repeat a failed import,
+ * so the whole document is reloaded as soon as the node responds again.
+ */
+function UnreachablePage() {
+  const { updatedMs } = useLive();
+  const [failedAtUpdateMs] = useState(updatedMs);
+  if (updatedMs !== failedAtUpdateMs) location.reload();
+  return html`
+    <h1>This page could not be loaded</h1>
+    <p class="lead">It will appear as soon as the node responds.</p>`;
+}
+
+/** Return the path of a link or of `location`, relative to the home page. */
+const relativePath = ({ pathname }) => pathname.slice(ROOT_PATH.length);
 
 /** Render the page for the current URL. A page's module is downloaded when it is first needed. */
 async function renderCurrentPage() {
-  const path = location.pathname;
-  const moduleName = PAGE_MODULES[path.split("/")[1]] ?? "problem";
+  const path = relativePath(location);
+  const moduleName = PAGE_MODULES[path.split("/")[0]] ?? "problem";
   const Page = await import(`./pages/${moduleName}.js`).then(
     (module) => module.default,
     () => UnreachablePage,
   );
-  if (path !== location.pathname) return; // The user navigated away during the download.
+  if (path !== relativePath(location)) return; // The user navigated away during the download.
   render(html`<${App} path=${path} Page=${Page} />`, document.body);
 }
 
-/** Go to another page without reloading the document, which keeps the event stream open. */
+/** Go to another page without reloading the document. */
 async function navigate(href) {
+  acknowledgedChainChanges = live.chainChanges;
   history.pushState(null, "", href);
   await renderCurrentPage();
   scrollTo(0, 0);
@@ -185,12 +226,13 @@ async function navigate(href) {
 
 /** Handle ordinary clicks on links to explorer pages. The browser handles all other clicks. */
 function onClick(event) {
-  const link = event.target.closest("a[href^='/']");
-  if (!link) return;
+  const link = event.target.closest("a[href]");
+  if (link?.origin !== location.origin) return;
   const isPlainClick = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey;
   const opensElsewhere = link.hasAttribute("download") || link.target;
-  const isExplorerPage = link.pathname.split("/")[1] in PAGE_MODULES;
-  if (!isPlainClick || opensElsewhere || !isExplorerPage) return;
+  const isExplorerPage = relativePath(link).split("/")[0] in PAGE_MODULES;
+  const isWithinPage = link.hash !== "" && link.pathname === location.pathname;
+  if (!isPlainClick || opensElsewhere || !isExplorerPage || isWithinPage) return;
   event.preventDefault();
   navigate(link.pathname + link.hash);
 }
@@ -224,8 +266,7 @@ addEventListener("popstate", renderCurrentPage);
 document.addEventListener("click", onClick);
 document.addEventListener("keydown", onKeyDown);
 
+// The node sends a relative base, which would be wrong after navigating to a page of another depth.
+document.querySelector("base").href = ROOT_PATH;
 renderCurrentPage();
-followNode().catch(() => {
-  live.isStale = true;
-  renderCurrentPage();
-});
+followNode();

@@ -1,39 +1,45 @@
 // Small components that most pages use: amounts, identifiers, account links, sections and tables.
-import { html } from "./vendor/preact-htm.js";
+import { html, useState } from "./vendor/preact-htm.js";
+import { nowMs } from "./clock.js";
 import {
   asSentence,
-  assetCode,
+  assetPath,
   formatAmount,
   formatCount,
   formatDate,
   formatDuration,
   formatNumber,
+  isNever,
   isTitle,
   shortAddress,
 } from "./format.js";
+import { useLive } from "./live.js";
 
 // --- Values and links ----------------------------------------------------------------------------
 
 /**
- * An amount with its asset code. For a title (unique property), the amount is a number of shares.
- * `decimals` maps asset ids to their decimal places, as in API responses.
+ * An amount with the whole id of its asset. For a title (unique property), the amount is a number
+ * of shares. `decimals` maps asset ids to their decimal places, as in API responses.
  */
 export function Amount({ amount, asset, decimals }) {
   const text = isTitle(asset)
     ? formatCount(amount, "share")
     : formatAmount(amount, decimals[asset] ?? 0);
-  return html`<span class="amount"><abbr title=${asset}>${assetCode(asset)}</abbr> ${text}</span>`;
+  return html`<span class="amount"><span class="asset">${asset}</span> <span>${text}</span></span>`;
+}
+
+/** A link to an asset or a title. It shows the whole id, which starts with the issuer. */
+export function AssetLink({ id }) {
+  return html`<a class="asset" href=${assetPath(id)}>${id}</a>`;
 }
 
 const DAY_MS = 86_400_000;
 const EXPIRY_NOTICE_MS = 60 * DAY_MS;
-/** Times after this mean "never". The ledger uses 2^53 - 1, which is too large for a Date. */
-const NEVER_AFTER_MS = 8e15;
 
 /** An expiry date, with the remaining time if the date is near. */
 export function Expiry({ ms }) {
-  if (ms === null || ms > NEVER_AFTER_MS) return "no expiry";
-  const remainingMs = ms - Date.now();
+  if (isNever(ms)) return "no expiry";
+  const remainingMs = ms - nowMs();
   if (remainingMs <= 0) return `${formatDate(ms)} (expired)`;
   if (remainingMs > EXPIRY_NOTICE_MS) return formatDate(ms);
   const remaining = formatDuration(remainingMs);
@@ -48,11 +54,11 @@ export function Account({ address, parties }) {
   const party = parties?.[address];
   const tooltip = party ? `${address} (${party.organisation_name})` : address;
   const name = party?.name ?? shortAddress(address);
-  return html`<a href="/account/${address}" title=${tooltip}>${name}</a>`;
+  return html`<a href="account/${address}" title=${tooltip}>${name}</a>`;
 }
 
 export function BlockLink({ height }) {
-  return html`<a href="/block/${height}">block ${formatNumber(height)}</a>`;
+  return html`<a href="block/${height}">block ${formatNumber(height)}</a>`;
 }
 
 // --- Text that can be copied ---------------------------------------------------------------------
@@ -154,9 +160,38 @@ export function Table({ columns, rows, alignLastRight = columns.length > 2 }) {
 
 /** The button that loads the next page of a list. It is hidden when `onClick` is null. */
 export function LoadMore({ onClick, label }) {
+  const [error, setError] = useState(null);
   if (!onClick) return null;
+  const load = () => onClick().then(() => setError(null), setError);
   return html`<p class="actions">
-    <button class="button" type="button" onClick=${onClick}>${label}</button>
+    <button class="button" type="button" onClick=${load}>${label}</button>
+    ${error && html`<span class="bad" role="alert">${asSentence(error.message)}</span>`}
+  </p>`;
+}
+
+/**
+ * Ends a list from `usePagedList` by saying what the list lacks: further pages, newer entries, or,
+ * for a list that `isHistory`, the blocks that this node does not keep.
+ */
+export function ListEnd({ list, label = "Show more", isHistory = false }) {
+  if (list.error) return html`<p class="bad" role="alert">${asSentence(list.error.message)}</p>`;
+  const outdatedNotice = html`<p class="actions">
+    <span class="muted">This list does not include the latest blocks.</span>
+    <button class="button quiet" type="button" onClick=${list.refresh}>Refresh</button>
+  </p>`;
+  return html`
+    <${LoadMore} onClick=${list.loadMore} label=${label} />
+    ${isHistory && list.items && !list.loadMore && html`<${HistoryStart} />`}
+    ${list.refresh && outdatedNotice}`;
+}
+
+/** Says where history begins on a node that is pruned or was restored from a snapshot. */
+export function HistoryStart() {
+  const height = useLive().status?.first_height;
+  if (!height) return null;
+  return html`<p class="muted">
+    This node's history begins at <${BlockLink} height=${height} />. For earlier transactions, use a
+    node that keeps all blocks.
   </p>`;
 }
 
@@ -164,7 +199,7 @@ export function LoadMore({ onClick, label }) {
 export function ProofSection({ href, name, claim }) {
   // The name appears in a shell command, so it must not contain spaces, slashes or parentheses.
   const fileName = `${name.replace(/[^\w.-]+/g, "-")}.proof`;
-  const genesis = html`<a href="/v1/genesis" download="genesis.json">genesis file</a>`;
+  const genesis = html`<a href="v1/genesis" download="genesis.json">genesis file</a>`;
   return html`<${Section} title="Proof">
     <p>
       The proof file shows ${claim}. Anyone who has the network's ${genesis} can verify it offline,

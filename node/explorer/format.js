@@ -1,4 +1,5 @@
 // Functions that format numbers, amounts, times and identifiers as plain text.
+import { nowMs } from "./clock.js";
 
 // --- Numbers and words ---------------------------------------------------------------------------
 
@@ -28,11 +29,15 @@ export const REGISTER_CLASSES = ["land", "property", "receivable", "goods"];
 /** Return whether an asset id names a title. Title ids have the form REGISTER:REFERENCE. */
 export const isTitle = (assetId) => assetId.includes(":");
 
-/**
- * Return the short name of an asset: "MYR" for "issuer/MYR". For a title, it is the reference after
- * the colon, which may contain slashes: "GRN-1024" for "gov-2/LAND:GRN-1024".
- */
-export const assetCode = (assetId) => assetId.split(isTitle(assetId) ? ":" : "/").at(-1);
+// There is deliberately no function that shortens an asset id to its code. Any licensed
+// organisation can create an asset with the code MYR and the name "Ringgit", and only the
+// organisation in the id tells "shop/MYR" from "issuer/MYR".
+
+/** Return a title's reference in its register: "GRN-1024/M1" for "gov-2/LAND:GRN-1024/M1". */
+export const titleReference = (titleId) => titleId.slice(titleId.indexOf(":") + 1);
+
+/** Return the link to the page of an asset or a title. */
+export const assetPath = (assetId) => `asset/${encodeURI(assetId)}`;
 
 /**
  * Format minor units with all decimal places: "1250" with 2 decimals becomes "12.50".
@@ -63,8 +68,16 @@ export function formatPreciseTime(ms) {
   return `${formatTime(ms)}.${String(ms % 1000).padStart(3, "0")}`;
 }
 
+/** Return whether a time means "never". The ledger uses 2^53 - 1, which no Date can hold. */
+export const isNever = (ms) => ms === null || Number.isNaN(new Date(ms).getTime());
+
+/** Format a date and time as "3 Jan 2027, 14:05:09". */
+export const formatDateTime = (ms) =>
+  isNever(ms) ? "never" : `${formatDate(ms)}, ${formatTime(ms)}`;
+
 /** Format a date as "3 Jan 2027". */
 export function formatDate(ms) {
+  if (isNever(ms)) return "never";
   return new Date(ms).toLocaleDateString("en-GB", {
     day: "numeric",
     month: "short",
@@ -100,6 +113,6 @@ export function formatDuration(ms) {
 
 /** Format the age of the timestamp `ms`, using a single unit: "now", "45 s" or "2 h". */
 export function formatAge(ms) {
-  const ageMs = Date.now() - ms;
+  const ageMs = nowMs() - ms;
   return ageMs >= 1000 ? durationParts(ageMs)[0] : "now";
 }

@@ -28,7 +28,7 @@ export function TransactionList({ transactions = [], lastColumn = ageColumn }) {
 export function BlockList({ blocks, validators }) {
   const renderRow = (block) => html`
     <li key=${block.height}>
-      <a class="row-link" href="/block/${block.height}">${formatNumber(block.height)}</a>
+      <a class="row-link" href="block/${block.height}">${formatNumber(block.height)}</a>
       <${SignerSeats} validators=${validators} signers=${block.signers} />
       <span class="muted">${formatCount(block.transaction_count, "transaction")}</span>${" "}
       <time>${formatAge(block.time_ms)}</time>

@@ -1,13 +1,16 @@
-// The live state of the network. One event stream keeps it current, and all pages share it.
+// The live state of the network, which all pages share.
+//
+// The explorer polls the node instead of reading its event stream. A browser opens at most six
+// HTTP/1.1 connections to one server, and a stream would occupy one of them for each open tab.
+// Every poll also shows afresh which chain the node serves, and what the time on that chain is.
 import { useEffect, useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
 import { request } from "./api.js";
+import { followClock } from "./clock.js";
 
-/** The data is marked as stale after this long without an event from the node. */
-const STALE_AFTER_MS = 5000;
-/** Time after which a rejected event stream is requested again. */
-const REOPEN_AFTER_MS = 3000;
-/** The shortest interval between two redraws. People cannot read faster updates. */
-const REDRAW_INTERVAL_MS = 250;
+/** The pause between two polls. */
+const POLL_INTERVAL_MS = 1000;
+/** The data is marked as stale if polls have been unsuccessful for this long. */
+const STALE_AFTER_MS = 4000;
 /** The shortest interval between two reloads of a page's data, however fast blocks arrive. */
 const RELOAD_INTERVAL_MS = 1000;
 const RECENT_BLOCKS = 40;
@@ -19,9 +22,11 @@ export const live = {
   network: null,
   /** The most recent blocks, newest first. */
   blocks: [],
-  /** The time of the last event from the node, or 0 before the first one. */
-  lastEventMs: 0,
+  /** The device's time at the last successful poll, or 0 before the first one. */
+  updatedMs: 0,
   isStale: false,
+  /** How often the node has turned out to serve another chain than before. */
+  chainChanges: 0,
 };
 
 /**
@@ -44,12 +49,12 @@ export function useLive() {
 /** Return a copy of `value` that changes at most once per second. */
 export function useThrottled(value) {
   const [throttled, setThrottled] = useState(value);
-  const lastChangeMs = useRef(Date.now());
+  const lastChangeMs = useRef(performance.now());
   useEffect(() => {
     if (value === throttled) return undefined;
-    const delayMs = lastChangeMs.current + RELOAD_INTERVAL_MS - Date.now();
+    const delayMs = lastChangeMs.current + RELOAD_INTERVAL_MS - performance.now();
     const timer = setTimeout(() => {
-      lastChangeMs.current = Date.now();
+      lastChangeMs.current = performance.now();
       setThrottled(value);
     }, delayMs);
     return () => clearTimeout(timer);
@@ -62,61 +67,77 @@ export function useRefreshKey() {
   return useThrottled(useLive().blocks[0]?.height);
 }
 
-let redrawTimer = null;
-let lastRedrawMs = 0;
-
-/** Change the live state immediately, and schedule a redraw unless one is already scheduled. */
 function update(changes) {
   Object.assign(live, changes);
-  redrawTimer ??= setTimeout(redraw, lastRedrawMs + REDRAW_INTERVAL_MS - performance.now());
-}
-
-function redraw() {
-  redrawTimer = null;
-  // Throttling starts only once the status has arrived, so the first complete page is not delayed.
-  if (live.status) lastRedrawMs = performance.now();
   for (const subscriber of subscribers) subscriber();
 }
 
-/** Apply data that has just arrived from the node. */
-function receive(changes) {
-  update({ ...changes, lastEventMs: Date.now(), isStale: false });
+/** Return the recent blocks, newest first. Only those that this page lacks are requested. */
+async function fetchBlocks(status) {
+  const [latest] = live.blocks;
+  if (latest?.hash === status.hash) return live.blocks;
+  const newCount = status.height - (latest?.height ?? -Infinity);
+  if (newCount > 0 && newCount < RECENT_BLOCKS / 2) {
+    // The page asks for more than the new blocks, because the chain may have grown in the meantime.
+    const { items } = await request(`/v1/blocks?limit=${2 * newCount + 1}`);
+    const overlap = items.findIndex((block) => block.hash === latest.hash);
+    if (overlap >= 0) return [...items.slice(0, overlap), ...live.blocks].slice(0, RECENT_BLOCKS);
+  }
+  return (await request(`/v1/blocks?limit=${RECENT_BLOCKS}`)).items;
 }
 
-/** Return the recent blocks with `newBlocks` merged in, newest first. */
-function mergeBlocks(newBlocks) {
-  const byHeight = new Map([...live.blocks, ...newBlocks].map((block) => [block.height, block]));
-  return [...byHeight.values()].sort((a, b) => b.height - a.height).slice(0, RECENT_BLOCKS);
+/**
+ * Return whether the node still serves the chain whose blocks this page has shown. The chain id
+ * alone does not tell, because a network that is reset keeps its genesis.
+ */
+async function isSameChain(status, blocks) {
+  if (live.status === null) return true;
+  if (status.chain_id !== live.status.chain_id) return false;
+  const [shown] = live.blocks;
+  const [latest] = blocks;
+  if (latest.height < shown.height) {
+    // Another node behind the same load balancer can be a few blocks behind.
+    return latest.height > 0 && live.blocks.some((block) => block.hash === latest.hash);
+  }
+  if (blocks.some((block) => block.hash === shown.hash)) return true;
+  try {
+    return (await request(`/v1/blocks/${shown.height}`)).hash === shown.hash;
+  } catch (error) {
+    if (error.status === 410) return true; // The node has pruned the block.
+    throw error;
+  }
 }
 
-/** Open the event stream, and open it again if the node rejects it. */
-function openStream() {
-  const stream = new EventSource("/v1/events?topics=blocks,consensus");
-  stream.addEventListener("block", (event) => {
-    receive({ blocks: mergeBlocks([JSON.parse(event.data)]) });
-  });
-  stream.addEventListener("consensus", (event) => receive({ network: JSON.parse(event.data) }));
-  // "alive" is a heartbeat. It changes no data, and only keeps the state from becoming stale.
-  stream.addEventListener("alive", () => receive({}));
-  // "lagged" means that this browser read the stream too slowly and has missed events.
-  stream.addEventListener("lagged", () => location.reload());
-  // A browser reconnects by itself after a lost connection, but not after an HTTP error like 429.
-  stream.addEventListener("error", () => {
-    if (stream.readyState === EventSource.CLOSED) setTimeout(openStream, REOPEN_AFTER_MS);
+async function poll() {
+  const [status, network] = await Promise.all([request("/v1/status"), request("/v1/consensus")]);
+  const blocks = await fetchBlocks(status);
+  const chainChanges = live.chainChanges + ((await isSameChain(status, blocks)) ? 0 : 1);
+  followClock(status);
+  // This also causes the redraw that advances relative times such as "3 s".
+  update({ status, network, blocks, chainChanges, updatedMs: Date.now(), isStale: false });
+}
+
+/** Wait until the next poll is due. A hidden tab does not poll, and resumes when it is shown. */
+async function waitForNextPoll() {
+  await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
+  if (!document.hidden) return;
+  await new Promise((resolve) => {
+    document.addEventListener("visibilitychange", resolve, { once: true });
   });
 }
 
 /** Load the live state, and keep it current for as long as the page is open. */
 export async function followNode() {
-  openStream();
-
-  // This timer also causes the redraw that advances relative times such as "3 s".
-  setInterval(() => update({ isStale: Date.now() - live.lastEventMs > STALE_AFTER_MS }), 1000);
-
-  const [status, blocks, network] = await Promise.all([
-    request("/v1/status"),
-    request(`/v1/blocks?limit=${RECENT_BLOCKS}`),
-    request("/v1/consensus"),
-  ]);
-  receive({ status, network, blocks: mergeBlocks(blocks.items) });
+  let staleTimer = null;
+  for (;;) {
+    staleTimer ??= setTimeout(() => update({ isStale: true }), STALE_AFTER_MS);
+    try {
+      await poll();
+      clearTimeout(staleTimer);
+      staleTimer = null;
+    } catch {
+      // The next poll tries again, and the timer reports a failure that lasts.
+    }
+    await waitForNextPoll();
+  }
 }

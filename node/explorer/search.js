@@ -56,7 +56,7 @@ export function Search({ navigate }) {
   function open(result) {
     input.current.value = "";
     close();
-    navigate(result.page);
+    navigate(`.${result.page}`);
   }
 
   const renderResult = (result, index) => html`

@@ -1,11 +1,11 @@
 // Summarizes a transaction as one short sentence, such as "alice paid bob".
 import { html } from "./vendor/preact-htm.js";
-import { Account, Amount } from "./components.js";
-import { assetCode, isTitle } from "./format.js";
+import { Account, Amount, AssetLink } from "./components.js";
+import { isTitle } from "./format.js";
 
-const assetLink = (id) => html`<a href="/asset/${id}">${assetCode(id)}</a>`;
-const settlementLink = (id, text = "a settlement") => html`<a href="/settlement/${id}">${text}</a>`;
-const organisationLink = (id) => html`<a href="/organisations#${id}">${id}</a>`;
+const assetLink = (id) => html`<${AssetLink} id=${id} />`;
+const settlementLink = (id, text = "a settlement") => html`<a href="settlement/${id}">${text}</a>`;
+const organisationLink = (id) => html`<a href="organisations#${id}">${id}</a>`;
 
 /**
  * For each event type, a function that returns the [subject, verb, object] of its sentence.
@@ -174,7 +174,7 @@ export function Sentence({ transaction, isRow = false }) {
 
   const others = Math.max(deliveries(transaction).length, transaction.operations.length) - 1;
   return html`
-    ${subject} <a class="row-link" href="/tx/${transaction.id}">${verb}</a> ${object}
+    ${subject} <a class="row-link" href="tx/${transaction.id}">${verb}</a> ${object}
     ${others > 0 && html` <span class="muted">and ${others} more</span>`}`;
 }
 

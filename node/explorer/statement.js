@@ -1,8 +1,9 @@
 // The statement on an account's page: a table of its transactions, with filters and a CSV export.
 import { html, useState } from "./vendor/preact-htm.js";
 import { request, usePagedList } from "./api.js";
+import { nowMs } from "./clock.js";
 import { Account, LoadMore, Section } from "./components.js";
-import { assetCode, formatAmount, formatChange, formatDate } from "./format.js";
+import { formatAmount, formatChange, formatDate } from "./format.js";
 import { Sentence } from "./sentences.js";
 
 const SELECTABLE_MONTHS = 12;
@@ -21,7 +22,7 @@ export function Statement({ address, height, balances }) {
   const { items, loadMore } = usePagedList(`/v1/accounts/${address}/transactions?${query}`, height);
 
   const assetOptions = [
-    ...balances.map((balance) => ({ value: balance.asset, label: balance.name })),
+    ...balances.map((balance) => ({ value: balance.asset, label: balance.asset })),
     { value: "", label: "All activity" },
   ];
   const periodOptions = [{ value: "", label: "All dates" }, ...recentMonths()];
@@ -80,7 +81,7 @@ function buildQuery(asset, monthStartMs) {
 
 /** Return options for the current month and the months before it, newest first. */
 function recentMonths() {
-  const now = new Date();
+  const now = new Date(nowMs());
   return Array.from({ length: SELECTABLE_MONTHS }, (_, monthsAgo) => {
     const start = new Date(now.getFullYear(), now.getMonth() - monthsAgo, 1);
     const label = start.toLocaleDateString("en-GB", { month: "long", year: "numeric" });
@@ -141,11 +142,11 @@ function Entry({ transaction, address, asset }) {
 
   function renderChange(change) {
     const amount = formatChange(change.amount, decimals[change.asset]);
-    return html`<div>${asset ? amount : `${amount} ${assetCode(change.asset)}`}</div>`;
+    return html`<div>${asset ? amount : `${amount} ${change.asset}`}</div>`;
   }
 
   return html`<tr>
-    <td><a class="row-link" href="/tx/${transaction.id}"><time>${hoursAndMinutes}</time></a></td>
+    <td><a class="row-link" href="tx/${transaction.id}"><time>${hoursAndMinutes}</time></a></td>
     <td>
       ${description}
       ${transaction.memo && html`<span class="memo">${transaction.memo}</span>`}

@@ -1,10 +1,11 @@
 // The "Send a test payment" button of development networks. It is a separate module so that the
 // signing code is downloaded only when the button is pressed.
+import { NODE_URL } from "./api.js";
 import { Client, newKey } from "./client/mbi.js";
 
 /** Fund this browser's test account from the faucet, pay bob, and return the payment's outcome. */
 export async function sendTestPayment() {
-  const client = new Client();
+  const client = new Client(NODE_URL);
   const key = await newKey(localStorage.getItem("test-key") ?? undefined);
   localStorage.setItem("test-key", key.secret);
 

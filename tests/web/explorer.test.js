@@ -25,7 +25,7 @@ test("a test payment can be sent from the overview and is shown as final", async
   await page.getByRole("button", { name: "Send a test payment" }).click();
   await page.getByRole("link", { name: "paid", exact: true }).click();
   await page.getByText("Final", { exact: true }).waitFor();
-  assert.match(await page.locator("h1").textContent(), /paid bob MYR 1\.00/);
+  assert.match(await page.locator("h1").textContent(), /paid bob issuer\/MYR 1\.00/);
   await page.keyboard.press("/");
   await page.keyboard.type("ali");
   await page.getByRole("option", { name: "alice" }).waitFor();
@@ -138,9 +138,6 @@ test("a large chamber is shown as a table with the offline validators first", as
   }
   const page = await openPage(nodeUrl);
   await page.route("**/v1/consensus", (route) => route.fulfill({ json: network }));
-  await page.route("**/v1/events?*", (route) =>
-    route.fulfill({ contentType: "text/event-stream", body: "event: alive\ndata: {}\n\n" }),
-  );
   await page.reload();
   await page.locator(".commercial tbody tr").first().waitFor();
   assert.match(
@@ -181,7 +178,7 @@ test("assets returned by a cancelled settlement are shown as returned, not as de
   await account.close();
   const page = await openPage(`${nodeUrl}/tx/${id}`);
   await page.locator("h1").waitFor();
-  assert.match(await page.locator("h1").textContent(), /alice got back +MYR 1\.00/);
+  assert.match(await page.locator("h1").textContent(), /alice got back +issuer\/MYR 1\.00/);
   await page.close();
 });
 
@@ -215,8 +212,8 @@ test("a title in an open settlement is not shown as free, and the settlement lis
   await assertAccessible(page);
   await send(bob, { type: "affirm_settlement", settlement, secret: null });
   const text = await waitForText(page, /Completed transfers/);
-  assert.match(text, /bob MYR 7\.00 alice/);
-  assert.match(text, /alice delivered to bob and 1 more GRN-1024/);
+  assert.match(text, /bob issuer\/MYR 7\.00 alice/);
+  assert.match(text, /alice delivered to bob and 1 more gov-2\/LAND:GRN-1024/);
   await page.close();
 });
 
@@ -239,7 +236,7 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   const id = page.url().split("/").at(-1);
   sendOperation(`affirm_settlement --from gov-2-admin --settlement ${id}`);
   await page.getByRole("link", { name: "Orders" }).click();
-  assert.match(await waitForText(page, /paid out/), /bob Hold of MYR 50\.00 Act-613 paid out/);
+  assert.match(await waitForText(page, /paid out/), /bob Hold of issuer\/MYR 50\.00 Act-613 paid out/);
   await page.close();
 });
 
@@ -267,7 +264,7 @@ test("a paused asset says so on its page", async () => {
   const change = "set_asset --from issuer --asset issuer/MYR --issuer issuer --policy {}";
   sendOperation(`${change} --is-paused yes --terms package.json`);
   const page = await openPage(`${nodeUrl}/asset/issuer/MYR`);
-  await waitForText(page, /Paused: it can only be returned.*updated and paused MYR.*Terms/s);
+  await waitForText(page, /Paused: it can only be returned.*updated and paused issuer\/MYR.*Terms/s);
   sendOperation(`${change} --is-paused no`);
   await page.getByText("Paused: it can only").waitFor({ state: "detached" });
   await page.close();
@@ -290,7 +287,7 @@ test("a developer can get an account from the faucet and query it with Try it", 
   const page = await openPage(`${nodeUrl}/developers`);
   await page.getByLabel("Public key or address").fill(publicKey);
   await page.keyboard.press("Enter");
-  await page.locator(`a[href='/account/${address}']`).waitFor();
+  await page.locator(`a[href='account/${address}']`).waitFor();
   await page.getByText("GET /v1/accounts/{address}", { exact: true }).click();
   await page.getByRole("textbox", { name: "Path" }).fill(`/v1/accounts/${address}`);
   await page.keyboard.press("Enter");
@@ -320,12 +317,12 @@ for (const origin of [nodeUrl, remoteUrl]) {
   });
 }
 
-test("a page recovers when its requests and its event stream are rate limited", async () => {
+test("a page recovers when its requests are rate limited", async () => {
   const errorsBefore = pageErrors.length;
   const page = await openPage(`${nodeUrl}/healthz`);
   const headers = { "Retry-After": "1" };
   const rejection = { status: 429, headers, json: { code: "rate_limited" } };
-  for (const path of ["**/v1/status", "**/v1/events?*"]) {
+  for (const path of ["**/v1/status", "**/v1/transactions?*"]) {
     await page.route(path, (route) => route.fulfill(rejection), { times: 1 });
   }
   const responseWith = (status, path) =>
@@ -334,7 +331,7 @@ test("a page recovers when its requests and its event stream are rate limited", 
     await responseWith(429, path);
     await responseWith(200, path);
   }
-  const retries = ["/v1/status", "/v1/events"].map(rejectedAndRetried);
+  const retries = ["/v1/status", "/v1/transactions"].map(rejectedAndRetried);
   await Promise.all([...retries, page.goto(nodeUrl)]);
   await page.close();
   // The browser logs each rejection as an error, and also the missing icon of the first page.

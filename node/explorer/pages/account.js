@@ -2,7 +2,7 @@
 import { html } from "../vendor/preact-htm.js";
 import { useResource } from "../api.js";
 import { Amount, BlockLink, Expiry, Facts, Id, LoadingOrError, Section } from "../components.js";
-import { assetCode, formatCount, formatNumber, isTitle } from "../format.js";
+import { assetPath, formatCount, formatNumber, isTitle } from "../format.js";
 import { useRefreshKey } from "../live.js";
 import { Statement } from "../statement.js";
 
@@ -44,7 +44,7 @@ export default function AccountPage({ id }) {
         ${titles.length > 0 && html`<${Titles} titles=${titles} />`}
         <${Keys} account=${account} />
         <${Section} title="Sponsoring organisation">
-          <p><a href="/organisations#${account.organisation}">${data.organisation_name}</a></p>
+          <p><a href="organisations#${account.organisation}">${data.organisation_name}</a></p>
           <p>Account registered in <${BlockLink} height=${account.created_height} /></p>
         <//>
       </aside>
@@ -55,7 +55,7 @@ function FreezeNotice({ account }) {
   const agencies = account.is_freeze_joint ? "two agencies" : "an agency";
   return html`<p class="state bad">
     <span>
-      Frozen by <a href="/orders">order of ${agencies}</a> until${" "}
+      Frozen by <a href="orders">order of ${agencies}</a> until${" "}
       <${Expiry} ms=${account.frozen_until_ms} />. It can receive assets, but cannot send them.
     </span>
   </p>`;
@@ -68,7 +68,7 @@ function renderAmount({ amount, asset, decimals }) {
 
 function renderLockReason(locked) {
   const cause = locked.is_order ? "a court order" : "a settlement";
-  const link = html`<a href="/settlement/${locked.settlement}">${cause}</a>`;
+  const link = html`<a href="settlement/${locked.settlement}">${cause}</a>`;
   return html`by ${link}, expiry <${Expiry} ms=${locked.until_ms} />`;
 }
 
@@ -103,7 +103,7 @@ function OtherBalances({ balances }) {
 function Titles({ titles }) {
   const rows = titles.map(({ asset, amount }) => [
     "Title",
-    html`<a href="/asset/${asset}">${assetCode(asset)}</a>, ${formatCount(amount, "share")}`,
+    html`<a class="asset" href=${assetPath(asset)}>${asset}</a>, ${formatCount(amount, "share")}`,
   ]);
   return html`<${Section} title="Titles"><${Facts} rows=${rows} /><//>`;
 }

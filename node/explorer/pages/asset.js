@@ -4,9 +4,11 @@
 // charge, which secures a debt, or a caveat, which records a dispute.
 import { html, useState } from "../vendor/preact-htm.js";
 import { usePagedList, useResource } from "../api.js";
+import { nowMs } from "../clock.js";
 import { hashFile, hex } from "../client/mbi.js";
 import {
   Account,
+  AssetLink,
   Expiry,
   Facts,
   Id,
@@ -18,11 +20,11 @@ import {
 } from "../components.js";
 import {
   REGISTER_CLASSES,
-  assetCode,
   capitalize,
   formatAmount,
   formatDate,
   formatNumber,
+  titleReference,
 } from "../format.js";
 import { TransactionList, dateColumn } from "../lists.js";
 import { useRefreshKey } from "../live.js";
@@ -34,7 +36,7 @@ const PAUSE_NOTICE = "Paused: it can only be returned to its issuer";
 export default function AssetPage({ id }) {
   const refreshKey = useRefreshKey();
   const encodedId = encodeURIComponent(id);
-  const { data, error } = useResource(`/v1/assets/${id}`, refreshKey);
+  const { data, error } = useResource(`/v1/assets/${encodedId}`, refreshKey);
   const history = usePagedList(`/v1/history/asset/${encodedId}?limit=20`, refreshKey);
   const holders = usePagedList(`/v1/assets/${encodedId}/holders?limit=20`, refreshKey);
   if (!data || !holders.items) return html`<${LoadingOrError} error=${error} />`;
@@ -44,11 +46,11 @@ export default function AssetPage({ id }) {
   const isRegister = !isTitle && REGISTER_CLASSES.includes(asset.asset_class);
   // The charges and caveats that have not expired.
   const encumbrances = asset.encumbrances.filter(
-    ({ until_ms: untilMs }) => untilMs === null || untilMs >= Date.now(),
+    ({ until_ms: untilMs }) => untilMs === null || untilMs >= nowMs(),
   );
 
   let introduction = `${capitalize(asset.asset_class.replace("_", "-"))}, issued by`;
-  if (isTitle) introduction = `A title in “${asset.name}”, registered by`;
+  if (isTitle) introduction = `A title in “${asset.name}” (${id.split(":")[0]}), registered by`;
   if (isRegister) introduction = "A register of titles, kept by";
   const emptyHistory = isRegister ? "Each title has its own history." : "No transactions yet.";
   const titleStatus = isTitle && describeTitleStatus(asset, encumbrances, holders);
@@ -56,7 +58,7 @@ export default function AssetPage({ id }) {
   return html`
     ${isTitle && html`<p class="status-line ${titleStatus.tone}">${titleStatus.text}</p>`}
     ${asset.is_paused && html`<p class="status-line bad">${PAUSE_NOTICE}</p>`}
-    <h1>${isTitle ? assetCode(id) : asset.name}</h1>
+    <h1>${isTitle ? titleReference(id) : `${asset.name} (${id})`}</h1>
     <p class="lead">${introduction} <${Account} address=${asset.issuer} parties=${parties} />.</p>
     <div class="columns">
       <div>
@@ -112,7 +114,7 @@ function RegisterTitles({ register, refreshKey }) {
   const titles = useResource(`/v1/search?q=${query}`, refreshKey).data?.items ?? [];
   const rows = titles.map((title) => [
     "Title",
-    html`<a href=${title.page}>${assetCode(title.name)}</a>`,
+    html`<${AssetLink} id=${title.name} />`,
   ]);
   return html`<${Section} title="Titles" note="use the search field to find titles not listed here">
     <${Facts} rows=${rows} />
@@ -123,7 +125,7 @@ function RegisterTitles({ register, refreshKey }) {
 /** The owners of a title or the holders of an asset. Locked amounts are not included. */
 function Holders({ asset, isTitle, holders }) {
   if (holders.items.length === 0) return null;
-  const columns = isTitle ? ["Owner", "Share"] : ["Account", assetCode(asset.id)];
+  const columns = isTitle ? ["Owner", "Share"] : ["Account", asset.id];
   const rows = holders.items.map((holder) => ({
     cells: [
       html`<span>
@@ -189,8 +191,8 @@ function Encumbrances({ encumbrances, parties }) {
 function TitleProof({ id }) {
   const stateKey = hex(new TextEncoder().encode(ASSET_KEY_PREFIX + id));
   return html`<${ProofSection}
-    href="/v1/state/${stateKey}/proof"
-    name=${assetCode(id)}
+    href="v1/state/${stateKey}/proof"
+    name=${titleReference(id)}
     claim="the complete list of charges and caveats on this title"
   />`;
 }

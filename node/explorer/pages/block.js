@@ -38,11 +38,11 @@ export default function BlockPage({ id }) {
 
 function Navigation({ height, latestHeight }) {
   const previous = html`
-    <a class="button quiet" rel="prev" href="/block/${height - 1}" aria-keyshortcuts="ArrowLeft">
+    <a class="button quiet" rel="prev" href="block/${height - 1}" aria-keyshortcuts="ArrowLeft">
       ← ${formatNumber(height - 1)}
     </a>`;
   const next = html`
-    <a class="button quiet" rel="next" href="/block/${height + 1}" aria-keyshortcuts="ArrowRight">
+    <a class="button quiet" rel="next" href="block/${height + 1}" aria-keyshortcuts="ArrowRight">
       ${formatNumber(height + 1)} →
     </a>`;
   return html`<nav class="block-navigation" aria-label="Blocks">
@@ -96,7 +96,7 @@ function ChamberSigners({ chamber, validators, proposer }) {
   const renderMember = (member) => html`
     <li>
       <${Seat} isFilled=${Boolean(member.signature)} />
-      <a href="/organisations#${member.organisation}">${member.organisation_name}</a>
+      <a href="organisations#${member.organisation}">${member.organisation_name}</a>
       <span class="muted">${describeRole(member)}</span>
     </li>`;
 

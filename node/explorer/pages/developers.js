@@ -1,6 +1,6 @@
 // The API reference for developers. It is generated from the node's OpenAPI document.
 import { html, useState } from "../vendor/preact-htm.js";
-import { request, useResource } from "../api.js";
+import { NODE_URL, request, useResource } from "../api.js";
 import { Account, Command, Facts, Id, Section } from "../components.js";
 import { useLive } from "../live.js";
 
@@ -26,7 +26,7 @@ export default function DevelopersPage() {
     <h1>HTTP API</h1>
     <p class="lead">
       Amounts are strings of minor units, and times are milliseconds since the Unix epoch. To
-      generate a client, use <a href="/openapi.json">/openapi.json</a>.
+      generate a client, use <a href="openapi.json">/openapi.json</a>.
     </p>
     ${accounts && html`<${DevelopmentAccounts} accounts=${accounts.items} />`}
     <${Section} title="Routes">
@@ -46,7 +46,7 @@ function listRoutes(openapi) {
 
 function DevelopmentAccounts({ accounts }) {
   const rows = accounts.map(({ name, address }) => [
-    html`<a href="/account/${address}">${name}</a>`,
+    html`<a href="account/${address}">${name}</a>`,
     html`<${Id} value=${address} label="address" showAll />`,
   ]);
   return html`<${Section} title="Development accounts" note="their keys are not secret">
@@ -87,7 +87,7 @@ function Faucet() {
         headers: { "Content-Type": "application/json" },
         body: JSON.stringify({ [field]: recipient, amount: FAUCET_AMOUNT }),
       });
-      const statusLink = html`<a href="/tx/${outcome.id}">${outcome.status}</a>`;
+      const statusLink = html`<a href="tx/${outcome.id}">${outcome.status}</a>`;
       setMessage(html`Payment to <${Account} address=${address} />: ${statusLink}.`);
     } catch (error) {
       setMessage(error.message);
@@ -138,7 +138,7 @@ function Route({ route, schemas }) {
     </summary>
     ${route.description && html`<p>${plainText(route.description)}</p>`}
     <${Facts} rows=${parameterRows} />
-    <${Command} text="curl ${curlOptions}'${location.origin}${path}'" />
+    <${Command} text="curl ${curlOptions}'${NODE_URL}${path}'" />
     ${requestBody && renderContent(requestBody.content)}
     ${renderContent(responseContent)}
     ${canTry && tryForm}

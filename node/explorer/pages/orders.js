@@ -75,14 +75,14 @@ function describeOrder(order, { id, decimals, orders, frozen_until_ms: frozenUnt
   if (order.type === "hold_ordered") {
     const { amount, asset, settlement } = order;
     return {
-      href: `/settlement/${settlement}`,
+      href: `settlement/${settlement}`,
       summary: html`<span>
         Hold of <${Amount} amount=${amount} asset=${asset} decimals=${decimals} />
       </span>`,
       expiry: OUTCOME_LABELS[orders[settlement].outcome] ?? expiry,
     };
   }
-  const href = `/tx/${id}`;
+  const href = `tx/${id}`;
   if (order.type === "account_recovered") return { href, summary: "Keys replaced", expiry: "" };
   if (order.until_ms === 0) return { href, summary: "Freeze lifted", expiry: "" };
   // A later order has lifted or replaced this freeze if the account now has another expiry time.

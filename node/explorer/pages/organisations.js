@@ -4,7 +4,7 @@ import { useResource } from "../api.js";
 import { BlockLink, Expiry, Section, Table } from "../components.js";
 import {
   REGISTER_CLASSES,
-  assetCode,
+  assetPath,
   formatAmount,
   formatCount,
   formatDate,
@@ -65,7 +65,7 @@ function Organisations({ organisations }) {
   const rows = organisations.map(({ id, name, admin, powers, kind }) => ({
     id,
     cells: [
-      html`<span><a href="/account/${admin}">${name}</a> <span class="muted">${id}</span></span>`,
+      html`<span><a href="account/${admin}">${name}</a> <span class="muted">${id}</span></span>`,
       describePowers(powers),
       kind,
     ],
@@ -116,10 +116,10 @@ function Licences({ licences, nameOf }) {
 function Assets({ assets, nameOf }) {
   function assetRow({ id, name, asset_class: assetClass, supply, decimals }) {
     const [organisationId] = id.split("/");
-    const link = html`<a href="/asset/${id}">${name}</a>`;
+    const link = html`<a href=${assetPath(id)}>${name}</a>`;
     return {
       cells: [
-        html`<span>${link} <span class="muted">${assetCode(id)}</span></span>`,
+        html`<span>${link} <span class="asset muted">${id}</span></span>`,
         nameOf(organisationId),
         REGISTER_CLASSES.includes(assetClass)
           ? "register of titles"

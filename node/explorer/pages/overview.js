@@ -211,7 +211,7 @@ function ValidatorTile({ validator, isLeader, blocks }) {
   if (!validator.connected) note = "offline";
   else if (isLeader) note = "proposing";
   return html`<li class="tile ${isLeader ? "leader" : ""} ${validator.connected ? "" : "offline"}">
-    <a href="/organisations#${validator.organisation}">${validator.organisation_name}</a>
+    <a href="organisations#${validator.organisation}">${validator.organisation_name}</a>
     <p class="small muted">
       <${Seat} isFilled=${validator.connected} /> ${validator.name}
       ${note && html`<span class="note">${note}</span>`}

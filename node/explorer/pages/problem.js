@@ -8,7 +8,7 @@ export default function ProblemPage({ pageName, id }) {
   if (pageName !== "problems") {
     return html`
       <h1>Page not found</h1>
-      <p class="lead">Check the address, or go to the <a href="/">overview</a>.</p>`;
+      <p class="lead">Check the address, or go to the <a href="./">overview</a>.</p>`;
   }
   return id ? html`<${ErrorCode} code=${id} />` : html`<${ErrorCodeList} />`;
 }
@@ -20,14 +20,14 @@ function ErrorCode({ code }) {
     <p class="status-line">${problem.code}</p>
     <h1>${problem.title}</h1>
     <p class="lead">${problem.advice}</p>
-    <p class="actions"><a href="/problems">All error codes</a></p>`;
+    <p class="actions"><a href="problems">All error codes</a></p>`;
 }
 
 function ErrorCodeList() {
   const { data, error } = useResource("/v1/problems");
   if (!data) return html`<${LoadingOrError} error=${error} />`;
   const rows = data.items.map(({ code, title }) => ({
-    cells: [html`<a class="row-link" href="/problems/${code}">${code}</a>`, title],
+    cells: [html`<a class="row-link" href="problems/${code}">${code}</a>`, title],
   }));
   return html`
     <h1>Error codes</h1>

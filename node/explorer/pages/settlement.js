@@ -2,6 +2,7 @@
 // agreed. The ledger stores a court order as a settlement too, so this page also shows orders.
 import { html } from "../vendor/preact-htm.js";
 import { usePagedList, useResource } from "../api.js";
+import { nowMs } from "../clock.js";
 import { Account, Amount, Expiry, Facts, Id, LoadingOrError, Section } from "../components.js";
 import { TransactionList, dateColumn } from "../lists.js";
 import { useRefreshKey } from "../live.js";
@@ -82,7 +83,7 @@ function describeStatus(settlement) {
       lead: "All locked assets were returned to their owners.",
     };
   const status =
-    settlement.until_ms < Date.now()
+    settlement.until_ms < nowMs()
       ? "Expired: anyone can now cancel it to return the assets"
       : `${settlement.waiting.length} of ${approvers(settlement).length} still to agree`;
   const lead = settlement.is_order

@@ -4,6 +4,7 @@ import { useResource } from "../api.js";
 import {
   Account,
   Amount,
+  AssetLink,
   BlockLink,
   Facts,
   Id,
@@ -56,7 +57,7 @@ export default function TransactionPage({ id }) {
     nodeName=${nodeStatus.name}
   />`;
   const proof = html`<${ProofSection}
-    href="/v1/transactions/${id}/proof"
+    href="v1/transactions/${id}/proof"
     name=${id.slice(0, 8)}
     claim="that this transaction is final, and what its outcome was"
   />`;
@@ -186,7 +187,7 @@ function BalanceChanges({ transaction }) {
   const rows = changes.map(({ account, asset, amount }) => ({
     cells: [
       html`<${Account} address=${account} parties=${parties} />`,
-      html`<a href="/asset/${asset}">${asset}</a>`,
+      html`<${AssetLink} id=${asset} />`,
       html`<b>${formatChange(amount, decimals[asset])}</b>`,
     ],
   }));
@@ -251,7 +252,7 @@ function Details({ transaction, block }) {
       "Position",
       `${formatNumber(index + 1)} of ${formatNumber(block.transaction_count)} in its block`,
     ],
-    code && ["Error code", html`<a href="/problems/${code}">${code}</a>`],
+    code && ["Error code", html`<a href="problems/${code}">${code}</a>`],
     untilMs && ["Valid until", formatTime(untilMs)],
     wire && ["Size", `${formatNumber(wire.length / 2)} bytes`], // `wire` is in hex.
   ];

@@ -1,12 +1,13 @@
 // The page on which anyone can check a document, such as a degree. It shows which organisations
 // have attested the file (declared it genuine), and whether their attestations are still valid.
 import { html, useRef, useState } from "../vendor/preact-htm.js";
+import { NODE_URL } from "../api.js";
 import { verifyDocument } from "../client/attestations.js";
 import { Client, hashFile } from "../client/mbi.js";
 import { BlockLink, Command, Expiry, Facts, Id, Section } from "../components.js";
 import { asSentence, formatCount, formatDate, formatTime } from "../format.js";
 
-const client = new Client();
+const client = new Client(NODE_URL);
 
 /** Hash a file in the browser, and verify the proofs of its attestations. */
 async function checkFile(file) {
@@ -111,8 +112,8 @@ function Attestation(attestation) {
   // `tone` is the CSS class that colours the heading. The empty string is neutral.
   let tone = "bad";
   if (status === "valid") tone = isLicensed ? "good" : "";
-  const link = html`<a href="/organisations#${organisation}">${organisation}</a>`;
-  const proofPath = `/v1/state/${stateKey}/proof`;
+  const link = html`<a href="organisations#${organisation}">${organisation}</a>`;
+  const proofPath = `v1/state/${stateKey}/proof`;
   const rows = [
     ["Organisation", html`${link}, a ${kind} member`],
     ["Attested", formatDate(attestation.timeMs)],

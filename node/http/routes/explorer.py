@@ -1,6 +1,8 @@
 """Routes that serve the explorer, the static web application in ``node/explorer``.
 
 The explorer does its own routing in the browser, so every page URL returns the same ``index.html``.
+Its ``<base>`` element holds the relative path to the home page, and all other URLs are relative to
+that. The explorer therefore works under any sub-path of a reverse proxy, without configuration.
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ EXPLORER_HEADERS: Final = {
     "Referrer-Policy": "no-referrer",
     "Content-Security-Policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
-        "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+        "connect-src 'self'; base-uri 'self'; form-action 'none'; frame-ancestors 'none'"
     ),
 }
 """The headers of the explorer's files. The policy lets pages load resources from this node only."""
@@ -74,11 +76,18 @@ async def explorer(node: Node) -> web.Response:
 
 
 @get("/{kind:" + "|".join(PAGE_NAMES) + "}{rest:.*}", media_type="text/html")
-async def explorer_page(node: Node, kind: str, rest: AnyText = "") -> web.Response:
+async def explorer_page(
+    node: Node, request: web.Request, kind: str, rest: AnyText = ""
+) -> web.Response:
     """Get any other page of the explorer.
 
     Args:
         kind: One of ``PAGE_NAMES``.
         rest: The remainder of the path, which only the browser interprets.
     """
-    return await explorer_file(node, "index.html")
+    response = await explorer_file(node, "index.html")
+    # The browser does not count an escaped slash as a separator, so the raw path is used.
+    depth = request.rel_url.raw_path.count("/") - 1
+    assert response.text is not None
+    response.text = response.text.replace('<base href="./">', f'<base href="./{"../" * depth}">')
+    return response

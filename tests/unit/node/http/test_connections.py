@@ -9,6 +9,7 @@ import socket
 from contextlib import closing, suppress
 from pathlib import Path
 from unittest.mock import MagicMock
+from urllib.parse import urljoin
 
 import pytest
 from aiohttp import web
@@ -59,6 +60,17 @@ def test_explorer_has_a_strict_content_security_policy(served: Served) -> None:
         head = connection.recv(65536).decode()
     assert "default-src 'none'; script-src 'self'" in head
     assert "unsafe" not in head
+
+
+@pytest.mark.parametrize(
+    "path", ["/", "/orders", "/orders/", "/asset/issuer/MYR", "/asset/issuer%2FMYR", "/tx/a?b=/c"]
+)
+def test_explorer_page_finds_its_files_under_any_sub_path(served: Served, path: str) -> None:
+    page = served.api.request("GET", path).body.decode()
+    base, *references = re.findall(r'(?:href|src)="(.*?)"', page)
+    base_url = urljoin(f"https://proxy/tx/node{path}", base)
+    assert base_url == "https://proxy/tx/node/"
+    assert all(urljoin(base_url, each).startswith(f"{base_url}explorer/") for each in references)
 
 
 def test_explorer_serves_no_file_outside_its_directory(served: Served, tmp_path: Path) -> None:
