@@ -9,6 +9,11 @@ database therefore holds either the old head or the new head, in each case with 
 A block that this node voted for, but that lost to another block at its height, is *abandoned* and
 is deleted. A *finalization* is the certificate of votes that makes a block final.
 
+A pruned or restored node has the chain only from its *first retained height*. Below that height it
+keeps only the *permanent* blocks: the genesis block and the boundary blocks that end the epochs.
+They contain no transactions. All other blocks below that height count as absent, even if they are
+not deleted yet.
+
 A block's header is checked against the block hash when the block is read. This check is needed
 because LevelDB's checksums would not detect a file that was copied from another node's database.
 """
@@ -17,16 +22,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import msgspec
 from msgspec import Raw, Struct
 
+from consensus.rules import is_boundary
 from ledger.block import Block, Header, block_hash
+from ledger.records import VALIDITY_WINDOW_MS_MAX
 from ledger.transaction import Receipt
 from ledger.validators import Vote
-from ledger.values import Digest, Height
-from storage.errors import StoreCorrupt
+from ledger.values import Digest, Height, TimeMs
+from storage.errors import HistoryPruned, StoreCorrupt
 from storage.index import TopicIndex, first_height_in_memory
 from storage.kv import prefix_end
 from storage.relations import put_relations
@@ -37,6 +44,7 @@ from storage.schema import (
     ENCODED_INDEXES,
     EVIDENCE,
     EXECUTED,
+    FIRST_HEIGHT_KEY,
     HEAD_KEY,
     HISTORY_PAGE_PREFIX,
     RECEIPTS,
@@ -61,6 +69,8 @@ if TYPE_CHECKING:
     from ledger.state import StateRecord
     from ledger.validators import Validator
     from storage.kv import Batch, KeyValueStore
+
+T = TypeVar("T")
 
 
 class HistoryPage(NamedTuple):
@@ -96,11 +106,15 @@ class ChainStore:
     """Reads the chain, and adds new blocks to write batches.
 
     Reads reflect only batches that have been written. Every read may raise ``StoreCorrupt``.
+    Reading the receipts of a pruned block raises ``HistoryPruned``.
     """
 
     def __init__(self, store: KeyValueStore, chain_id: Digest) -> None:
         self._store = store
         self._chain_id = chain_id
+        self.first_height = decode_height(store.get(FIRST_HEIGHT_KEY) or encode_height(0))
+        """The first retained height, a multiple of ``SPAN_HEIGHTS``. It is 0 on an archive."""
+        self._cached_first: ExecutedBlock | None = None
         self._cached_head: tuple[bytes, ExecutedBlock] | None = None
         """The encoded height and the record of the head, as they were last read."""
         self._topic_index: TopicIndex | None = None
@@ -114,6 +128,34 @@ class ChainStore:
             height, digest = _decode_block_key(key[len(BLOCKS.prefix) :])
             self._block_hashes_by_height.setdefault(height, set()).add(digest)
 
+    # --- The retained history ---------------------------------------------------------------------
+
+    @property
+    def first_time_ms(self) -> TimeMs:
+        """The time of the block at the first retained height."""
+        if self._cached_first is None or self._cached_first.height != self.first_height:
+            self._cached_first = self.require_executed(self.first_height)
+        return self._cached_first.header.time_ms
+
+    def require_retained(self, height: int) -> None:
+        """Raise HistoryPruned unless this node has all executed blocks from a height onwards."""
+        if height < self.first_height:
+            raise HistoryPruned(self.first_height, self.first_time_ms)
+
+    def may_have_pruned(self, until_ms: int) -> bool:
+        """Return whether a transaction with this expiry time could be in a pruned block."""
+        earliest_block_ms = until_ms - VALIDITY_WINDOW_MS_MAX
+        return self.first_height > 0 and earliest_block_ms <= self.first_time_ms
+
+    def set_first_height(self, batch: Batch, height: Height) -> None:
+        """Raise the first retained height. Reads respect it at once, before the batch is written.
+
+        The order matters because another thread writes the batches: a block must count as absent
+        before that thread can delete any part of it.
+        """
+        self.first_height = height
+        batch.put(FIRST_HEIGHT_KEY, encode_height(height))
+
     # --- Reading ----------------------------------------------------------------------------------
 
     def head(self) -> ExecutedBlock:
@@ -126,13 +168,25 @@ class ChainStore:
         return self._cached_head[1]
 
     def executed(self, height: int) -> ExecutedBlock | None:
-        """Return the header and roots of the block at a height, or None if it is above the head."""
-        return EXECUTED.get(self._store, encode_height(height))
+        """Return the header and roots of the block at a height, or None if it is absent.
+
+        A block is absent if it is above the head, or if it was pruned.
+        """
+        executed = EXECUTED.get(self._store, encode_height(height))
+        if executed is None or height >= self.first_height or is_permanent(executed.header):
+            return executed
+        return None
 
     def require_executed(self, height: int) -> ExecutedBlock:
-        """Return the header and roots of a block at or below the head, or raise StoreCorrupt."""
+        """Return the header and roots of a block at or below the head.
+
+        Raises:
+            HistoryPruned: The block was pruned.
+            StoreCorrupt: The block is missing for another reason.
+        """
         executed = self.executed(height)
         if executed is None:
+            self.require_retained(height)
             raise self._corrupt(f"the header of height {height}", "it is missing")
         return executed
 
@@ -142,11 +196,11 @@ class ChainStore:
         """Iterate over the headers and roots of a range of executed blocks.
 
         Args:
-            first: The lowest height, inclusive.
+            first: The lowest height, inclusive. Heights that are not retained are left out.
             last: The highest height, inclusive. It may be above the head.
             reverse: Whether to start with the highest block.
         """
-        start = encode_height(first)
+        start = encode_height(max(first, self.first_height))
         stop = encode_height(last + 1)
         for _, executed in EXECUTED.scan(self._store, start, stop, reverse=reverse):
             yield executed
@@ -183,6 +237,7 @@ class ChainStore:
 
     def blocks(self, first: int, last: int) -> Iterator[Block]:
         """Iterate over the executed blocks from height ``first`` to ``last``, inclusive."""
+        self.require_retained(first)
         for executed in self.executed_blocks(first, last):
             block = self.block(executed.block_hash)
             if block is None:
@@ -212,31 +267,39 @@ class ChainStore:
         return None
 
     def locate_transaction(self, transaction_id: Digest) -> Location | None:
-        """Return a transaction's location, or None if it is not in an executed block."""
+        """Return a transaction's location, or None if it is not in a retained block."""
         data = self._store.get(TRANSACTION_PREFIX + transaction_id)
-        return None if data is None else decode_location(data)
+        if data is None:
+            return None
+        location = decode_location(data)
+        return location if location.height >= self.first_height else None
 
     def receipts(self, height: int) -> list[Receipt]:
         """Return a block's receipts in transaction order, or an empty list above the head."""
-        return RECEIPTS.get(self._store, encode_height(height)) or []
+        return self._read_receipts(RECEIPTS, height)
 
     def transaction_ids(self, height: int) -> list[Digest]:
         """Return a block's transaction ids in order, or an empty list above the head.
 
         This costs a tenth as much as :meth:`receipts`, because it decodes only the ids.
         """
-        receipts = _RECEIPT_IDS.get(self._store, encode_height(height)) or []
+        receipts = self._read_receipts(_RECEIPT_IDS, height)
         return [Digest(receipt.transaction_id) for receipt in receipts]
 
     def receipt(self, height: int, index: int) -> Receipt | None:
         """Return one receipt without decoding the block's other receipts, or None if absent."""
-        encoded = _RAW_RECEIPTS.get(self._store, encode_height(height)) or []
+        encoded = self._read_receipts(_RAW_RECEIPTS, height)
         return _decode_receipt(encoded[index]) if 0 <= index < len(encoded) else None
 
     def receipts_at(self, height: int, indices: Iterable[int]) -> Iterator[Receipt]:
         """Yield the receipts at these positions of an executed block, decoding each on demand."""
-        encoded = _RAW_RECEIPTS.get(self._store, encode_height(height)) or []
+        encoded = self._read_receipts(_RAW_RECEIPTS, height)
         return (_decode_receipt(encoded[index]) for index in indices)
+
+    def _read_receipts(self, table: Table[list[T]], height: int) -> list[T]:
+        if height < self.first_height:
+            self.require_executed(height)  # This raises unless the block is permanent.
+        return table.get(self._store, encode_height(height)) or []
 
     def history(
         self, topic: Topic, after: Location | None, limit: int, *, newest_first: bool
@@ -446,6 +509,11 @@ def put_state(batch: Batch, outcome: BlockOutcome) -> None:
     for key, page in outcome.history_writes:
         put(HISTORY_PAGE_PREFIX + key, page)
     put_relations(batch, outcome)
+
+
+def is_permanent(header: Header) -> bool:
+    """Return whether a block is never pruned, because it is the genesis or a boundary block."""
+    return header.height == 0 or is_boundary(header)
 
 
 def _decode_block_key(key: bytes) -> tuple[Height, Digest]:

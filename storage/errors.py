@@ -6,6 +6,8 @@
     ├── OpenError       the database cannot be created or opened
     ├── StoreCorrupt    the data on disk differs from the data that was written
     └── WriteError      a write failed; the process must exit without retrying
+
+    HistoryPruned       a read needs a block that this node does not retain; this is no failure
 """
 
 from __future__ import annotations
@@ -14,9 +16,22 @@ import shlex
 from typing import TYPE_CHECKING
 
 from ledger.errors import StateUnreadable
+from ledger.values import time_text
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+
+class HistoryPruned(Exception):
+    """A read needs a block from before the first retained height. The database is intact."""
+
+    def __init__(self, first_height: int, first_time_ms: int) -> None:
+        super().__init__(
+            f"this node retains the chain only from height {first_height} "
+            f"({time_text(first_time_ms)}); ask a node that keeps the complete history"
+        )
+        self.first_height = first_height
+        self.first_time_ms = first_time_ms
 
 
 class StorageError(StateUnreadable):

@@ -75,6 +75,8 @@ QUARANTINE_KEY: Final = b"m/quarantine"
 validator may vote."""
 HEAD_KEY: Final = b"m/head"
 """Key of the height (8 bytes) of the *head*, which is the last executed block."""
+FIRST_HEIGHT_KEY: Final = b"m/first-height"
+"""Key of the first retained height (8 bytes). The key is absent if the history is complete."""
 SIGN_FLOOR_KEY: Final = b"m/sign-floor"
 """Key of the round (epoch 8 bytes, view 8 bytes) at or below which the validator never signs."""
 

@@ -247,7 +247,7 @@ class Admission:
                     # A transaction that was finalized long ago has also expired. A client that is
                     # told "expired" might pay a second time, so such a transaction is reported as
                     # "finalized".
-                    result = self._finalized_result(transaction.id)
+                    result = self._finalized_result(transaction)
                     if result is None:
                         result = self._reject(transaction.id, error.code, str(error))
             if result is None:
@@ -392,18 +392,21 @@ class Admission:
             return self._reject(transaction.id, "nonce_reserved", detail, RETRY_AFTER_S)
         if transaction.nonce_key not in self._core.used_nonces:
             return None
-        finalized = self._finalized_result(transaction.id)
+        finalized = self._finalized_result(transaction)
         if finalized is not None:
             return finalized
         detail = "the sender used this nonce in a final transaction; choose another nonce"
         return self._reject(transaction.id, "nonce_used", detail)
 
-    def _finalized_result(self, transaction_id: Digest) -> SubmitResult | None:
-        """Return the result for a transaction that is already in the chain, or None."""
-        location = self._core.chain.locate_transaction(transaction_id)
-        if location is None:
-            return None
-        return SubmitResult(id=transaction_id, status="finalized", height=location.height)
+    def _finalized_result(self, transaction: DecodedTransaction) -> SubmitResult | None:
+        """Return the result for a transaction that is or may be in the chain, or else None."""
+        chain = self._core.chain
+        location = chain.locate_transaction(transaction.id)
+        if location is not None:
+            return SubmitResult(id=transaction.id, status="finalized", height=location.height)
+        if chain.may_have_pruned(transaction.transaction.until_ms):
+            return SubmitResult(id=transaction.id, status="pruned")
+        return None
 
     # ------------------------------------------------------------------ results
 

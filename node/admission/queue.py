@@ -32,8 +32,9 @@ class SubmitResult(Struct, array_like=True, frozen=True, gc=False):
 
     id: Digest | None
     """The transaction id. None if the bytes are malformed or were rejected before decoding."""
-    status: Literal["accepted", "known", "finalized", "rejected"]
-    """``known`` means already pending. ``finalized`` means executed, successfully or not."""
+    status: Literal["accepted", "known", "finalized", "pruned", "rejected"]
+    """``known`` means already pending. ``finalized`` means executed, successfully or not.
+    ``pruned`` means so old that it may have been executed in a block that this node has pruned."""
     code: str | None = None
     """The stable error code of a rejection."""
     detail: str | None = None

@@ -17,7 +17,7 @@ from node.config import HttpConfig
 from node.http import problems
 from node.http.problems import Problem
 from node.http.routing import NODE
-from storage.errors import StorageError
+from storage.errors import HistoryPruned, StorageError
 
 FATAL_ERROR: Final = web.AppKey[asyncio.Future[None]]("fatal_error")
 """A future that fails when a request hits an error after which the node must stop."""
@@ -58,6 +58,9 @@ def _error_response(app: web.Application, error: Exception) -> web.Response:
             return error.response()
         case LedgerError():
             return Problem(str(error), code=error.code).response()
+        case HistoryPruned(first_height=height, first_time_ms=time_ms):
+            pruned = problems.Pruned(str(error), first_height=height, first_time_ms=time_ms)
+            return pruned.response()
         case web.HTTPMethodNotAllowed():
             allowed = ", ".join(sorted(error.allowed_methods))
             problem = problems.MethodNotAllowed(f"this path accepts only {allowed}")

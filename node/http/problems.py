@@ -243,6 +243,17 @@ class BodyTimeout(Problem):
     status = 408
 
 
+class Pruned(Problem):
+    """This node does not retain that part of the history.
+
+    Ask an archive, which is a node that keeps the complete history. The fields first_height and
+    first_time_ms show where this node's history begins. If you submitted a transaction, it may have
+    been executed before that point, so do not sign it again.
+    """
+
+    status = 410
+
+
 class LengthRequired(Problem):
     """Length required.
 

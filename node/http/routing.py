@@ -456,6 +456,7 @@ class Route:
             {
                 "items": items,
                 "next_cursor": None if position is None else _encode_cursor(request, position),
+                "first_height": node.chain.first_height,
                 "latest_height": latest_height,
             }
         )

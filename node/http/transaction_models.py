@@ -54,6 +54,12 @@ class Outcome(ResponseModel):
     retry_after_s: int | None = None
     """The number of seconds to wait before submitting the same transaction again. It is set only
     for a temporary rejection."""
+    first_height: Height | None = None
+    """For the status `unknown`, the first height that this node retains. If it is above 0, the
+    transaction may have been executed in an earlier block."""
+    first_time_ms: TimeMs | None = None
+    """For the status `unknown`, the time of the block at `first_height`. No block contains a
+    transaction more than 10 minutes before its `until_ms`."""
 
 
 class BalanceChange(ResponseModel):
@@ -120,7 +126,12 @@ def find_outcome(node: Node, transaction_id: Digest) -> Outcome:
         return Outcome(
             id=transaction_id, status=dropped.stage, code=dropped.code, detail=dropped.detail
         )
-    return Outcome(id=transaction_id, status="unknown")
+    return Outcome(
+        id=transaction_id,
+        status="unknown",
+        first_height=node.chain.first_height,
+        first_time_ms=node.chain.first_time_ms,
+    )
 
 
 def _final_outcome_fields(receipt: Receipt, location: Location) -> dict[str, Any]:
@@ -139,9 +150,15 @@ def _final_outcome_fields(receipt: Receipt, location: Location) -> dict[str, Any
 
 
 def require_block(node: Node, height: Height) -> Block:
-    """Return a final block with its transactions. A missing block is an InvariantViolation."""
+    """Return a final block with its transactions.
+
+    Raises:
+        HistoryPruned: The block was pruned.
+        InvariantViolation: The block is missing for another reason.
+    """
     block = node.chain.block(height)
     if block is None:
+        node.chain.require_retained(height)
         raise InvariantViolation("chain_index", f"block {height} has no body")
     return block
 

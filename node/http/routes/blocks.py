@@ -165,9 +165,10 @@ async def blocks(node: Node, page: PageRequest) -> Page[Block]:
     position = decode_position(page, count=1)  # The height of the last block already listed.
     if page.newest_first:
         first = head if position is None else min(head, position[0] - 1)
-        remaining = range(first, -1, -1)
+        remaining = range(first, node.chain.first_height - 1, -1)
     else:
-        first = Height(0 if position is None else position[0] + 1)
+        first = Height(node.chain.first_height if position is None else position[0] + 1)
+        node.chain.require_retained(first)
         remaining = range(first, head + 1)
     heights = remaining[: page.limit]
     items = [describe_block(node, node.chain.require_executed(height)) for height in heights]
@@ -311,17 +312,20 @@ def describe_block(node: Node, executed: ExecutedBlock) -> Block:
 
 
 def _require_executed(node: Node, reference: int | Digest | None) -> ExecutedBlock:
-    """Return the block that a ``BlockReference`` names, or raise NotFound."""
+    """Return the block that a ``BlockReference`` names, or raise NotFound or HistoryPruned."""
     if reference is None:
         return node.chain.head()
     is_hash = isinstance(reference, bytes)
     height = reference if isinstance(reference, int) else node.chain.height_of(reference)
     executed = None if height is None else node.chain.executed(height)
+    if executed is None and height is not None:
+        node.chain.require_retained(height)
     # The database also maps the hashes of proposals that were never finalized to their heights. If
     # the reference is such a hash, the final block at that height has a different hash.
     if executed is None or (is_hash and executed.block_hash != reference):
         raise NotFound(
-            f"there is no such final block; the latest block has height {node.progress.height}"
+            f"there is no such final block from height {node.chain.first_height} onwards; the "
+            f"latest block has height {node.progress.height}"
         )
     return executed
 

@@ -41,7 +41,10 @@ async def transaction_proof(
             against a recent checkpoint (the trusted hash of the block that opened an epoch).
     """
     if node.chain.locate_transaction(id) is None:
-        raise NotFound(f"transaction {id.hex()} is not in a final block, so it has no proof")
+        raise NotFound(
+            f"transaction {id.hex()} is not in a final block from height "
+            f"{node.chain.first_height} onwards, so this node has no proof of it"
+        )
     newest = until == "latest"
     return await _wait_for_proof(node, lambda: node.prover.transaction_proof(id, newest=newest))
 

@@ -104,7 +104,7 @@ def _blocks(node: Node, query: str) -> Iterator[SearchResult]:
         height = node.chain.height_of(block_hash)
     elif re.fullmatch("[0-9]{1,15}", digits):
         height = int(digits)
-    if height is not None and height <= node.progress.height:
+    if height is not None and node.chain.executed(height) is not None:
         yield SearchResult(kind="Block", name=f"Block {height:,}", page=f"/block/{height}")
 
 

@@ -51,6 +51,11 @@ class Status(ResponseModel):
     """The time of the latest block."""
     state_root: Digest
     """The Merkle root of the state after the latest block."""
+    first_height: Height
+    """The first height that this node retains. It is 0 unless the node prunes its history or was
+    restored from a snapshot."""
+    first_time_ms: TimeMs
+    """The time of the block at `first_height`."""
     network_height: Height
     """The height of the chain, as far as this node has evidence for it. It is greater than `height`
     while the node catches up."""
@@ -78,6 +83,8 @@ async def status(node: Node) -> Status:
         hash=head.block_hash,
         time_ms=head.header.time_ms,
         state_root=head.state_root,
+        first_height=node.chain.first_height,
+        first_time_ms=node.chain.first_time_ms,
         network_height=node.readiness.network_height(),
         ready=reason is None,
         reason=reason,

@@ -21,7 +21,7 @@ from node.admission.pipeline import LOCAL_KEY_SLICE_WEIGHT
 from node.admission.queue import SubmitResult
 from node.core.clock import now_ms
 from node.http.connection import CONNECTION
-from node.http.problems import InvalidBody, Problem
+from node.http.problems import InvalidBody, Problem, Pruned
 from node.http.request_body import read_body, read_json
 from node.http.routing import (
     MSGPACK_TYPE,
@@ -41,6 +41,10 @@ WAIT_S: Final = 10.0
 """Default time for which a request waits for a block."""
 WAIT_S_MAX: Final = 30.0
 """Longest time for which a request waits for a block."""
+PRUNED_DETAIL: Final = (
+    "the transaction is older than the history that this node retains, so it may have been "
+    "executed; look up its id on a node that keeps the complete history before you sign it again"
+)
 
 
 # --- Request bodies -------------------------------------------------------------------------------
@@ -126,6 +130,12 @@ async def submit_transaction(
         timeout: The longest time to wait, in seconds. The default is 10, and the maximum is 30.
     """
     (result,) = await submit_for_client(node, request, [body])
+    if result.status == "pruned":
+        raise Pruned(
+            PRUNED_DETAIL,
+            first_height=node.chain.first_height,
+            first_time_ms=node.chain.first_time_ms,
+        )
     outcome = _to_outcome(node, result)
     if result.id is None or outcome.status == "rejected":
         raise rejection_problem(outcome)
@@ -208,6 +218,15 @@ def _to_outcome(node: Node, result: SubmitResult) -> Outcome:
     """Convert a result from admission to its API form."""
     if result.status == "finalized" and result.id is not None:
         return find_outcome(node, result.id)
+    if result.status == "pruned":
+        return Outcome(
+            id=result.id,
+            status="unknown",
+            code="pruned",
+            detail=PRUNED_DETAIL,
+            first_height=node.chain.first_height,
+            first_time_ms=node.chain.first_time_ms,
+        )
     return Outcome(
         id=result.id,
         status="rejected" if result.status == "rejected" else "pending",

@@ -67,12 +67,14 @@ async def transactions(node: Node, page: PageRequest) -> Page[Transaction]:
     """List the transactions in final blocks, including failed transactions."""
     head = node.progress.height
     step = -1 if page.newest_first else 1
-    first_height = head if page.newest_first else 0
+    start_height = head if page.newest_first else node.chain.first_height
     # The cursor holds a block height and the number of transactions already listed from that block.
-    height, listed = decode_position(page, count=2) or (first_height, 0)
+    height, listed = decode_position(page, count=2) or (start_height, 0)
     items: list[Transaction] = []
     for _ in range(SCAN_BLOCKS_MAX):
-        if is_page_full(items, page) or not 0 <= height <= head:
+        if not page.newest_first:
+            node.chain.require_retained(height)
+        if is_page_full(items, page) or not node.chain.first_height <= height <= head:
             break
         count = node.chain.require_executed(height).header.transaction_count
         indices = range(count)[::step]
@@ -85,7 +87,7 @@ async def transactions(node: Node, page: PageRequest) -> Page[Transaction]:
             height += step
             listed = 0
         await asyncio.sleep(0)  # Let other tasks run between blocks.
-    has_more = 0 <= height <= head
+    has_more = height >= node.chain.first_height if page.newest_first else height <= head
     return Page(items, encode_position(height, listed) if has_more else None)
 
 
@@ -94,7 +96,8 @@ async def transaction(node: Node, id: Digest) -> TransactionDetail:
     """Get a transaction and its status.
 
     An unknown id is not an error: the response then has the status `unknown`. For an unknown,
-    rejected or expired transaction, the fields that describe the contents are empty.
+    rejected or expired transaction, the fields that describe the contents are empty. A node that
+    prunes its history also reports `unknown` for a transaction from before its `first_height`.
 
     Args:
         id: The transaction id, as 64 hex digits.
