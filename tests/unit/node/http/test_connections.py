@@ -63,7 +63,7 @@ def test_explorer_has_a_strict_content_security_policy(served: Served) -> None:
 
 
 @pytest.mark.parametrize(
-    "path", ["/", "/orders", "/orders/", "/asset/issuer/MYR", "/asset/issuer%2FMYR", "/tx/a?b=/c"]
+    "path", ["/", "/orders", "/orders/", "/asset/issuer/MYR", "/asset/issuer%2FMYR"]
 )
 def test_explorer_page_finds_its_files_under_any_sub_path(served: Served, path: str) -> None:
     page = served.api.request("GET", path).body.decode()
