@@ -49,7 +49,7 @@ x-monitoring: &monitoring
   networks: [nodes, edge]
 
 services:
-  # Creates the genesis, the certificate authority, and each node's home in its own volume. Later runs keep them.
+  # Creates the genesis, and each node's home in its own volume. Later runs keep them.
   init:
     <<: *hardened
     pull_policy: build

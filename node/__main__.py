@@ -15,7 +15,6 @@ from typing import Final
 
 from node.errors import ConfigError, HomeError
 from node.keyfiles import KeyFileError
-from p2p.errors import IdentityError
 from storage.errors import OpenError, StorageError
 
 EXIT_CONFIGURATION: Final = 2
@@ -32,14 +31,14 @@ def main() -> int:
     )
     home: Path = parser.parse_args().home
     # Importing aiohttp loads the system's certificate authorities, which takes a fifth of the
-    # start-up time. A node trusts only its own network's certificate authority, so the system's
-    # list is replaced by an empty file before that import.
+    # start-up time. A node trusts only the keys of its peers, so the system's list
+    # is replaced by an empty file before that import.
     os.environ["SSL_CERT_FILE"] = os.devnull
     from node.process import EXIT_FAILED, run_process
 
     try:
         return run_process(home, os.environ)
-    except (ConfigError, HomeError, IdentityError, KeyFileError, OpenError) as error:
+    except (ConfigError, HomeError, KeyFileError, OpenError) as error:
         _print_error(error.code, error)
         return EXIT_CONFIGURATION
     except StorageError as error:

@@ -18,14 +18,13 @@ from msgspec import Meta, Struct
 
 from ledger.state import ENCODED_CACHE_BYTES
 from node.errors import ConfigError
+from p2p.addresses import PORT_MAX, split_host_port
 
 T = TypeVar("T")
 
 ENVIRONMENT_PREFIX: Final = "MBI_"
 PEERS_MAX: Final = 200
 """Limit on the configured peers. It allows for 128 validators and some observers."""
-
-PORT_MAX: Final = 65535
 
 Port = Annotated[int, Meta(ge=0, le=PORT_MAX)]
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
@@ -44,16 +43,12 @@ class PeerEntry(Section, frozen=True):
     node_id: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
     """The peer's Ed25519 node key in hex, which identifies it. The name is only a label."""
     address: str | None = None
-    """The peer's ``host:port``. Without an address, this node waits for the peer to connect."""
+    """The peer's ``host:port`` or ``[IPv6]:port``. Without it, this node waits for the peer."""
 
     def __post_init__(self) -> None:
         """Reject a malformed address."""
-        if self.address is None:
-            return
-        host, _, port = self.address.rpartition(":")
-        is_valid_port = port.isascii() and port.isdigit() and 0 < int(port) <= PORT_MAX
-        if not host or not is_valid_port:
-            raise ValueError(f"{self.address!r} must look like host:port")
+        if self.address is not None:
+            split_host_port(self.address)
 
 
 class HttpConfig(Section, frozen=True):
@@ -85,10 +80,17 @@ class HttpConfig(Section, frozen=True):
 
     def __post_init__(self) -> None:
         """Reject a malformed address or network."""
+        _remove_brackets(self)
         for text in self.trusted_proxies:
             _validate_network("trusted_proxies", text)
         for text in self.trusted_clients:
             _validate_network("trusted_clients", text)
+
+
+def _remove_brackets(section: HttpConfig | P2pConfig) -> None:
+    """Accept ``[::1]`` as a listening host, because that is how it is written in an address."""
+    if section.host.startswith("[") and section.host.endswith("]"):
+        msgspec.structs.force_setattr(section, "host", section.host[1:-1])
 
 
 def _validate_network(key: str, text: str) -> None:
@@ -111,6 +113,7 @@ class P2pConfig(Section, frozen=True):
 
     def __post_init__(self) -> None:
         """Reject two peers with the same node key."""
+        _remove_brackets(self)
         names: dict[str, str] = {}
         for peer in self.peers:
             if peer.node_id in names:

@@ -1,8 +1,8 @@
-"""Reads and writes Ed25519 key files in the formats of common tools (ADR 0009).
+"""Reads and writes Ed25519 key files in the formats of common tools (ADR 0044).
 
 An encrypted key uses the OpenSSH format, which derives the encryption key from the passphrase with
 bcrypt, so ``ssh-keygen`` can read it and change its passphrase. An unencrypted key uses PKCS#8 in
-PEM, which TLS requires. Key files are created with mode 0600 and never overwritten. A key file that
+PEM. Key files are created with mode 0600 and never overwritten. A key file that
 other users can access is rejected.
 
 Error messages contain only the path and the reason, never a key or a passphrase.
@@ -163,7 +163,7 @@ def _read_private_file(path: Path) -> bytes:
         status = os.fstat(descriptor)
         if not stat.S_ISREG(status.st_mode):
             raise KeyFileError("key_file_damaged", path, "is not a regular file")
-        if status.st_mode & (stat.S_IRWXG | stat.S_IRWXO):
+        if status.st_mode & _forbidden_mode_bits(status):
             remedy = f"run: chmod 600 {shlex.quote(str(path))}"
             reason = f"mode {stat.S_IMODE(status.st_mode):04o} gives other users access; {remedy}"
             raise KeyFileError("key_file_permissions", path, reason)
@@ -173,6 +173,17 @@ def _read_private_file(path: Path) -> bytes:
         return os.read(descriptor, KEY_FILE_BYTES_MAX)
     finally:
         os.close(descriptor)
+
+
+def _forbidden_mode_bits(status: os.stat_result) -> int:
+    """Return the permissions that a private file must not have.
+
+    Root can hand a file to a service through the service's group. Kubernetes mounts secrets so.
+    """
+    is_provided_by_root = status.st_uid == 0 and os.geteuid() != 0
+    if is_provided_by_root:
+        return stat.S_IWGRP | stat.S_IRWXO
+    return stat.S_IRWXG | stat.S_IRWXO
 
 
 def _needs_passphrase(path: Path, content: bytes) -> bool:

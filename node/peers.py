@@ -14,6 +14,7 @@ from typing import Final
 from consensus.ports import PeerId
 from node.config import PeerEntry
 from node.core.epochs import Epochs
+from p2p.addresses import split_host_port
 from p2p.network import Network
 from p2p.peers import PeerConfig
 
@@ -72,11 +73,11 @@ class PeerManager:
 
 def _peer_config(entry: PeerEntry, validator_ids: Container[bytes]) -> PeerConfig:
     node_id = PeerId(bytes.fromhex(entry.node_id))
-    host, _, port = (entry.address or "").rpartition(":")
+    host, port = ("", None) if entry.address is None else split_host_port(entry.address)
     return PeerConfig(
         name=entry.name,
         node_id=node_id,
         host=host,
-        port=int(port) if port else None,
+        port=port,
         is_validator=node_id in validator_ids,
     )

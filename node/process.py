@@ -52,7 +52,6 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
 
     Raises:
         NodeError: The configuration, the home directory or a key file is unusable.
-        IdentityError: The TLS key or a certificate is unusable.
         StorageError: The database cannot be opened or read.
     """
     config = load_config(home, environment)

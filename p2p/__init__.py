@@ -9,7 +9,7 @@ specification.
 
 Typical use::
 
-    identity = load_identity(key_path, certificate_path, ca_path)
+    identity = Identity(node_key_seed)
     network = Network(identity, chain_id, host, port, handler)
     network.update_peers(peer_configs)
     network.bind()
@@ -34,7 +34,8 @@ Each module imports only modules that are listed below it:
 * ``protocol``: framing, the Hello handshake, heartbeats and rate limits, without any I/O.
 * ``budget``: the share of CPU time that each peer, and all peers together, may use.
 * ``messages``: the message types and their strict decoding.
-* ``identity``: loads the node's key and certificate and builds the TLS contexts.
+* ``identity``: builds the TLS contexts from the node's key and the keys of its peers.
+* ``addresses``: parses and formats ``host:port``.
 * ``errors``: the exception types and the penalty points of each protocol violation.
 
 The package imports ``ledger`` and ``consensus``, and never ``storage`` or ``node``.

@@ -188,6 +188,7 @@ class Channel(asyncio.Protocol):
         """Event that is set once the socket is closed, which can be later than ``is_closed``."""
         self._owner = owner
         self._loop = asyncio.get_running_loop()
+        self._has_received = False
         self._is_flush_scheduled = False
         self._is_reading_paused = False
         self._write_paused_since_s: float | None = None
@@ -205,12 +206,19 @@ class Channel(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Process bytes from the peer."""
         if not self.is_closed:
+            self._has_received = True
             self._traffic.bytes_in += len(data)
             self._owner.run_callback(self._receive, data)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Finish the channel after its socket has closed."""
         reason = "closed by the peer" if exc is None else type(exc).__name__
+        if not self.is_inbound and not self._has_received:
+            # In TLS 1.3, a client finishes its handshake before the server checks its certificate.
+            reason = (
+                f"{self.address} closed the connection without a Hello; check that this node's id "
+                "is in that node's p2p.peers"
+            )
         if self._is_reading_paused and not self.is_closed:
             # No new bytes have arrived, but frames may still be buffered from before the pause.
             self._owner.run_callback(self._process_frames, b"", CLOSING_FRAMES_MAX)

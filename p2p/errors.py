@@ -3,7 +3,6 @@
 ::
 
     P2PError
-    ├── IdentityError     this node's key or certificates are unusable, so it cannot start
     ├── RequestError      a request got no response; the caller may try another peer
     └── ChannelError      a connection was rejected or closed; ``code`` is sent in the Goodbye
         ├── MessageError  one message was rejected, and the connection stays open
@@ -12,7 +11,7 @@
 
 from __future__ import annotations
 
-from typing import ClassVar, Final
+from typing import Final
 
 PENALTY_POINTS: Final = {
     "frame_empty": 100,
@@ -29,12 +28,6 @@ PENALTY_POINTS: Final = {
 
 class P2PError(Exception):
     """Base class of the expected failures in this package."""
-
-
-class IdentityError(P2PError):
-    """This node's key, its certificate or the CA certificate cannot be used."""
-
-    code: ClassVar[str] = "identity_unusable"
 
 
 class RequestError(P2PError):

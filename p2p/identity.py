@@ -1,135 +1,156 @@
-"""A node's identity: an Ed25519 key with a certificate from the network's certificate authority.
+"""Mutual TLS 1.3 from node keys alone, without a certificate authority (protocol section 9.1).
 
-The public key is the node id. TLS 1.3 proves that the remote side holds the private key of a
-certificate that the certificate authority (CA) issued. The node then checks that the public key is
-on its peer list, so a valid certificate alone does not grant access. Host names and addresses in
-certificates are ignored. This module does not issue certificates.
+A node's identity is an Ed25519 key, and the public key is its node id. TLS needs certificates, so
+each node signs one for its own key whenever it starts. That certificate never expires.
+
+Python's ``ssl`` module has no callback for verifying a certificate. Each allowed node id is
+therefore loaded as a *trust anchor*: a certificate that contains the peer's public key, under the
+name that the peer's own certificate gives as its issuer. OpenSSL does not check the signature on a
+trust anchor, so a node can build the anchor from the public key alone.
+
+TLS thus rejects strangers before any of their data reaches the message parser. However, an allowed
+peer could sign a certificate for some other key. The node must therefore still check, after the
+handshake, that the key in the certificate is on its peer list.
 """
 
 from __future__ import annotations
 
-import shlex
+import os
 import ssl
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
-from functools import partial
-from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
-from cryptography.hazmat.primitives.serialization import load_pem_private_key
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.x509.oid import NameOID
 
 from consensus.ports import PeerId
-from p2p.errors import ChannelError, IdentityError
+from p2p.errors import ChannelError
 
-WORLD_ACCESS: Final = 0o007
-"""File mode bits that give access to users outside the file's owner and group."""
+VALID_FROM: Final = datetime(1970, 1, 1, tzinfo=UTC)
+VALID_UNTIL: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
+"""The time by which RFC 5280 marks a certificate that never expires."""
 
-T = TypeVar("T")
 
-
-@dataclass(frozen=True, slots=True)
 class Identity:
-    """This node's id and the TLS contexts that present its certificate."""
-
-    node_id: PeerId
-    expires_at: datetime
-    """Expiry time of the certificate, in UTC."""
-    server_context: ssl.SSLContext
-    """Context for inbound connections."""
-    client_context: ssl.SSLContext
-    """Context for outbound connections."""
-
-
-def load_identity(key_path: Path, certificate_path: Path, ca_path: Path) -> Identity:
-    """Load this node's key and certificate, and check that peers would accept them.
+    """A node key, and the TLS contexts that present it and accept only the allowed peers.
 
     Args:
-        key_path: PEM file with the node's unencrypted Ed25519 private key (PKCS#8).
-        certificate_path: PEM file with the node's X.509 certificate.
-        ca_path: PEM file with the certificate of the network's CA.
-
-    Returns:
-        The node id and the TLS contexts (protocol section 9.1).
-
-    Raises:
-        IdentityError: A file is missing, unreadable or of the wrong type; other users can access
-            the key; or the certificate is for another key, was issued by another CA, or is not
-            valid at the current time.
+        seed: The 32-byte seed of the Ed25519 node key.
     """
-    load_key = partial(load_pem_private_key, password=None)
-    key = _load(key_path, load_key, "an unencrypted PKCS#8 private key")
-    if not isinstance(key, Ed25519PrivateKey):
-        raise IdentityError(f"{key_path}: expected an Ed25519 key, found {type(key).__name__}")
-    if key_path.stat().st_mode & WORLD_ACCESS:
-        command = shlex.join(["chmod", "600", str(key_path)])
-        raise IdentityError(f"{key_path}: other users can access this private key; run: {command}")
-    certificate, ca = (
-        _load(path, x509.load_pem_x509_certificate, "an X.509 certificate")
-        for path in (certificate_path, ca_path)
-    )
-    node_id = PeerId(key.public_key().public_bytes_raw())
-    if certificate.public_key() != key.public_key():
-        raise IdentityError(f"{certificate_path}: expected a certificate for the key in {key_path}")
-    try:
-        certificate.verify_directly_issued_by(ca)
-    except (InvalidSignature, ValueError, TypeError) as error:
-        raise IdentityError(f"{certificate_path}: expected it to be issued by {ca_path}") from error
-    now = datetime.now(UTC)
-    if not certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc:
-        raise IdentityError(
-            f"{certificate_path}: expected a certificate valid at {now:%Y-%m-%d}, it is valid from"
-            f" {certificate.not_valid_before_utc:%Y-%m-%d}"
-            f" to {certificate.not_valid_after_utc:%Y-%m-%d}"
-        )
-    return Identity(
-        node_id=node_id,
-        expires_at=certificate.not_valid_after_utc,
-        server_context=_tls_context(ssl.PROTOCOL_TLS_SERVER, key_path, certificate_path, ca_path),
-        client_context=_tls_context(ssl.PROTOCOL_TLS_CLIENT, key_path, certificate_path, ca_path),
-    )
+
+    def __init__(self, seed: bytes) -> None:
+        self._key = Ed25519PrivateKey.from_private_bytes(seed)
+        self.node_id = PeerId(self._key.public_key().public_bytes_raw())
+        self._allowed: frozenset[PeerId] = frozenset()
+        self._contexts: dict[int, ssl.SSLContext] = {}
+        """The contexts for the allowed peers, by protocol. Each is built when it is first used."""
+
+    def allow(self, node_ids: Iterable[PeerId]) -> None:
+        """Replace the peers that may complete a handshake. Open connections are not affected."""
+        allowed = frozenset(node_ids)
+        if allowed != self._allowed:
+            self._allowed = allowed
+            # Python cannot remove a trust anchor from a context, so the contexts are rebuilt.
+            self._contexts.clear()
+
+    def server_context(self) -> ssl.SSLContext:
+        """Return the context for an inbound connection. Building it may raise ``OSError``."""
+        return self._context(ssl.PROTOCOL_TLS_SERVER)
+
+    def client_context(self) -> ssl.SSLContext:
+        """Return the context for an outbound connection. Building it may raise ``OSError``."""
+        return self._context(ssl.PROTOCOL_TLS_CLIENT)
+
+    def _context(self, protocol: int) -> ssl.SSLContext:
+        if protocol not in self._contexts:
+            self._contexts[protocol] = self._build_context(protocol)
+        return self._contexts[protocol]
+
+    def _build_context(self, protocol: int) -> ssl.SSLContext:
+        context = ssl.SSLContext(protocol)
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        # Peers are identified by public key, because a validator's host name may change.
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_REQUIRED
+        # The flags are explicit, so that every Python version accepts the same certificates.
+        context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST
+        if protocol == ssl.PROTOCOL_TLS_SERVER:
+            # Session resumption would skip the certificate check, and would save little time
+            # because connections last for days.
+            context.num_tickets = 0
+        for node_id in self._allowed:
+            context.load_verify_locations(cadata=self._trust_anchor(node_id))
+        private_key = self._key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+        with _as_path(self._own_certificate()) as certificate, _as_path(private_key) as key:
+            context.load_cert_chain(certificate, key)
+        return context
+
+    def _own_certificate(self) -> bytes:
+        """Return the certificate that this node presents, in PEM."""
+        builder = _certificate_builder(self.node_id, unit="node")
+        # A peer that verifies certificates strictly by RFC 5280 requires this extension.
+        issuer_key = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
+        builder = builder.add_extension(issuer_key, critical=False)
+        return builder.sign(self._key, algorithm=None).public_bytes(Encoding.PEM)
+
+    def _trust_anchor(self, node_id: PeerId) -> bytes:
+        """Return the certificate, in DER, against which a peer's certificate is verified."""
+        builder = _certificate_builder(node_id, unit="anchor")
+        may_issue = x509.BasicConstraints(ca=True, path_length=0)
+        builder = builder.add_extension(may_issue, critical=True)
+        return builder.sign(self._key, algorithm=None).public_bytes(Encoding.DER)
 
 
 def node_id_of(certificate_der: bytes) -> PeerId:
     """Return the node id in a DER-encoded certificate, without verifying the certificate.
 
     Raises:
-        ChannelError: The certificate's key is not an Ed25519 key, so it is not a node id.
+        ChannelError: The certificate is malformed, or its key is not an Ed25519 key.
     """
-    key = x509.load_der_x509_certificate(certificate_der).public_key()
+    # A peer signs its own certificate, so it can send one that only OpenSSL is able to parse.
+    try:
+        key = x509.load_der_x509_certificate(certificate_der).public_key()
+    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
+        raise ChannelError("unknown_peer", "the certificate is malformed") from error
     if not isinstance(key, Ed25519PublicKey):
         detail = f"expected an Ed25519 certificate, received {type(key).__name__}"
         raise ChannelError("unknown_peer", detail)
     return PeerId(key.public_bytes_raw())
 
 
-def _tls_context(
-    protocol: int, key_path: Path, certificate_path: Path, ca_path: Path
-) -> ssl.SSLContext:
-    """Return a TLS 1.3 context that requires the remote side to have a certificate from the CA."""
-    context = ssl.SSLContext(protocol)
-    context.minimum_version = ssl.TLSVersion.TLSv1_3
-    # Peers are identified by public key, because a validator's host name may change.
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_REQUIRED
-    context.load_verify_locations(cafile=ca_path)
-    # Without a password callback, OpenSSL would prompt for a passphrase on the terminal.
-    context.load_cert_chain(certificate_path, key_path, password=lambda: b"")
-    if protocol == ssl.PROTOCOL_TLS_SERVER:
-        # Session resumption would skip the certificate check, and would save little time because
-        # connections last for days.
-        context.num_tickets = 0
-    return context
+def _certificate_builder(node_id: PeerId, unit: str) -> x509.CertificateBuilder:
+    return x509.CertificateBuilder(
+        issuer_name=_name(node_id, unit="anchor"),
+        subject_name=_name(node_id, unit),
+        public_key=Ed25519PublicKey.from_public_bytes(node_id),
+        serial_number=1,
+        not_valid_before=VALID_FROM.replace(tzinfo=None),
+        not_valid_after=VALID_UNTIL.replace(tzinfo=None),
+    )
 
 
-def _load(path: Path, parse: Callable[[bytes], T], expected: str) -> T:
+def _name(node_id: PeerId, unit: str) -> x509.Name:
+    unit_name = x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, unit)
+    common_name = x509.NameAttribute(NameOID.COMMON_NAME, node_id.hex())
+    return x509.Name([unit_name, common_name])
+
+
+@contextmanager
+def _as_path(content: bytes) -> Iterator[str]:
+    """Provide a path from which ``content`` can be read once. It must fit into a pipe's buffer.
+
+    The ``ssl`` module loads keys only from paths. A pipe keeps the private key off the disk, and
+    works on a read-only file system.
+    """
+    read_end, write_end = os.pipe()
     try:
-        return parse(path.read_bytes())
-    except OSError as error:
-        raise IdentityError(f"{path}: {error.strerror}") from error
-    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-        # The library's message is left out because it could quote the private key.
-        raise IdentityError(f"{path}: expected {expected} in PEM") from error
+        with os.fdopen(write_end, "wb") as pipe:
+            pipe.write(content)
+        yield f"/dev/fd/{read_end}"
+    finally:
+        os.close(read_end)

@@ -114,7 +114,7 @@ class Network:
     The peer list is initially empty. Call :meth:`update_peers` and :meth:`bind`, then :meth:`run`.
 
     Args:
-        identity: This node's id and TLS contexts.
+        identity: This node's key. The network keeps its allowed peers up to date.
         chain_id: Id of the network. Peers with another chain id are rejected.
         host: Local address to listen on.
         port: Local port to listen on; 0 selects a free port.
@@ -175,7 +175,9 @@ class Network:
         """
         family = socket.AF_INET6 if ":" in self._host else socket.AF_INET
         address = (self._host, self.port)
-        self._listener = socket.create_server(address, family=family, backlog=LISTEN_BACKLOG)
+        self._listener = socket.create_server(
+            address, family=family, backlog=LISTEN_BACKLOG, dualstack_ipv6=self._host == "::"
+        )
         self._listener.setblocking(False)
         self.port = self._listener.getsockname()[1]
 
@@ -188,7 +190,7 @@ class Network:
         listener = cast("socket.socket", self._listener)
         try:
             async with asyncio.TaskGroup() as tasks:
-                server = accept_connections(self, listener, self.identity.server_context)
+                server = accept_connections(self, listener, self.identity)
                 tasks.create_task(server, name="p2p listener")
                 tasks.create_task(self._send_heartbeats(), name="p2p heartbeat")
                 self._tasks = tasks
@@ -227,6 +229,7 @@ class Network:
         An entry with this node's own id is ignored. The list may change while the network runs.
         """
         listed = {config.node_id: config for config in configs if config.node_id != self.node_id}
+        self.identity.allow(listed)
         for peer in self.peers():
             if peer.peer_id not in listed:
                 self._remove_peer(peer)
@@ -569,7 +572,7 @@ class Network:
         while True:
             if peer.channel is None:
                 try:
-                    channel = await dial(self, peer, self.identity.client_context)
+                    channel = await dial(self, peer, self.identity)
                     await channel.handshake_done.wait()
                 except ChannelError as error:
                     peer.record_failure(error)

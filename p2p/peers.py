@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import msgspec
 
+from p2p.addresses import join_host_port
 from p2p.budget import BudgetGroup, TokenBucket
 from p2p.errors import ChannelError, MessageError, PeerLeft, RequestError
 from p2p.messages import REQUEST_ID_MAX, RESPONSE_TYPES, Priority, Request, Response
@@ -154,7 +155,7 @@ class Peer:
         """The peer's ``host:port``. While disconnected, it is the configured address or empty."""
         if self.channel is not None:
             return self.channel.address
-        return f"{self.config.host}:{self.config.port}" if self.config.port else ""
+        return join_host_port(self.config.host, self.config.port) if self.config.port else ""
 
     @property
     def height(self) -> int | None:

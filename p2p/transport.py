@@ -15,11 +15,13 @@ from threading import Thread
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from p2p.addresses import join_host_port
 from p2p.channel import Channel, ChannelOwner
 from p2p.errors import ChannelError
 from p2p.handshakes import choose_eviction, source_of
 
 if TYPE_CHECKING:
+    from p2p.identity import Identity
     from p2p.peers import Peer
 
 UNSENT_BYTES_MAX: Final = 128 * 1024
@@ -37,7 +39,7 @@ _OUT_OF_RESOURCES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENO
 
 
 async def accept_connections(
-    owner: ChannelOwner, listener: socket.socket, context: ssl.SSLContext
+    owner: ChannelOwner, listener: socket.socket, identity: Identity
 ) -> None:
     """Accept connections and run their TLS handshakes until the task is cancelled.
 
@@ -48,7 +50,7 @@ async def accept_connections(
     Args:
         owner: Owner of the new channels. It also counts the failed handshakes.
         listener: A non-blocking socket that is already listening.
-        context: This node's TLS server context.
+        identity: The source of the TLS context for the peers that are currently allowed.
     """
     loop = asyncio.get_running_loop()
     # The running handshakes, oldest first, each with the client's source (see `source_of`).
@@ -67,7 +69,7 @@ async def accept_connections(
                     owner.count_rejection("out_of_resources", "listener")
                     await asyncio.sleep(ACCEPT_RETRY_DELAY_S)
                 continue
-            address = f"{remote[0]}:{remote[1]}"
+            address = join_host_port(remote[0], remote[1])
             source = source_of(remote[0])
             if not owner.handshake_limiter.admit(source, monotonic()):
                 sock.close()
@@ -77,23 +79,26 @@ async def accept_connections(
                 evicted = choose_eviction(handshakes)
                 del handshakes[evicted]
                 evicted.cancel()
-            task = group.create_task(_accept_tls(owner, sock, address, context))
+            task = group.create_task(_accept_tls(owner, sock, address, identity))
             handshakes[task] = source
             task.add_done_callback(lambda done: handshakes.pop(done, None))
 
 
 async def _accept_tls(
-    owner: ChannelOwner, sock: socket.socket, address: str, context: ssl.SSLContext
+    owner: ChannelOwner, sock: socket.socket, address: str, identity: Identity
 ) -> None:
     try:
         _set_socket_options(sock)
         await asyncio.get_running_loop().connect_accepted_socket(
             lambda: Channel(owner, address),
             sock,
-            ssl=context,
+            ssl=identity.server_context(),
             ssl_handshake_timeout=owner.limits.tls_handshake_s,
             ssl_shutdown_timeout=owner.limits.tls_close_s,
         )
+    except ssl.SSLCertVerificationError:
+        sock.close()
+        owner.count_rejection("unknown_peer", address)
     except OSError as error:
         sock.close()
         code = "tls_handshake_timeout" if _is_timeout(error) else "tls_handshake_failed"
@@ -106,13 +111,13 @@ async def _accept_tls(
 # --- Outbound connections -------------------------------------------------------------------------
 
 
-async def dial(owner: ChannelOwner, peer: Peer, context: ssl.SSLContext) -> Channel:
+async def dial(owner: ChannelOwner, peer: Peer, identity: Identity) -> Channel:
     """Connect to a peer's configured address.
 
     Args:
         owner: Owner of the new channel.
         peer: The peer to dial. Its configuration must include a port.
-        context: This node's TLS client context.
+        identity: The source of the TLS context.
 
     Returns:
         A channel whose TLS handshake is complete. The exchange of Hellos is still to come.
@@ -120,9 +125,11 @@ async def dial(owner: ChannelOwner, peer: Peer, context: ssl.SSLContext) -> Chan
     Raises:
         ChannelError: The connection failed. The message tells an operator the likely cause.
     """
-    address = f"{peer.config.host}:{peer.config.port}"
+    assert peer.config.port is not None
+    address = join_host_port(peer.config.host, peer.config.port)
     limits = owner.limits
     try:
+        context = identity.client_context()
         sock = await _connect_tcp(peer, limits.dial_s)
         _, channel = await asyncio.get_running_loop().create_connection(
             lambda: Channel(owner, address, peer),
@@ -132,6 +139,12 @@ async def dial(owner: ChannelOwner, peer: Peer, context: ssl.SSLContext) -> Chan
             ssl_handshake_timeout=limits.tls_handshake_s,
             ssl_shutdown_timeout=limits.tls_close_s,
         )
+    except ssl.SSLCertVerificationError as error:
+        detail = (
+            f"the node at {address} does not have the key {peer.peer_id.hex()}; check the address "
+            "and the node id in p2p.peers"
+        )
+        raise ChannelError("identity_mismatch", detail) from error
     except OSError as error:
         detail = _describe_dial_error(error, peer.config.host, address)
         raise ChannelError("dial_failed", detail) from error
@@ -189,8 +202,6 @@ def _describe_dial_error(error: OSError, host: str, address: str) -> str:
             return f"connection refused by {address}; check that the node is running on this port"
         case TimeoutError():
             return f"no response from {address}; check that the host is up and not firewalled"
-        case ssl.SSLCertVerificationError(verify_message=reason):
-            return f"the certificate of {address} is not valid for this network: {reason}"
         case ssl.SSLError() | ConnectionError():
             reason = "timed out" if _is_timeout(error) else (error.strerror or str(error))
             return f"TLS handshake with {address} failed ({reason}); check that it is a p2p port"

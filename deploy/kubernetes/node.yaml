@@ -3,7 +3,7 @@
 #
 #   ConfigMap mbi-network                  genesis.json, the same for every node
 #   ConfigMap mbi-node-0, mbi-node-1       config.toml of one node
-#   Secret mbi-node-0, mbi-node-1          its keys directory: validator.pem, node.pem, node.crt, ca.crt, passphrase
+#   Secret mbi-node-0, mbi-node-1          its keys directory: validator.pem, node.pem, passphrase
 apiVersion: v1
 kind: Service
 metadata:
@@ -201,8 +201,6 @@ spec:
                   items:
                     - {key: validator.pem, path: mbi-node-0/keys/validator.pem}
                     - {key: node.pem, path: mbi-node-0/keys/node.pem}
-                    - {key: node.crt, path: mbi-node-0/keys/node.crt}
-                    - {key: ca.crt, path: mbi-node-0/keys/ca.crt}
                     - {key: passphrase, path: mbi-node-0/keys/passphrase}
               - configMap:
                   name: mbi-node-1
@@ -212,8 +210,6 @@ spec:
                   items:
                     - {key: validator.pem, path: mbi-node-1/keys/validator.pem}
                     - {key: node.pem, path: mbi-node-1/keys/node.pem}
-                    - {key: node.crt, path: mbi-node-1/keys/node.crt}
-                    - {key: ca.crt, path: mbi-node-1/keys/ca.crt}
                     - {key: passphrase, path: mbi-node-1/keys/passphrase}
   volumeClaimTemplates:
     - metadata: {name: home}

@@ -60,11 +60,3 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of free disk space and may run out soon"
           runbook: docs/operating.md#mbidisklow
-
-      - alert: MbiCertificateExpires
-        expr: mbi_p2p_certificate_expiry_timestamp_seconds - time() < 30 * 24 * 3600
-        for: 1h
-        labels: {severity: warning}
-        annotations:
-          summary: "the peer-to-peer TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          runbook: docs/operating.md#mbicertificateexpires

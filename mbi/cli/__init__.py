@@ -20,7 +20,6 @@ from mbi.cli.base import MbiGroup, Session
 from mbi.cli.catalog import COMMANDS, RECORD_COMMANDS
 from mbi.errors import ExitCode, MbiError
 from node.errors import NodeError
-from p2p.errors import IdentityError
 from storage.errors import OpenError, StorageError
 
 
@@ -105,7 +104,7 @@ def run(arguments: list[str]) -> int:
         failure = _Failure(ExitCode.INTERRUPTED, code="interrupted", detail="interrupted")
     except MbiError as error:
         failure = _Failure(error.exit_code, error.code, str(error))
-    except (LedgerError, NodeError, IdentityError, OpenError) as error:
+    except (LedgerError, NodeError, OpenError) as error:
         failure = _Failure(ExitCode.USAGE, error.code, str(error))
     except StorageError as error:
         failure = _Failure(ExitCode.FAILED, error.code, str(error))

@@ -6,14 +6,12 @@ A node's *home* is the directory that holds its configuration, genesis file, key
 from __future__ import annotations
 
 import os
-import ssl
 import sys
 from pathlib import Path
 
 import click
 
 from mbi.cli.base import EXISTING_DIRECTORY, MbiGroup, Session
-from mbi.errors import UsageError
 
 _home_option = click.option(
     "--home",
@@ -102,12 +100,7 @@ def node_id(session: Session, home: Path) -> None:
 
 
 def node_key(home: Path) -> bytes:
-    """Return a node's 32-byte peer-to-peer public key, read from its TLS certificate."""
-    from node.home import NODE_CERTIFICATE
-    from p2p.identity import node_id_of
+    """Return a node's 32-byte peer-to-peer public key."""
+    from node.home import read_node_key
 
-    certificate = home / NODE_CERTIFICATE
-    try:
-        return node_id_of(ssl.PEM_cert_to_DER_cert(certificate.read_text("ascii")))
-    except ValueError as error:
-        raise UsageError(f"{certificate} is not a certificate in PEM format") from error
+    return read_node_key(home).node_id

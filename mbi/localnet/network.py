@@ -8,7 +8,6 @@ A network's directory contains::
 
     network.json          the nodes and funded accounts (mode 0600, as it contains private keys)
     genesis.json          the genesis file, of which every node has a copy
-    ca/ca.crt, ca.pem     certificate and key of the network's certificate authority
     accounts/NAME.pem     key files of the funded accounts and of the organisations' admins
     nodes/NAME/           each node's home directory, including node.log and node.pid
 """

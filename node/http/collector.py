@@ -131,11 +131,6 @@ class NodeCollector(Collector):
         behind = node.readiness.network_height() - node.progress.height
         yield _gauge("p2p_peers", "Connected peers", sum(peer.is_connected for peer in peers))
         yield _gauge("p2p_blocks_behind", "Blocks by which this node trails the network", behind)
-        yield _gauge(
-            "p2p_certificate_expiry_timestamp_seconds",
-            "Expiry of this node's TLS certificate, in Unix time",
-            node.network.identity.expires_at.timestamp(),
-        )
         round_trips_s = {
             peer.name: peer.round_trip_s for peer in peers if peer.round_trip_s is not None
         }

@@ -23,7 +23,7 @@ import msgpack
 import psutil
 import pytest
 
-from p2p.identity import load_identity
+from node.home import read_node_key
 from p2p.protocol import Limits, encode_frame
 from tests.cluster.api import NoResponse
 from tests.cluster.cluster import Cluster, Node
@@ -132,11 +132,11 @@ def connect_as_rogue(
 
     Yields a function that sends bytes, and an iterator over the node's decoded messages.
     """
-    keys = cluster.node(name).home / "keys"
-    identity = load_identity(keys / "node.pem", keys / "node.crt", keys / "ca.crt")
+    identity = read_node_key(cluster.node(name).home)
+    identity.allow([read_node_key(node.home).node_id])
     hello = [HELLO_TAG, 1, 1, cluster.chain_id, identity.node_id, 0, "rogue"]
     raw = socket.create_connection(("127.0.0.1", node.entry.ports[0]), DEADLINE_S)
-    with identity.client_context.wrap_socket(raw) as channel, channel.makefile("rb") as stream:
+    with identity.client_context().wrap_socket(raw) as channel, channel.makefile("rb") as stream:
 
         def received() -> Iterator[Any]:
             with contextlib.suppress(ConnectionError, ssl.SSLError):

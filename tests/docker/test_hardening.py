@@ -126,7 +126,7 @@ def test_root_file_system_cannot_be_written(network: ComposeNetwork, service: st
 def test_each_volume_holds_the_keys_of_its_own_node_only(network: ComposeNetwork) -> None:
     """A stolen volume compromises only one node."""
     found = {service: keys(network, service) for service in NODES}
-    common = {"ca.crt", "node.crt", "node.pem"}
+    common = {"node.pem"}
     for service in VALIDATORS:
         assert found[service].keys() == common | {"validator.pem"}
     assert found[OBSERVER].keys() == common | {"faucet.seed"}

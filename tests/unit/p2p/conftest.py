@@ -11,15 +11,16 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consensus.ports import PeerId
 from ledger.values import Digest, PublicKey
-from p2p.identity import load_identity
+from p2p.identity import Identity
 from p2p.messages import Goodbye, Hello, Message, Ping, decode_message
 from p2p.network import Network
 from p2p.peers import Peer, PeerConfig
 from p2p.protocol import FRAME_BYTES_MAX, FrameParser, Limits, frame_message
-from tests.unit.p2p.certificates import Authority, Credentials
+from tests.unit.p2p.certificates import Credentials, write_certificate
 from tests.unit.waiting import DEADLINE_S, NEVER_S, until
 
 GENESIS = Digest(b"\x11" * 32)
@@ -96,25 +97,26 @@ class Node:
 
 
 class Lab:
-    """A certificate authority and the nodes that a test starts with its certificates."""
+    """The nodes that a test starts, and their credentials."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
+        self.host = "127.0.0.1"
         self.limits = FAST
         """Limits for nodes that are started from now on."""
         self.measure: Callable[[], AbstractContextManager[None]] = nullcontext
-        self.authority = Authority()
-        self.ca_path = self.authority.write(directory)
         self.cleanup = AsyncExitStack()
         """Callbacks that close the connections and stop the nodes after the test."""
 
     def issue(self, name: str) -> Credentials:
-        return self.authority.issue(self.directory, name)
+        credentials = Credentials(Ed25519PrivateKey.generate(), self.directory / f"{name}.pem")
+        write_certificate(credentials)
+        return credentials
 
     def start(self, credentials: Credentials, peers: list[PeerConfig], *, port: int = 0) -> Node:
         recorder = Recorder()
-        identity = load_identity(credentials.key_path, credentials.certificate_path, self.ca_path)
-        network = Network(identity, GENESIS, "127.0.0.1", port, recorder, self.limits, self.measure)
+        identity = Identity(credentials.key.private_bytes_raw())
+        network = Network(identity, GENESIS, self.host, port, recorder, self.limits, self.measure)
         network.update_peers(peers)
         network.bind()
         node = Node(credentials, network, recorder, asyncio.create_task(network.run()))
@@ -165,7 +167,7 @@ class Lab:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
         if credentials is not None:
-            context.load_cert_chain(credentials.certificate_path, credentials.key_path)
+            context.load_cert_chain(credentials.path)
         return context
 
 

@@ -1,55 +1,56 @@
-"""Establishing a connection: TLS, the peer list, timeouts, duplicates and the node's own keys."""
+"""Establishing a connection: TLS, the peer list, timeouts and duplicates."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import ssl
-from collections.abc import Callable
 from datetime import timedelta
-from typing import Any
 
 import pytest
-from cryptography.hazmat.primitives import serialization as pem
-from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_private_key
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from ledger.values import encode
-from p2p.errors import IdentityError
+from p2p.errors import ChannelError
+from p2p.identity import node_id_of
 from p2p.messages import Hello
 from p2p.peers import PeerConfig
 from p2p.protocol import encode_frame
-from tests.unit.p2p.certificates import DAY, Authority, Credentials
+from tests.unit.p2p.certificates import DAY, Credentials, write_certificate
 from tests.unit.p2p.conftest import Lab, inbound_config, make_hello, outbound_config
 from tests.unit.waiting import DEADLINE_S, until
 
 MINUTE = timedelta(minutes=1)
 
 
-TLS_DEFECTS: dict[str, dict[str, Any]] = {
-    "other CA": {},
-    "expired": {"valid_from": -2 * DAY, "valid_to": -MINUTE},
-    "not yet valid": {"valid_from": MINUTE},
-    "self-signed": {"self_signed": True},
-    "server-only use": {"uses": (ExtendedKeyUsageOID.SERVER_AUTH,)},
-    "client-only use": {"uses": (ExtendedKeyUsageOID.CLIENT_AUTH,)},
-    "no certificate": {},
-    "TLS 1.2": {},
+TLS_DEFECTS = {
+    "unlisted key": "unknown_peer",
+    "false issuer": "unknown_peer",
+    "expired": "unknown_peer",
+    "not yet valid": "unknown_peer",
+    "no certificate": "tls_handshake_failed",
+    "TLS 1.2": "tls_handshake_failed",
 }
-"""Arguments of ``Authority.issue`` for each defect. A test sets up the empty ones itself."""
+"""Each defect, and the code under which a node counts a client that has it."""
 
 
-def issue_defective(lab: Lab, kind: str) -> Credentials:
-    authority = Authority() if kind == "other CA" else lab.authority
-    return authority.issue(lab.directory, "two", **TLS_DEFECTS[kind])
+def issue_defective(lab: Lab, kind: str) -> tuple[Credentials, Credentials]:
+    """Return the credentials of a listed peer, and the credentials that are presented instead."""
+    listed = lab.issue("two")
+    presented = lab.issue("stranger") if kind in ("unlisted key", "false issuer") else listed
+    if kind == "false issuer":
+        write_certificate(presented, issuer=listed)
+    elif kind == "expired":
+        write_certificate(presented, valid_to=-MINUTE)
+    elif kind == "not yet valid":
+        write_certificate(presented, valid_from=DAY / 2)
+    return listed, presented
 
 
-@pytest.mark.parametrize("kind", sorted(TLS_DEFECTS.keys() - {"client-only use"}))
+@pytest.mark.parametrize("kind", TLS_DEFECTS)
 async def test_a_client_without_a_valid_certificate_is_rejected_by_tls(lab: Lab, kind: str) -> None:
     """The node neither sends nor reads any protocol data."""
-    defective = issue_defective(lab, kind)
-    node = lab.start(lab.issue("one"), [inbound_config(defective)])
+    listed, defective = issue_defective(lab, kind)
+    node = lab.start(lab.issue("one"), [inbound_config(listed)])
     context = lab.client_context(None if kind == "no certificate" else defective)
     if kind == "TLS 1.2":
         context.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -59,16 +60,16 @@ async def test_a_client_without_a_valid_certificate_is_rejected_by_tls(lab: Lab,
         peer.send(make_hello(defective))
         received = await peer.receive_all()
     assert received == []
-    await until(lambda: node.rejection_count("tls_handshake_failed") == 1)
+    await until(lambda: node.rejection_count(TLS_DEFECTS[kind]) == 1)
     assert node.recorder.connected == []
-    assert node.peer(defective.node_id).traffic.bytes_in == 0
+    assert node.peer(listed.node_id).traffic.bytes_in == 0
 
 
-@pytest.mark.parametrize("kind", sorted(TLS_DEFECTS.keys() - {"server-only use", "no certificate"}))
+@pytest.mark.parametrize("kind", sorted(TLS_DEFECTS.keys() - {"no certificate"}))
 async def test_a_server_without_a_valid_certificate_receives_no_hello(lab: Lab, kind: str) -> None:
-    defective = issue_defective(lab, kind)
+    listed, defective = issue_defective(lab, kind)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(defective.certificate_path, defective.key_path)
+    context.load_cert_chain(defective.path)
     if kind == "TLS 1.2":
         context.maximum_version = ssl.TLSVersion.TLSv1_2
     received: list[bytes] = []
@@ -79,9 +80,10 @@ async def test_a_server_without_a_valid_certificate_receives_no_hello(lab: Lab, 
 
     server = await asyncio.start_server(listen, "127.0.0.1", 0, ssl=context)
     port = server.sockets[0].getsockname()[1]
-    peer = PeerConfig("two", defective.node_id, "127.0.0.1", port)
+    peer = PeerConfig("two", listed.node_id, "127.0.0.1", port)
     node = lab.start(lab.issue("one"), [peer])
-    await until(lambda: node.peer(defective.node_id).last_error == "dial_failed")
+    expected = "dial_failed" if kind == "TLS 1.2" else "identity_mismatch"
+    await until(lambda: node.peer(listed.node_id).last_error == expected)
     assert [data for data in received if data] == []
     assert node.recorder.connected == []
     await node.stop()
@@ -96,16 +98,51 @@ async def test_a_server_without_a_valid_certificate_receives_no_hello(lab: Lab, 
 async def test_a_valid_certificate_alone_does_not_grant_access(
     lab: Lab, certified: str, claimed: str, code: str
 ) -> None:
-    """The cases: an unlisted key, the node's own key, and a Hello with another peer's id."""
+    """A listed peer certifies an unlisted key or the node's own key, or claims another's id."""
     credentials = {name: lab.issue(name) for name in ("me", "a", "b", "x")}
     node = lab.start(
         credentials["me"], [inbound_config(credentials[name]) for name in ("me", "a", "b")]
     )
+    write_certificate(credentials[certified], issuer=credentials["a"], signer=credentials["a"])
     peer = await lab.connect(node, credentials[certified])
     peer.send(make_hello(credentials[claimed]))
     assert await peer.receive_goodbye_reason() == code
     assert node.recorder.connected == []
     assert node.rejection_count(code) == 1
+
+
+async def test_a_revoked_key_is_disconnected_and_fails_the_next_handshake(lab: Lab) -> None:
+    node, thief = await lab.start_pair()
+    node.network.update_peers([])
+    await until(lambda: thief.recorder.disconnected == [node.id])
+    await until(lambda: "check that this node's id is in" in thief.peer(node.id).reason)
+    assert node.rejection_count("unknown_peer") > 0
+    assert node.recorder.connected == [thief.id]
+    node.network.update_peers([inbound_config(thief.credentials)])
+    await until(lambda: node.network.connected() == [thief.id])
+
+
+async def test_a_malformed_certificate_is_an_ordinary_rejection(lab: Lab) -> None:
+    pem_text = lab.issue("two").path.read_text().partition("-----BEGIN PRIVATE")[0]
+    certificate = ssl.PEM_cert_to_DER_cert(pem_text)
+    version_3 = bytes.fromhex("a003020102")
+    unknown_version = certificate.replace(version_3, bytes.fromhex("a003020107"))
+    for malformed in (b"", certificate[:-1], unknown_version):
+        with pytest.raises(ChannelError, match="malformed"):
+            node_id_of(malformed)
+
+
+async def test_nodes_connect_over_ipv6(lab: Lab) -> None:
+    lab.host = "::1"
+    two = lab.issue("two")
+    try:
+        node = lab.start(lab.issue("one"), [inbound_config(two)])
+    except OSError:
+        pytest.skip("this machine has no IPv6 loopback address")
+    dialer = lab.start(two, [PeerConfig("one", node.id, "::1", node.network.port)])
+    await until(lambda: bool(node.recorder.connected and dialer.recorder.connected))
+    assert dialer.peer(node.id).address == f"[::1]:{node.network.port}"
+    assert node.peer(dialer.id).address.startswith("[::1]:")
 
 
 async def test_another_listed_peer_at_the_dialed_address_is_rejected(lab: Lab) -> None:
@@ -222,48 +259,3 @@ async def test_a_second_connection_in_the_same_direction_is_closed(lab: Lab) -> 
     assert await duplicate.receive_goodbye_reason() == "duplicate_connection"
     assert node.recorder.disconnected == []
     assert first.recorder.disconnected == []
-
-
-# --- The node's own key and certificates ----------------------------------------------------------
-
-
-@pytest.mark.parametrize("name", ["one.pem", "one.crt", "ca.crt"])
-async def test_the_error_names_a_missing_or_truncated_file(lab: Lab, name: str) -> None:
-    credentials = lab.issue("one")
-    path = lab.directory / name
-    path.write_bytes(path.read_bytes()[:60])
-    with pytest.raises(IdentityError, match=name):
-        lab.start(credentials, [])
-    path.unlink()
-    with pytest.raises(IdentityError, match=rf"{name}: No such file"):
-        lab.start(credentials, [])
-
-
-def replace_key(key: Any, passphrase: bytes = b"") -> Callable[[Lab], object]:
-    """Return a function that overwrites ``two.pem`` with a private key of any algorithm."""
-    protection = pem.BestAvailableEncryption(passphrase) if passphrase else pem.NoEncryption()
-    text = key.private_bytes(pem.Encoding.PEM, pem.PrivateFormat.PKCS8, protection)
-    return lambda lab: (lab.directory / "two.pem").write_bytes(text)
-
-
-@pytest.mark.parametrize(
-    ("corrupt", "reason"),
-    [
-        (lambda lab: (lab.directory / "two.pem").chmod(0o644), "chmod 600"),
-        (replace_key(generate_private_key(SECP256R1())), "Ed25519"),
-        (replace_key(Ed25519PrivateKey.generate()), r"for the key in .*two\.pem"),
-        (replace_key(Ed25519PrivateKey.generate(), b"passphrase"), "unencrypted PKCS#8"),
-        (lambda lab: issue_defective(lab, "other CA"), r"issued by .*ca\.crt"),
-        (lambda lab: issue_defective(lab, "expired"), "valid from"),
-        (lambda lab: issue_defective(lab, "not yet valid"), "valid from"),
-    ],
-)
-async def test_unusable_credentials_are_rejected_at_startup(
-    lab: Lab, corrupt: Callable[[Lab], object], reason: str
-) -> None:
-    """Loading does not prompt for a passphrase, and the error does not quote the key."""
-    credentials = lab.issue("two")
-    corrupt(lab)
-    with pytest.raises(IdentityError, match=reason) as rejection:
-        lab.start(credentials, [])
-    assert credentials.key_path.read_text().splitlines()[1] not in str(rejection.value)

@@ -1,0 +1,42 @@
+"""Parses and formats network addresses: ``host:port``, or ``[::1]:port`` for an IPv6 host."""
+
+from __future__ import annotations
+
+import re
+from ipaddress import IPv6Address
+from typing import Final
+
+PORT_MAX: Final = 65535
+
+_ADDRESS: Final = re.compile(
+    r"""
+    (?: \[ (?P<ipv6> [^\]\s]{2,64} ) \]
+      | (?P<name> (?: [\w-]{1,63} \. ){0,15} [\w-]{1,63} \.? )
+    )
+    : (?P<port> \d{1,5} )
+    """,
+    re.ASCII | re.VERBOSE,
+)
+
+
+def split_host_port(address: str) -> tuple[str, int]:
+    """Return the host, without brackets, and the port of an address.
+
+    Raises:
+        ValueError: The address is malformed. The message shows the expected forms.
+    """
+    problem = f"{address!r} must look like host:port, or like [::1]:26100 for an IPv6 address"
+    match = _ADDRESS.fullmatch(address)
+    if match is None or not 0 < int(match["port"]) <= PORT_MAX:
+        raise ValueError(problem)
+    if match["ipv6"] is not None:
+        try:
+            IPv6Address(match["ipv6"])
+        except ValueError as error:
+            raise ValueError(problem) from error
+    return match["ipv6"] or match["name"], int(match["port"])
+
+
+def join_host_port(host: str, port: int) -> str:
+    """Format an address as it is written in a URL or in the configuration."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
