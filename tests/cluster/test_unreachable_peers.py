@@ -34,9 +34,9 @@ def test_each_unreachable_peer_has_a_reason(stopped_cluster: Cluster, tmp_path: 
             "com-1": ("nowhere.invalid:26100", "cannot resolve nowhere.invalid"),
             "gov-2": (closed, f"connection refused by {closed}"),
             "com-2": (f"127.0.0.1:{silent.getsockname()[1]}", "timed out"),
-            "gov-3": (other.nodes[0].entry.p2p, "certificate"),
+            "gov-3": (other.nodes[0].entry.p2p, "does not have the key"),
             "com-3": (reachable.entry.p2p, "another node"),
-            "gov-1": (reachable.entry.p2p, "is not on the peer list"),
+            "gov-1": (reachable.entry.p2p, "id is in that node's p2p.peers"),
         }
         for name, (address, _) in cases.items():
             node.configure(stopped_cluster.node(name).entry.p2p, address)
