@@ -87,6 +87,8 @@ def _network_option(function: CommandFunction) -> CommandFunction:
     def with_network(
         *args: Any, directory_option: Path | None, directory: Path | None = None, **kwargs: Any
     ) -> Any:
+        if directory is not None and directory_option is not None:
+            raise UsageError("specify the network either as DIRECTORY or with --dir, not both")
         default_directory = Path() if Path(NETWORK_FILE).exists() else DIRECTORY_DEFAULT
         network = load_network(directory or directory_option or default_directory)
         return function(*args, network=network, **kwargs)
@@ -110,6 +112,9 @@ def localnet() -> None:
       mbi localnet status demo
       mbi localnet node stop gov-2 --dir demo
       mbi localnet stop demo
+
+    You can copy or move the directory of a stopped network. A copy has the same ports as the
+    original, so only one of them can run at a time.
 
     The validators are split evenly between two chambers, government and commercial. Finalizing a
     block takes the votes of more than two thirds of all validators and of at least half of each
@@ -202,7 +207,12 @@ def status(session: Session, network: LocalNetwork, watch: bool) -> None:
 @localnet.command()
 @_node_argument
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
-@click.option("--lines", default=LOG_LINES_DEFAULT, help="Number of recent lines to print.")
+@click.option(
+    "--lines",
+    type=click.IntRange(min=0),
+    default=LOG_LINES_DEFAULT,
+    help="Number of recent lines to print.",
+)
 def logs(session: Session, name: str, network: LocalNetwork, follow: bool, lines: int) -> None:
     r"""Print the log of a node.
 

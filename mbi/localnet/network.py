@@ -10,11 +10,14 @@ A network's directory contains::
     genesis.json          the genesis file, of which every node has a copy
     accounts/NAME.pem     key files of the funded accounts and of the organisations' admins
     nodes/NAME/           each node's home directory, including node.log and node.pid
+
+No file contains the location of the directory, so it can be copied or moved.
 """
 
 from __future__ import annotations
 
 import errno
+import re
 import socket
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -22,6 +25,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from ledger.validators import chamber_quorum_size, quorum_size
 from mbi.errors import UsageError, command_line
@@ -44,6 +48,8 @@ SUGGESTED_PORT_OFFSET: Final = 2000
 """If a port is in use, the error message suggests that port plus this offset. The offset exceeds
 the range of ports that the largest network uses."""
 NETWORK_FILE: Final = "network.json"
+NODE_NAME: Final = re.compile(r"[a-z][a-z0-9-]{0,31}")
+"""Valid node names. A name is used as a directory name."""
 
 
 class NodeEntry(Struct, frozen=True):
@@ -58,7 +64,8 @@ class NodeEntry(Struct, frozen=True):
     p2p: str
     """Peer-to-peer address, as ``host:port``."""
     home: str = ""
-    """Absolute path of the home directory. It is empty until the network has been built."""
+    """Absolute path of the home directory. It is empty until the network has been built. In
+    ``network.json`` the path is relative to the network's directory."""
 
     @property
     def ports(self) -> tuple[int, int]:
@@ -279,16 +286,23 @@ def require_free_ports(nodes: Iterable[NodeEntry]) -> None:
     if taken:
         raise UsageError(
             f"port {', '.join(map(str, taken))} on {LOOPBACK} is already in use, perhaps by "
-            "another local network; stop that program, or choose other ports with "
-            f"--port {taken[0] + SUGGESTED_PORT_OFFSET}"
+            "another local network or a copy of this one; stop that program, or create a network "
+            f"with --port {taken[0] + SUGGESTED_PORT_OFFSET}"
         )
+
+
+def home_of(directory: Path, name: str) -> str:
+    """Return the absolute path of a node's home in a network's directory."""
+    return str(directory.resolve() / "nodes" / name)
 
 
 def load_network(directory: Path) -> LocalNetwork:
     """Load ``network.json``, or raise :class:`UsageError` if it is missing or invalid."""
     path = directory / NETWORK_FILE
     try:
-        return msgspec.json.decode(path.read_bytes(), type=LocalNetwork)
+        network = msgspec.json.decode(path.read_bytes(), type=LocalNetwork)
+        if not network.nodes or not all(NODE_NAME.fullmatch(node.name) for node in network.nodes):
+            raise msgspec.ValidationError("it has no nodes, or a node has an invalid name")
     except FileNotFoundError as error:
         raise UsageError(
             f"there is no local network in {directory}; create one with: "
@@ -298,3 +312,6 @@ def load_network(directory: Path) -> LocalNetwork:
         raise UsageError(
             f"{path} is invalid ({error}); create a new network with: mbi localnet init NEW_DIR"
         ) from error
+    # The homes in the file are never used, so that no command can reach outside the directory.
+    nodes = tuple(replace(node, home=home_of(directory, node.name)) for node in network.nodes)
+    return replace(network, nodes=nodes)

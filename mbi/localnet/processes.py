@@ -79,6 +79,7 @@ def start_node(
     with node.log_path.open("ab") as log:
         process = subprocess.Popen(
             [*NODE_COMMAND, "--home", node.home],
+            cwd=node.home,
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=subprocess.STDOUT,
@@ -135,12 +136,15 @@ def run_nodes(
 def process_of(node: NodeEntry) -> psutil.Process | None:
     """Return the node's process, or None if it is not running.
 
-    The command line is checked too, because the pid may have been reused by another program.
+    The pid alone is not enough: it may have been reused, or the pid file may be part of a copy of a
+    running network. The process must also be a node whose working directory is this home. Unlike
+    the path on its command line, the working directory is still correct after the home was moved.
     """
     try:
         process = psutil.Process(int(node.pid_path.read_text(encoding="ascii")))
-        is_this_node = process.cmdline()[-1:] == [node.home]
-    except (FileNotFoundError, ValueError, psutil.NoSuchProcess):
+        is_node = process.cmdline()[-2:-1] == ["--home"]
+        is_this_node = is_node and node.home_path.samefile(process.cwd())
+    except (FileNotFoundError, ValueError, psutil.NoSuchProcess, psutil.AccessDenied):
         return None
     return process if is_this_node else None
 

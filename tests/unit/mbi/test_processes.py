@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -14,6 +15,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from mbi.errors import ProcessFailed, Unreachable, UsageError
 from mbi.localnet import processes
@@ -127,6 +129,25 @@ def test_foreign_or_invalid_pid_is_never_signaled(entry: NodeEntry, content: str
     send_signal(entry, signal.SIGKILL)
     assert stop_nodes([entry]) == []
     assert state_of(entry) == "stopped"
+
+
+def test_process_belongs_to_a_moved_home_and_not_to_a_copy(
+    entry: NodeEntry, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    original, copy, moved = (replace(entry, home=f"{entry.home}/{name}") for name in "abc")
+    original.home_path.mkdir()
+    use_script_as_node(monkeypatch, SLEEPS)
+    child = start_node(original, exit_with_parent=True)
+    try:
+        shutil.copytree(original.home, copy.home)
+        stop_nodes([copy])
+        original.home_path.rename(moved.home)
+        assert state_of(moved) == "running"
+        stop_nodes([moved])
+        assert child.wait(DEADLINE_S) == -signal.SIGTERM
+    finally:
+        child.kill()
+        child.wait()
 
 
 def test_config_overrides_are_not_passed_to_the_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
