@@ -17,8 +17,23 @@ from ledger.block import Block
 from ledger.errors import InvariantViolation
 from ledger.json_codec import field_types, union_members
 from ledger.registry import AnyEvent, AnyOperation, event_accounts
-from ledger.transaction import OK_CODE, DecodedTransaction, Receipt, decode_transaction
-from ledger.values import Address, AssetField, Digest, Height, TimeMs, encode, format_address
+from ledger.transaction import (
+    NO_OPERATION,
+    OK_CODE,
+    DecodedTransaction,
+    Receipt,
+    decode_transaction,
+)
+from ledger.values import (
+    Address,
+    AssetField,
+    Digest,
+    Height,
+    TimeMs,
+    encode,
+    format_address,
+    name_of,
+)
 from node.http.routing import PageRequest, ResponseModel
 from node.node import Node
 from storage.schema import Location
@@ -51,6 +66,10 @@ class Outcome(ResponseModel):
     """The height of the block that contains the transaction."""
     index: int | None = None
     """The position of the transaction in its block, starting at 0."""
+    operation_index: int | None = None
+    """The position of the operation that failed, starting at 0. It is null if the transaction did
+    not fail, or failed before its first operation. The `detail` of `/v1/transactions/{id}` names
+    the operation and its accounts."""
     retry_after_s: int | None = None
     """The number of seconds to wait before submitting the same transaction again. It is set only
     for a temporary rejection."""
@@ -143,7 +162,31 @@ def _final_outcome_fields(receipt: Receipt, location: Location) -> dict[str, Any
         "code": None if succeeded else receipt.code,
         "height": location.height,
         "index": location.index,
+        "operation_index": failed_operation_index(receipt),
     }
+
+
+def failed_operation_index(receipt: Receipt) -> int | None:
+    """Return the position of the operation that failed, or None if no operation failed."""
+    return None if receipt.operation_index == NO_OPERATION else receipt.operation_index
+
+
+def _failure_detail(decoded: DecodedTransaction, receipt: Receipt) -> str:
+    """Name the operation that failed and its accounts. The receipt stores no error message."""
+    sender = decoded.transaction.sender
+    operations = decoded.transaction.operations
+    index = failed_operation_index(receipt)
+    if index is None:
+        actors = dict.fromkeys([sender, *(operation.source or sender for operation in operations)])
+        return f"an acting account could not act: {' or '.join(map(format_address, actors))}"
+    operation = operations[index]
+    accounts = {
+        name: getattr(operation, name) for name in _fields_of_type(type(operation), Address)
+    }
+    accounts["source"] = operation.source or sender
+    roles = [f"{name} {format_address(address)}" for name, address in accounts.items() if address]
+    position = f"operation {index + 1} of {len(operations)}"
+    return f"{position} ({name_of(type(operation))}) failed, with {', '.join(roles)}"
 
 
 # --- Transactions ---------------------------------------------------------------------------------
@@ -177,6 +220,7 @@ def final_transactions(node: Node, height: Height, indices: Sequence[int]) -> It
         decoded = decode_transaction(node.chain_id, block.transactions[index], validate_keys=False)
         yield Transaction(
             time_ms=block.header.time_ms,
+            detail=None if receipt.code == OK_CODE else _failure_detail(decoded, receipt),
             **_final_outcome_fields(receipt, Location(height, index)),
             **content_fields(node, decoded, receipt.events),
         )

@@ -11,11 +11,12 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
-from ledger.errors import InvalidSignature
+from ledger.block_rules import NonceUsed
+from ledger.errors import Expired, InvalidSignature
 from ledger.execution import AdmissionRules, simulate
 from ledger.registry import AnyEvent
-from ledger.transaction import OK_CODE, decode_transaction
-from ledger.values import Digest, Height
+from ledger.transaction import OK_CODE, DecodedTransaction, Receipt, decode_transaction
+from ledger.values import Digest, Height, time_text
 from node.admission.keys import KeyValidator
 from node.admission.pipeline import LOCAL_KEY_SLICE_WEIGHT
 from node.admission.queue import SubmitResult
@@ -32,7 +33,7 @@ from node.http.routing import (
     post,
     serializer_for,
 )
-from node.http.transaction_models import Outcome, find_outcome
+from node.http.transaction_models import Outcome, failed_operation_index, find_outcome
 from node.node import Node
 
 BATCH_TRANSACTIONS_MAX: Final = 1000
@@ -96,7 +97,7 @@ async def _read_batch(request: web.Request) -> list[bytes]:
     return [_decode_json_transaction(item) for item in items]
 
 
-_TRANSACTION_BODY: Final = RequestBody(
+TRANSACTION_BODY: Final = RequestBody(
     read=_read_transaction,
     json_type=SignedTransaction,
     example={"tx": "9801c414..."},
@@ -110,7 +111,7 @@ _BATCH_BODY: Final = RequestBody(
 # --- Submitting -----------------------------------------------------------------------------------
 
 
-@post("/v1/transactions", _TRANSACTION_BODY, may_return_202=True)
+@post("/v1/transactions", TRANSACTION_BODY, may_return_202=True)
 async def submit_transaction(
     node: Node,
     request: web.Request,
@@ -257,19 +258,24 @@ class Simulation(ResponseModel):
     weight: int
     """The transaction's weight, which measures the work that it can cause."""
     code: str
-    """`ok`, or the error code with which the transaction would fail."""
+    """`ok`, or the error code with which the transaction would fail. The codes
+    `already_final` and `already_pending` mean that this very transaction was submitted before, so
+    do not sign a replacement."""
     detail: str | None
     """An explanation of the error."""
-    events: tuple[AnyEvent, ...]
+    operation_index: int | None = None
+    """The position of the operation that would fail, starting at 0."""
+    events: tuple[AnyEvent, ...] = ()
     """The events that the transaction would produce."""
 
 
-@post("/v1/transactions/simulate", _TRANSACTION_BODY)
+@post("/v1/transactions/simulate", TRANSACTION_BODY)
 async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     """Simulate a signed transaction without submitting it.
 
     The transaction is executed on the current state, and its effects are discarded. The real result
-    can differ if other transactions are executed first.
+    can differ if other transactions are executed first. A transaction that has expired, that was
+    submitted before, or whose nonce is taken would not succeed.
 
     Args:
         body: The signed transaction, either wrapped in JSON or as raw bytes.
@@ -278,6 +284,8 @@ async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     # Validating the public keys inside operations is expensive, so it is done only after the
     # signatures have shown that the transaction comes from a registered account.
     unverified = decode_transaction(node.chain_id, body, validate_keys=False)
+    if impossible := duplicate_simulation(node, unverified) or _expired(node, unverified, time_ms):
+        return impossible
     head_time_ms = node.chain.head().header.time_ms
     AdmissionRules(node.state, time_ms, head_time_ms).validate(unverified)
     await asyncio.sleep(0)  # Let other tasks run between the expensive steps.
@@ -290,12 +298,73 @@ async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     # Validate the public keys that decoding skipped above.
     transaction = await KeyValidator(node.cpu_timers, LOCAL_KEY_SLICE_WEIGHT).validate(unverified)
     await asyncio.sleep(0)
+    # The transaction may have been submitted while this request was paused.
+    if duplicate := duplicate_simulation(node, transaction):
+        return duplicate
     receipt, detail = simulate(node.state, transaction, time_ms)
+    return to_simulation(node, transaction, receipt, detail)
+
+
+def to_simulation(
+    node: Node, transaction: DecodedTransaction, receipt: Receipt, detail: str
+) -> Simulation:
+    """Convert the result of ``ledger.execution.simulate`` to its API form.
+
+    Args:
+        node: The running node.
+        transaction: The simulated transaction.
+        receipt: Its receipt.
+        detail: Its error message, which may be empty.
+    """
     return Simulation(
         height=node.progress.height,
         would_succeed=receipt.code == OK_CODE,
         weight=transaction.weight,
         code=receipt.code,
         detail=detail or None,
+        operation_index=failed_operation_index(receipt),
         events=receipt.events,
+    )
+
+
+def duplicate_simulation(node: Node, transaction: DecodedTransaction) -> Simulation | None:
+    """Return the result for a transaction whose id or nonce is taken, or None if both are free."""
+    location = node.chain.locate_transaction(transaction.id)
+    pending = node.mempool.get_by_nonce_key(transaction.nonce_key)
+    if location is not None:
+        code = "already_final"
+        detail = f"it is already final in block {location.height}, and cannot be executed again"
+    elif transaction.nonce_key in node.used_nonces:
+        code = NonceUsed.code
+        detail = "the sender has used its nonce in a final transaction"
+    elif pending is None:
+        return None
+    elif pending.transaction.id == transaction.id:
+        code = "already_pending"
+        detail = "it has already been submitted, and is waiting for a block"
+    else:
+        code = "nonce_reserved"
+        detail = f"its nonce is used by the pending transaction {pending.transaction.id.hex()}"
+    return _not_executable(node, transaction, code, detail)
+
+
+def _expired(node: Node, transaction: DecodedTransaction, time_ms: int) -> Simulation | None:
+    """Return the result for an expired transaction, or None if it has not expired."""
+    # The time of the latest block does not decide this, because an idle network makes no blocks.
+    until_ms = transaction.transaction.until_ms
+    if until_ms >= time_ms:
+        return None
+    detail = f"it was valid until {time_text(until_ms)}, and the time is now {time_text(time_ms)}"
+    return _not_executable(node, transaction, Expired.code, detail)
+
+
+def _not_executable(
+    node: Node, transaction: DecodedTransaction, code: str, detail: str
+) -> Simulation:
+    return Simulation(
+        height=node.progress.height,
+        would_succeed=False,
+        weight=transaction.weight,
+        code=code,
+        detail=detail,
     )

@@ -13,8 +13,9 @@ import pytest
 
 from ledger.crypto import SigningKey
 from ledger.errors import WeakPublicKey
+from ledger.instruments.assets import Transfer
 from ledger.json_codec import load_json
-from ledger.values import Digest, Height
+from ledger.values import Address, Amount, Digest, Height, format_address, parse_address
 from node.core.mempool import Dropped
 from node.http import budget, request_body
 from node.http.request_body import BODY_BYTES_MAX
@@ -82,15 +83,56 @@ def test_simulation_changes_nothing(served: Served) -> None:
     assert served.api.get(f"/v1/transactions/{signed.id}")["status"] == "unknown"
 
 
+def transfer(to: Address, amount: int = 1) -> Transfer:
+    return Transfer(source=None, to=to, asset="issuer/MYR", amount=Amount(amount))
+
+
+def test_simulation_of_a_transaction_that_cannot_be_included_does_not_succeed(
+    served: Served,
+) -> None:
+    bob = parse_address(served.bob)
+    final = served.alice.sign([transfer(bob)], nonce=26)
+    served.submit(final.wire)
+    for code, signed in {
+        "already_final": final,
+        "nonce_used": served.alice.sign([transfer(bob, 2)], nonce=26),
+        "expired": served.alice.sign([transfer(bob)], valid_for_s=-0.001),
+    }.items():
+        response = served.post("/v1/transactions/simulate", {"tx": signed.wire.hex()}).document
+        assert (response["would_succeed"], response["code"]) == (False, code)
+
+
+def test_preview_needs_no_signature_and_lists_the_changed_records(served: Served) -> None:
+    signed = served.alice.transfer("issuer/MYR", served.bob, 25)
+    unsigned = signed.wire[:-64] + bytes(64)
+    changes = served.post("/v1/transactions/preview", {"tx": unsigned.hex()}).document["changes"]
+    differences = {
+        item["after"]["account"]: int(item["after"]["amount"]) - int(item["before"]["amount"])
+        for item in changes
+    }
+    assert differences == {format_address(served.alice.sender): -25, served.bob: 25}
+    assert served.api.get(f"/v1/transactions/{signed.id}")["status"] == "unknown"
+
+
+def test_failure_names_the_operation_and_its_accounts(served: Served) -> None:
+    stranger = Address(b"s" * 20)
+    signed = served.alice.sign([transfer(parse_address(served.bob)), transfer(stranger)])
+    assert served.submit(signed.wire)["operation_index"] == 1
+    detail = served.api.get(f"/v1/transactions/{signed.id}")["detail"]
+    assert detail.startswith("operation 2 of 2 (transfer) failed")
+    assert f"to {format_address(stranger)}" in detail
+
+
 def test_public_keys_are_validated_only_for_correctly_signed_submissions(served: Served) -> None:
     signed = served.alice.sign([register("dave")])
     served.submit(signed.wire)
+    unsent = served.alice.sign([register("dave")]).wire
     with patch(
         "ledger.instruments.accounts.validate_public_key", side_effect=WeakPublicKey("checked")
     ):
         assert served.api.get(f"/v1/transactions/{signed.id}")["operations"]
-        forged = signed.wire[:-64] + bytes(64)
-        for wire, code in ((forged, "invalid_signature"), (signed.wire, "weak_public_key")):
+        forged = unsent[:-64] + bytes(64)
+        for wire, code in ((forged, "invalid_signature"), (unsent, "weak_public_key")):
             response = served.post("/v1/transactions/simulate", {"tx": wire.hex()})
             assert response.document["code"] == code
 
