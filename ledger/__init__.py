@@ -8,6 +8,7 @@ Each module imports only from the lines below it in this list:
 - ``execution``: executes finalized blocks. Start reading here.
 - ``genesis``: the genesis file and the initial state.
 - ``json_codec``, ``state``, ``block_rules``: the JSON form, the Merkle state, and body validation.
+- ``movements``: the changes to balances that follow from a receipt, for statements.
 - ``transaction``: signing, decoding and receipts.
 - ``registry``: lookup tables of all operation, event and record types.
 - ``instruments``: the operations, one module per subject (accounts, assets, titles and so on).

@@ -62,6 +62,26 @@ def dense_path(leaves: Sequence[bytes], index: int) -> tuple[bytes, ...]:
     return DenseTree(bytearray().join(leaves)).path(index)
 
 
+def page_digests(leaves: Sequence[bytes]) -> bytes:
+    """Return the concatenated digests of the nodes directly above the leaves."""
+    return _parent_level(b"".join(leaves))
+
+
+def path_through_page(page: Sequence[bytes], digests: bytes, index: int) -> tuple[bytes, ...]:
+    """Return the same path as ``dense_path``, without needing all the leaves.
+
+    Args:
+        page: The leaf at ``index`` and its siblings, in order.
+        digests: The result of ``page_digests`` for all the leaves.
+        index: The index of the leaf in the whole tree.
+    """
+    is_only_leaf = len(page) == 1 and len(digests) == DIGEST_BYTES
+    if is_only_leaf:
+        return ()
+    upper_path = DenseTree(bytearray(digests)).path(index // ARITY)
+    return (_siblings(b"".join(page), index % ARITY), *upper_path)
+
+
 def _parent_level(level: bytes | bytearray) -> bytes:
     return b"".join(
         [

@@ -22,9 +22,7 @@ from consensus.messages import Certificate
 from ledger.block import Header
 from ledger.crypto import tag
 from ledger.errors import InvariantViolation
-from ledger.merkle import dense_path
 from ledger.state import State, StateProof
-from ledger.transaction import receipt_leaf, wire_hash
 from ledger.values import DIGEST_BYTES, ZERO_DIGEST, Digest, Epoch, Height, encode
 from storage.chain import ChainStore
 from storage.schema import ExecutedBlock
@@ -90,19 +88,18 @@ class Prover:
             return None
         height = location.height
         certified = self._newest_covering(height) if newest else self._first_covering(height)
-        block = self._chain.block(height)
-        if certified is None or block is None:
+        if certified is None:
             return None
         executed = self._chain.require_executed(height)
-        index = location.index
-        receipts = self._chain.receipts(height)
+        final = self._chain.transaction(executed, location.index)
+        paths = self._chain.merkle_paths(executed, location.index)
         claim = [
             TRANSACTION_CLAIM,
-            block.transactions[index],
-            receipts[index],
-            index,
-            dense_path([wire_hash(wire) for wire in block.transactions], index),
-            dense_path([receipt_leaf(encode(receipt)) for receipt in receipts], index),
+            final.wire,
+            final.receipt,
+            location.index,
+            paths.transaction,
+            paths.receipt,
             executed.state_root,
         ]
         return self._encode_file(executed, certified, claim)

@@ -27,9 +27,10 @@ Each module imports only modules that are listed below it:
 * ``signer``: creates and opens the database, and detects that it has lost votes.
 * ``votes``: this validator's votes, proposals and recent certificates.
 * ``chain``: blocks, receipts and the ledger state.
-* ``index``: finds transactions by account, object or event type.
+* ``index``: finds transactions by account, holding, object or event type.
 * ``nonces``: a compact in-memory set of the (sender, nonce) pairs that cannot be reused yet.
 * ``relations``: finds the holders of an asset, and the settlements that lock an account's funds.
+* ``totals``: the past and current values of supplies and locked amounts.
 * ``leveldb``: the LevelDB implementation of the key-value interface.
 * ``schema``: the layout of every key and value.
 * ``kv``: the key-value interface and its in-memory implementation.

@@ -6,6 +6,9 @@ go into a single batch: the header and roots, receipts, index entries, state cha
 history tree (the Merkle tree over all executed blocks) and the new head. After a crash, the
 database therefore holds either the old head or the new head, in each case with all of its data.
 
+Transactions and receipts are stored in *chunks* of 16, so that a request for one transaction does
+not read its whole block. Each receipt is stored with the balances that resulted from it (ADR 0041).
+
 A block that this node voted for, but that lost to another block at its height, is *abandoned* and
 is deleted. A *finalization* is the certificate of votes that makes a block final.
 
@@ -20,19 +23,22 @@ because LevelDB's checksums would not detect a file that was copied from another
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 import msgspec
 from msgspec import Raw, Struct
+from msgspec.structs import replace
 
 from consensus.rules import is_boundary
-from ledger.block import Block, Header, block_hash
-from ledger.records import VALIDITY_WINDOW_MS_MAX
-from ledger.transaction import Receipt
+from ledger.block import BLOCK_TRANSACTIONS_MAX, Block, Header, block_hash
+from ledger.merkle import page_digests, path_through_page
+from ledger.movements import movements
+from ledger.records import VALIDITY_WINDOW_MS_MAX, Holding
+from ledger.transaction import Receipt, receipt_leaf, wire_hash
 from ledger.validators import Vote
-from ledger.values import Digest, Height, TimeMs
+from ledger.values import Address, Digest, Height, TimeMs
 from storage.errors import HistoryPruned, StoreCorrupt
 from storage.index import TopicIndex, first_height_in_memory
 from storage.kv import prefix_end
@@ -40,7 +46,10 @@ from storage.relations import put_relations
 from storage.schema import (
     BLOCK_HEIGHT_PREFIX,
     BLOCKS,
+    BODIES,
     CERTIFICATES,
+    CHUNK_DIGESTS,
+    CHUNK_TRANSACTIONS,
     ENCODED_INDEXES,
     EVIDENCE,
     EXECUTED,
@@ -51,6 +60,8 @@ from storage.schema import (
     SCHEDULES,
     STATE,
     TRANSACTION_PREFIX,
+    ChunkDigests,
+    ChunkResults,
     ExecutedBlock,
     Location,
     Table,
@@ -58,12 +69,12 @@ from storage.schema import (
     decode_height,
     decode_location,
     encode,
+    encode_chunk,
     encode_height,
 )
+from storage.totals import add_to_totals, changes_in_receipts, totals_in_records
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from consensus.messages import Certificate
     from ledger.execution import BlockOutcome
     from ledger.state import StateRecord
@@ -91,15 +102,45 @@ class Evidence(NamedTuple):
     second: Vote
 
 
+class FinalTransaction(NamedTuple):
+    """A transaction of an executed block, with its results."""
+
+    wire: bytes
+    receipt: Receipt
+    balances: Sequence[int]
+    """The balance after each of the receipt's movements (``ledger.movements``)."""
+
+
+class MerklePaths(NamedTuple):
+    """The paths that prove a transaction and its receipt to be part of a block."""
+
+    transaction: tuple[bytes, ...]
+    receipt: tuple[bytes, ...]
+
+
 class _ReceiptId(Struct, array_like=True, frozen=True, gc=False):
     """A receipt of which only the first field is decoded."""
 
     transaction_id: Digest
 
 
-_RECEIPT_IDS: Final = Table[list[_ReceiptId]](RECEIPTS.prefix, list[_ReceiptId], "receipts")
-_RAW_RECEIPTS: Final = Table[list[Raw]](RECEIPTS.prefix, list[Raw], "receipts")
+class _ChunkIds(Struct, array_like=True, frozen=True, gc=False):
+    """A ``ChunkResults`` of which only the transaction ids are decoded."""
+
+    receipts: list[_ReceiptId]
+
+
+class _RawChunk(Struct, array_like=True, frozen=True, gc=False):
+    """A ``ChunkResults`` whose items are still encoded."""
+
+    receipts: list[Raw]
+    balances: list[Raw]
+
+
+_RECEIPT_IDS: Final = Table[_ChunkIds](RECEIPTS.prefix, _ChunkIds, "receipts")
+_RAW_RECEIPTS: Final = Table[_RawChunk](RECEIPTS.prefix, _RawChunk, "receipts")
 _decode_receipt = msgspec.msgpack.Decoder(Receipt).decode
+_decode_balances = msgspec.msgpack.Decoder(list[int]).decode
 
 
 class ChainStore:
@@ -228,9 +269,9 @@ class ChainStore:
         height = self.height_of(reference)
         if height is None:
             return None
-        block = BLOCKS.get(self._store, encode_height(height) + reference)
+        block = self._read_block(height, reference)
         if block is not None:
-            return self._verify_hash(block, reference)
+            return block
         if self.height_of(reference) is None:
             return None  # The writer thread deleted this abandoned block between the two reads.
         raise self._corrupt(f"block {reference.hex()}", "its body is missing")
@@ -247,9 +288,12 @@ class ChainStore:
     def unexecuted_blocks(self) -> list[Block]:
         """Return the blocks that this node voted for and that are above the head, lowest first."""
         blocks = []
-        for key, block in BLOCKS.scan(self._store, encode_height(self.head().height + 1)):
-            _, digest = _decode_block_key(key)
-            blocks.append(self._verify_hash(block, digest))
+        for key, _ in BLOCKS.scan(self._store, encode_height(self.head().height + 1)):
+            height, digest = _decode_block_key(key)
+            block = self._read_block(height, digest)
+            if block is None:
+                raise self._corrupt(f"block {digest.hex()}", "its body is missing")
+            blocks.append(block)
         return blocks
 
     def certificate(self, height: int) -> Certificate | None:
@@ -276,30 +320,100 @@ class ChainStore:
 
     def receipts(self, height: int) -> list[Receipt]:
         """Return a block's receipts in transaction order, or an empty list above the head."""
-        return self._read_receipts(RECEIPTS, height)
+        chunks = self._receipt_chunks(RECEIPTS, height)
+        return [receipt for chunk in chunks for receipt in chunk.receipts]
 
     def transaction_ids(self, height: int) -> list[Digest]:
         """Return a block's transaction ids in order, or an empty list above the head.
 
-        This costs a tenth as much as :meth:`receipts`, because it decodes only the ids.
+        This is several times as fast as :meth:`receipts`, because it decodes only the ids.
         """
-        receipts = self._read_receipts(_RECEIPT_IDS, height)
-        return [Digest(receipt.transaction_id) for receipt in receipts]
+        chunks = self._receipt_chunks(_RECEIPT_IDS, height)
+        return [receipt.transaction_id for chunk in chunks for receipt in chunk.receipts]
 
     def receipt(self, height: int, index: int) -> Receipt | None:
         """Return one receipt without decoding the block's other receipts, or None if absent."""
-        encoded = self._read_receipts(_RAW_RECEIPTS, height)
-        return _decode_receipt(encoded[index]) if 0 <= index < len(encoded) else None
+        self.require_retained(height)
+        if not 0 <= index < BLOCK_TRANSACTIONS_MAX:
+            return None
+        chunk = _RAW_RECEIPTS.get(self._store, encode_height(height) + encode_chunk(index))
+        offset = index % CHUNK_TRANSACTIONS
+        if chunk is None or offset >= len(chunk.receipts):
+            return None
+        return _decode_receipt(chunk.receipts[offset])
 
-    def receipts_at(self, height: int, indices: Iterable[int]) -> Iterator[Receipt]:
-        """Yield the receipts at these positions of an executed block, decoding each on demand."""
-        encoded = self._read_receipts(_RAW_RECEIPTS, height)
-        return (_decode_receipt(encoded[index]) for index in indices)
+    def transaction(self, block: ExecutedBlock, index: int) -> FinalTransaction:
+        """Return the transaction with an index in a block. Only its own chunk is read."""
+        wires, results = self._require_chunk(block, index)
+        offset = index % CHUNK_TRANSACTIONS
+        return FinalTransaction(
+            wire=wires[offset],
+            receipt=_decode_receipt(results.receipts[offset]),
+            balances=_decode_balances(results.balances[offset]),
+        )
 
-    def _read_receipts(self, table: Table[list[T]], height: int) -> list[T]:
+    def merkle_paths(self, block: ExecutedBlock, index: int) -> MerklePaths:
+        """Return the paths of the transaction with an index in a block, and of its receipt."""
+        wires, results = self._require_chunk(block, index)
+        digests = CHUNK_DIGESTS.get(self._store, encode_height(block.height))
+        if digests is None:
+            raise self._corrupt(f"the chunk digests of height {block.height}", "they are missing")
+        wire_hashes = [wire_hash(wire) for wire in wires]
+        receipt_leaves = [receipt_leaf(bytes(receipt)) for receipt in results.receipts]
+        return MerklePaths(
+            transaction=path_through_page(wire_hashes, digests.transactions, index),
+            receipt=path_through_page(receipt_leaves, digests.receipts, index),
+        )
+
+    def balance_at(self, address: Address, asset: str, height: int) -> int:
+        """Return an account's available balance after a block, in minor units.
+
+        That is the balance before its first later change, or the current balance if there is no
+        such change. The work does not depend on the number of later transactions.
+
+        Args:
+            address: The account.
+            asset: The id of the asset or title.
+            height: The height of an executed block.
+
+        Raises:
+            HistoryPruned: The height is not retained.
+        """
+        self.require_retained(height)
+        # The writer thread may store a block at any moment. The state is read before the index, so
+        # that the index includes every change that the state includes.
+        current = STATE.get(self._store, Holding.key(address, asset))
+        if current is None:
+            return 0
+        end_of_block = Location(Height(height), BLOCK_TRANSACTIONS_MAX - 1)
+        later = self.locations(Topic.holding(address, asset), end_of_block, newest_first=False)
+        location = next(later, None)
+        if location is None:
+            return msgspec.msgpack.decode(current.value, type=Holding).amount
+        final = self.transaction(self.require_executed(location.height), location.index)
+        for movement, balance in zip(movements(final.receipt.events), final.balances, strict=True):
+            if movement.account == address and movement.asset == asset:
+                return balance - movement.amount
+        raise self._corrupt("the index", f"it lists {location} for a balance that did not change")
+
+    def locations(
+        self, topic: Topic, after: Location | None, *, newest_first: bool
+    ) -> Iterator[Location]:
+        """Iterate over the transactions that involve a topic. Do not await while iterating.
+
+        Args:
+            topic: The account, holding, object or event type.
+            after: The location after which to continue, or None to start at one end of the chain.
+            newest_first: Whether to go backward through the chain.
+        """
+        head = self.head().height
+        return self._load_topic_index().find(topic, after, head, newest_first=newest_first)
+
+    def _receipt_chunks(self, table: Table[T], height: int) -> Iterator[T]:
         if height < self.first_height:
             self.require_executed(height)  # This raises unless the block is permanent.
-        return table.get(self._store, encode_height(height)) or []
+        for _, chunk in table.scan(self._store, encode_height(height), encode_height(height + 1)):
+            yield chunk
 
     def history(
         self, topic: Topic, after: Location | None, limit: int, *, newest_first: bool
@@ -307,7 +421,7 @@ class ChainStore:
         """Return one page of the transactions that involve a topic.
 
         Args:
-            topic: The account, object or event type.
+            topic: The account, holding, object or event type.
             after: The ``next_cursor`` of the previous page, or None for the first page.
             limit: Maximum number of transactions on the page.
             newest_first: Whether to go backward through the chain.
@@ -315,8 +429,7 @@ class ChainStore:
         Returns:
             The locations of the transactions, and the cursor for the next page.
         """
-        head = self.head().height
-        found = self._load_topic_index().find(topic, after, head, newest_first=newest_first)
+        found = self.locations(topic, after, newest_first=newest_first)
         locations = list(islice(found, limit))
         has_more = bool(locations) and next(found, None) is not None
         return HistoryPage(locations=locations, next_cursor=locations[-1] if has_more else None)
@@ -364,9 +477,7 @@ class ChainStore:
         """
         if self._store.get(BLOCK_HEIGHT_PREFIX + digest) is not None:
             return
-        height_key = encode_height(block.header.height)
-        BLOCKS.put(batch, height_key + digest, block)
-        batch.put(BLOCK_HEIGHT_PREFIX + digest, height_key)
+        put_block(batch, digest, block)
         self._block_hashes_by_height.setdefault(block.header.height, set()).add(digest)
 
     def add_finalized(
@@ -382,7 +493,7 @@ class ChainStore:
         Args:
             batch: The batch to add to. Writing it moves the head atomically.
             digest: The block's hash.
-            block: The next finalized block. Blocks must be added in order of height, without gaps.
+            block: The next finalized block. The batch of its parent must have been written.
             outcome: The result of executing the block.
             certificate: The block's own finalization, or None if it was finalized only through a
                 descendant.
@@ -393,7 +504,8 @@ class ChainStore:
         self._delete_abandoned_blocks(batch, height - 1)
         if certificate is not None:
             CERTIFICATES.put(batch, height_key, certificate)
-        RECEIPTS.put(batch, height_key, outcome.receipts)
+        put_receipts(batch, height, outcome.receipts, outcome.balances)
+        put_chunk_digests(batch, height, outcome.wire_hashes, outcome.receipt_leaves)
         put = batch.put
         # ENCODED_INDEXES holds the encodings of 0, 1, 2, ... for the largest possible block.
         for receipt, index in zip(outcome.receipts, ENCODED_INDEXES, strict=False):
@@ -427,7 +539,7 @@ class ChainStore:
     def _put_executed(
         self, batch: Batch, digest: Digest, header: Header, outcome: BlockOutcome
     ) -> None:
-        put_state(batch, outcome)
+        put_state(batch, self._store, outcome)
         if outcome.schedule is not None:
             height, members = outcome.schedule
             SCHEDULES.put(batch, encode_height(height), members)
@@ -452,15 +564,40 @@ class ChainStore:
         if len(stored) > 1:
             finalized = self.require_executed(height).block_hash
             for digest in sorted(stored - {finalized}):
-                batch.delete(BLOCKS.prefix + encode_height(height) + digest)
+                block_key = encode_height(height) + digest
+                for chunk_key, _ in self._body_chunks(block_key):
+                    batch.delete(BODIES.prefix + chunk_key)
+                batch.delete(BLOCKS.prefix + block_key)
                 batch.delete(BLOCK_HEIGHT_PREFIX + digest)
         for pruned_height in [other for other in self._block_hashes_by_height if other <= height]:
             del self._block_hashes_by_height[pruned_height]
 
-    def _verify_hash(self, block: Block, digest: Digest) -> Block:
+    def _read_block(self, height: Height, digest: Digest) -> Block | None:
+        """Return a block with its transactions, or None if any part of it is missing."""
+        block_key = encode_height(height) + digest
+        block = BLOCKS.get(self._store, block_key)
+        if block is None:
+            return None
         if block_hash(self._chain_id, block.header) != digest:
             raise self._corrupt(f"block {digest.hex()}", "the stored header has a different hash")
-        return block
+        wires = [wire for _, chunk in self._body_chunks(block_key) for wire in chunk]
+        if len(wires) != block.header.transaction_count:
+            return None
+        return replace(block, transactions=wires)
+
+    def _body_chunks(self, block_key: bytes) -> Iterator[tuple[bytes, list[bytes]]]:
+        return BODIES.scan(self._store, block_key, block_key + encode_chunk(BLOCK_TRANSACTIONS_MAX))
+
+    def _require_chunk(self, block: ExecutedBlock, index: int) -> tuple[list[bytes], _RawChunk]:
+        """Return the transactions and the results of the chunk that includes a transaction."""
+        self.require_retained(block.height)
+        height_key = encode_height(block.height)
+        chunk_key = encode_chunk(index)
+        wires = BODIES.get(self._store, height_key + block.block_hash + chunk_key)
+        results = _RAW_RECEIPTS.get(self._store, height_key + chunk_key)
+        if wires is None or results is None:
+            raise self._corrupt(f"transaction {index} of height {block.height}", "it is missing")
+        return wires, results
 
     def _corrupt(self, location: str, reason: str) -> StoreCorrupt:
         return StoreCorrupt(self._store.path, location, reason)
@@ -500,8 +637,64 @@ class StateStore:
         return self._store.get(HISTORY_PAGE_PREFIX + key)
 
 
-def put_state(batch: Batch, outcome: BlockOutcome) -> None:
-    """Write into a batch how a block changes the state, history tree and relation index."""
+def put_block(batch: Batch, digest: Digest, block: Block) -> None:
+    """Write a block into a batch, with its transactions in chunks.
+
+    Args:
+        batch: The batch to add to.
+        digest: The block's hash.
+        block: The complete block.
+    """
+    height_key = encode_height(block.header.height)
+    batch.put(BLOCK_HEIGHT_PREFIX + digest, height_key)
+    BLOCKS.put(batch, height_key + digest, replace(block, transactions=[]))
+    for start in range(0, len(block.transactions), CHUNK_TRANSACTIONS):
+        wires = block.transactions[start : start + CHUNK_TRANSACTIONS]
+        BODIES.put(batch, height_key + digest + encode_chunk(start), wires)
+
+
+def put_receipts(
+    batch: Batch, height: int, receipts: Sequence[Receipt], balances: Sequence[Sequence[int]]
+) -> None:
+    """Write a block's receipts into a batch, in chunks.
+
+    Args:
+        batch: The batch to add to.
+        height: The block's height.
+        receipts: The receipts in transaction order.
+        balances: For each receipt, the balance after each of its movements.
+    """
+    height_key = encode_height(height)
+    for start in range(0, len(receipts), CHUNK_TRANSACTIONS):
+        stop = start + CHUNK_TRANSACTIONS
+        results = ChunkResults(receipts=receipts[start:stop], balances=balances[start:stop])
+        RECEIPTS.put(batch, height_key + encode_chunk(start), results)
+
+
+def put_chunk_digests(
+    batch: Batch, height: int, wire_hashes: Sequence[bytes], receipt_leaves: Sequence[bytes]
+) -> None:
+    """Write into a batch the digests that proofs of a block's transactions need.
+
+    Args:
+        batch: The batch to add to.
+        height: The block's height.
+        wire_hashes: The leaves of the tree over the block's transactions.
+        receipt_leaves: The leaves of the tree over the block's receipts.
+    """
+    if wire_hashes:
+        digests = ChunkDigests(page_digests(wire_hashes), page_digests(receipt_leaves))
+        CHUNK_DIGESTS.put(batch, encode_height(height), digests)
+
+
+def put_state(batch: Batch, store: KeyValueStore, outcome: BlockOutcome) -> None:
+    """Write into a batch how a block changes the state, history tree, relations and totals.
+
+    Args:
+        batch: The batch to add to.
+        store: The store, which must hold the results of the block's parent.
+        outcome: The result of executing the block.
+    """
     put = batch.put
     prefix = STATE.prefix
     for key, record in outcome.state_writes:
@@ -509,6 +702,10 @@ def put_state(batch: Batch, outcome: BlockOutcome) -> None:
     for key, page in outcome.history_writes:
         put(HISTORY_PAGE_PREFIX + key, page)
     put_relations(batch, outcome)
+    if outcome.height == 0:
+        add_to_totals(batch, store, totals_in_records(outcome.state_writes), height=None)
+    else:
+        add_to_totals(batch, store, changes_in_receipts(outcome.receipts), outcome.height)
 
 
 def is_permanent(header: Header) -> bool:

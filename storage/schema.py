@@ -7,20 +7,28 @@ Merkle tree over all executed blocks. A *round* is an epoch and a view in that e
 An *object* is something other than an account that an event refers to, such as an asset. A *span*
 is a group of :data:`SPAN_HEIGHTS` consecutive heights. Under the prefix ``x``, *offset* is a
 block's position in its span, and *index* is a transaction's position in that block. A *page* is a
-group of hashes of the history tree that are stored as one value.
+group of hashes of the history tree that are stored as one value. A *chunk* is a group of
+:data:`CHUNK_TRANSACTIONS` consecutive transactions of a block. A *holding* is one account's balance
+of one asset; as a topic, it is the account's topic, the byte 255, the asset id and a zero byte.
 
 ======  ========================  ====================  ============================================
 Prefix  Rest of the key           Value                 Content
 ======  ========================  ====================  ============================================
 m       name                      varies                Metadata; see the ``*_KEY`` constants
-b       height 8, block hash 32   Block                 A block that is finalized or was voted for
+b       height 8, block hash 32   Block                 A block that is finalized or was voted for,
+                                                        without its transactions
+w       height 8, block hash 32,  [bytes, ...]          The encoded transactions of one chunk
+        chunk 2
 n       block hash 32             height 8              The height of a stored block
 h       height 8                  ExecutedBlock         Header and roots of an executed block
 c       height 8                  Certificate           The block's own finalization, if it has one
-r       height 8                  [Receipt, ...]        The block's receipts, in transaction order
+r       height 8, chunk 2         ChunkResults          The receipts and new balances of one chunk
+g       height 8                  ChunkDigests          Two digests per chunk, for proofs
 t       transaction id 32         height 8, index 2     The location of a finalized transaction
 x       kind 1, length 1, name,   [offset 1, index 2]   A topic's transactions in a span of heights;
         first height of span 8    repeated, ascending   see ``storage.index``
+x       kind 1, name, zero byte,  integer               A supply or a locked amount before a block;
+        height 8                                        see ``storage.totals``
 a       topic, zero byte,         empty                 Links an asset to a holder, or an account to
         address or settlement id                        a settlement that locks its funds;
                                                         see ``storage.relations``
@@ -44,15 +52,18 @@ Any change to this layout makes existing databases unreadable and must increase
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import IntEnum
+from functools import lru_cache
 from struct import Struct as BinaryLayout
-from typing import TYPE_CHECKING, Annotated, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import msgspec
-from msgspec import Meta, Struct
+from msgspec import Struct
 
 from consensus.messages import Certificate, Proposal
 from ledger.block import BLOCK_TRANSACTIONS_MAX, Block, Header
+from ledger.merkle import ARITY
 from ledger.state import StateRecord
 from ledger.transaction import Receipt
 from ledger.validators import RoundNumber, Validator, Vote, VoteKind
@@ -65,7 +76,7 @@ if TYPE_CHECKING:
 
     from storage.kv import Batch, KeyValueStore
 
-SCHEMA_VERSION: Final = 6
+SCHEMA_VERSION: Final = 7
 """Version of the layout. A database with another version is rejected at startup."""
 
 IDENTITY_KEY: Final = b"m/identity"
@@ -84,6 +95,11 @@ SPAN_HEIGHTS: Final = 32
 """Number of consecutive heights that share one index entry per topic. With 100,000 accounts,
 doubling this number would save only a tenth of the entries, but would double the index's memory
 (10 MB at 1,000 transactions per block) and its rebuild time at startup."""
+
+CHUNK_TRANSACTIONS: Final = ARITY
+"""Number of transactions that are stored as one value, so that reading one of them does not read
+the whole block. A chunk has the leaves of one node in the Merkle trees over the block's
+transactions and receipts, so a proof needs only its own chunk and the digests of the others."""
 
 TOPIC_BYTES_MAX: Final = 255
 """Longest topic name, because its length is stored in one byte. No real id is this long, but a
@@ -185,6 +201,21 @@ class ExecutedBlock(Wire, frozen=True):
         return self.header.height
 
 
+class ChunkResults(Wire, frozen=True):
+    """The results of executing the transactions of one chunk."""
+
+    receipts: Sequence[Receipt]
+    balances: Sequence[Sequence[int]]
+    """For each receipt, the balance after each of its movements (``ledger.movements``)."""
+
+
+class ChunkDigests(Wire, frozen=True):
+    """The concatenated digests of a block's chunks, in each of the block's two Merkle trees."""
+
+    transactions: bytes
+    receipts: bytes
+
+
 class Location(Struct, array_like=True, frozen=True, order=True, gc=False):
     """The position of a finalized transaction in the chain."""
 
@@ -199,18 +230,36 @@ class _TopicKind(IntEnum):
     ACCOUNT = 1
     OBJECT = 2
     EVENT_TYPE = 3
+    SUPPLY = 4
+    LOCKED = 5
 
 
 class Topic(bytes):
-    """An account, object or event type by which transactions can be looked up.
+    """An account, holding, object or event type by which transactions can be looked up.
 
-    The bytes are the common prefix of the topic's keys in the index.
+    The bytes are the common prefix of the topic's keys in the index. The totals in
+    ``storage.totals`` are named in the same way.
     """
 
     @classmethod
     def account(cls, address: Address) -> Topic:
         """Return the topic of an account."""
         return cls(ACCOUNT_TOPIC_PREFIX + address)
+
+    @classmethod
+    def holding(cls, address: Address, asset: str) -> Topic:
+        """Return the topic of the transactions that change an account's balance of an asset."""
+        return cls(ACCOUNT_TOPIC_PREFIX + address + holding_suffix(asset))
+
+    @classmethod
+    def supply(cls, asset: str) -> Topic:
+        """Return the name of the total that is an asset's supply."""
+        return cls(SUPPLY_PREFIX + asset.encode() + b"\0")
+
+    @classmethod
+    def locked(cls, address: Address, asset: str) -> Topic:
+        """Return the name of the total that an account has locked of an asset."""
+        return cls(LOCKED_PREFIX + address + asset.encode() + b"\0")
 
     @classmethod
     def object(cls, name: str) -> Topic:
@@ -228,12 +277,24 @@ class Topic(bytes):
         return cls(TOPIC_PREFIX + bytes((kind, len(value))) + value)
 
 
+@lru_cache(maxsize=256)
+def holding_suffix(asset: str) -> bytes:
+    """Return the bytes that extend an account's topic to the topic of one of its holdings.
+
+    The keys of a holding thus directly follow those of its account, and LevelDB stores their common
+    prefix only once. They do not mix, because no height starts with the byte 255.
+    """
+    return b"\xff%b\0" % asset.encode()
+
+
 BLOCKS: Final = Table[Block](b"b", Block, "block")
+BODIES: Final = Table[list[bytes]](b"w", list[bytes], "transactions")
 EXECUTED: Final = Table[ExecutedBlock](b"h", ExecutedBlock, "header")
 CERTIFICATES: Final = Table[Certificate](b"c", Certificate, "finalization")
-RECEIPTS: Final = Table[list[Receipt]](
-    b"r", Annotated[list[Receipt], Meta(max_length=BLOCK_TRANSACTIONS_MAX)], "receipts"
-)
+RECEIPTS: Final = Table[ChunkResults](b"r", ChunkResults, "receipts")
+CHUNK_DIGESTS: Final = Table[ChunkDigests](b"g", ChunkDigests, "chunk digests")
+TOTALS: Final = Table[int](b"", int, "total")
+"""The values of totals. The table has no prefix, because a :class:`Topic` already includes it."""
 STATE: Final = Table[StateRecord](b"s", StateRecord, "state record")
 VOTES: Final = Table[Vote](b"v", Vote, "vote")
 VIEW_CERTIFICATES: Final = Table[Certificate](b"q", Certificate, "certificate")
@@ -246,6 +307,8 @@ TRANSACTION_PREFIX: Final = b"t"
 TOPIC_PREFIX: Final = b"x"
 RELATION_PREFIX: Final = b"a"
 ACCOUNT_TOPIC_PREFIX: Final = TOPIC_PREFIX + bytes((_TopicKind.ACCOUNT, ADDRESS_BYTES))
+SUPPLY_PREFIX: Final = TOPIC_PREFIX + bytes((_TopicKind.SUPPLY,))
+LOCKED_PREFIX: Final = TOPIC_PREFIX + bytes((_TopicKind.LOCKED,))
 HISTORY_PAGE_PREFIX: Final = b"p"
 
 ENCODED_INDEXES: Final = tuple(index.to_bytes(2, "big") for index in range(BLOCK_TRANSACTIONS_MAX))
@@ -265,6 +328,11 @@ def encode_height(height: int) -> bytes:
 def decode_height(data: bytes) -> Height:
     """Decode the result of :func:`encode_height`."""
     return Height(_HEIGHT.unpack(data)[0])
+
+
+def encode_chunk(index: int) -> bytes:
+    """Encode in 2 bytes the number of the chunk that has the transaction with this index."""
+    return (index // CHUNK_TRANSACTIONS).to_bytes(2, "big")
 
 
 def decode_location(data: bytes) -> Location:

@@ -13,9 +13,9 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct, field
 
-from ledger.block import Block
 from ledger.errors import InvariantViolation
 from ledger.json_codec import field_types, union_members
+from ledger.movements import movements
 from ledger.registry import AnyEvent, AnyOperation, event_accounts
 from ledger.transaction import (
     NO_OPERATION,
@@ -192,32 +192,19 @@ def _failure_detail(decoded: DecodedTransaction, receipt: Receipt) -> str:
 # --- Transactions ---------------------------------------------------------------------------------
 
 
-def require_block(node: Node, height: Height) -> Block:
-    """Return a final block with its transactions.
-
-    Raises:
-        HistoryPruned: The block was pruned.
-        InvariantViolation: The block is missing for another reason.
-    """
-    block = node.chain.block(height)
-    if block is None:
-        node.chain.require_retained(height)
-        raise InvariantViolation("chain_index", f"block {height} has no body")
-    return block
-
-
 def final_transactions(node: Node, height: Height, indices: Sequence[int]) -> Iterator[Transaction]:
-    """Yield transactions of one final block, which is read from the database only once.
+    """Yield transactions of one final block, without reading the block's other transactions.
 
     Args:
         node: The running node.
         height: The height of an executed block.
         indices: The positions of the transactions in the block, in the order to yield them.
     """
-    block = require_block(node, height)
-    for index, receipt in zip(indices, node.chain.receipts_at(height, indices), strict=True):
+    block = node.chain.require_executed(height)
+    for index in indices:
+        wire, receipt, _balances = node.chain.transaction(block, index)
         # The public keys in the operations were validated before the block became final.
-        decoded = decode_transaction(node.chain_id, block.transactions[index], validate_keys=False)
+        decoded = decode_transaction(node.chain_id, wire, validate_keys=False)
         yield Transaction(
             time_ms=block.header.time_ms,
             detail=None if receipt.code == OK_CODE else _failure_detail(decoded, receipt),
@@ -253,7 +240,7 @@ def content_fields(
         "weight": decoded.weight,
         "operations": body.operations,
         "events": tuple(events),
-        "changes": tuple(balance_changes(events)),
+        "changes": _balance_changes(events),
         "parties": describe_parties(node, addresses),
         "decimals": asset_decimals(node, assets),
     }
@@ -277,18 +264,11 @@ def _fields_of_type(struct_type: type[Struct], field_type: Any) -> list[str]:
     ]
 
 
-def balance_changes(events: Iterable[Any]) -> Iterator[BalanceChange]:
-    """Yield the balance changes that the events record, in order.
-
-    Each event class names the fields that hold its debited and its credited account, if any.
-    """
-    for event in events:
-        if event.debited_field:
-            account = getattr(event, event.debited_field)
-            yield BalanceChange(account=account, asset=event.asset, amount=f"-{event.amount}")
-        if event.credited_field:
-            account = getattr(event, event.credited_field)
-            yield BalanceChange(account=account, asset=event.asset, amount=str(event.amount))
+def _balance_changes(events: Iterable[AnyEvent]) -> tuple[BalanceChange, ...]:
+    return tuple(
+        BalanceChange(account=movement.account, asset=movement.asset, amount=str(movement.amount))
+        for movement in movements(events)
+    )
 
 
 def is_page_full(items: Sequence[Transaction], page: PageRequest) -> bool:

@@ -83,7 +83,7 @@ def test_audit_of_a_tampered_database_exits_with_5(cluster: Cluster, tmp_path: P
     store = LevelDBStore.open(home / "data")
     changed = store.batch()
     key, _ = next(entry for entry in store.iterate(*RECEIPTS) if len(entry[1]) > 1)
-    changed.put(key, b"\x90")
+    changed.put(key, b"\x92\x90\x90")  # This chunk has no receipts and no balances.
     store.write(changed)
     store.close()
     assert "expected" in mbi_error("audit verify home", 5)

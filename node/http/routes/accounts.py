@@ -17,6 +17,7 @@ from msgspec.structs import asdict
 from ledger.block import BLOCK_TRANSACTIONS_MAX
 from ledger.errors import InvariantViolation
 from ledger.instruments.settlements import Settlement
+from ledger.movements import movements
 from ledger.records import Account, Holding
 from ledger.values import AMOUNT_MAX, Address, Amount, Digest, Height, TimeMs, format_address
 from node.core.clock import now_ms
@@ -35,7 +36,6 @@ from node.http.routing import (
 from node.http.transaction_models import (
     Transaction,
     asset_decimals,
-    balance_changes,
     final_transaction,
     is_page_full,
     organisation_name,
@@ -233,9 +233,9 @@ def _changes_at(node: Node, address: Address, location: Location) -> Counter[str
     """Return the net change per asset that one transaction made to an account's balances."""
     receipt = node.chain.receipt(location.height, location.index)
     total: Counter[str] = Counter()
-    for change in balance_changes(() if receipt is None else receipt.events):
+    for change in movements(() if receipt is None else receipt.events):
         if change.account == address:
-            total[change.asset] += int(change.amount)
+            total[change.asset] += change.amount
     return total
 
 

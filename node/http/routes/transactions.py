@@ -30,7 +30,6 @@ from node.http.transaction_models import (
     final_transactions,
     find_outcome,
     is_page_full,
-    require_block,
 )
 from node.node import Node
 from storage.schema import Location, Topic
@@ -135,7 +134,8 @@ def _final_detail(node: Node, transaction_id: Digest, location: Location) -> Tra
     if block_times is not None:
         times.finalized_ms = block_times.finalized_ms
         times.executed_ms = block_times.executed_ms
-    wire = require_block(node, location.height).transactions[location.index]
+    block = node.chain.require_executed(location.height)
+    wire = node.chain.transaction(block, location.index).wire
     return TransactionDetail(**asdict(item), times=times, wire=wire)
 
 
@@ -195,8 +195,7 @@ async def read_history(node: Node, topics: Sequence[Topic], page: PageRequest) -
         items.append(final_transaction(node, location))
         if location != locations[-1] and is_page_full(items, page):
             return Page(items, encode_position(location.height, location.index))
-        # Let other tasks run, because each transaction may require reading a different large block.
-        await asyncio.sleep(0)
+        await asyncio.sleep(0)  # Let other tasks run, because a transaction can be large.
     return Page(items, None)
 
 

@@ -20,6 +20,8 @@ from ledger.merkle import (
     dense_path,
     dense_root,
     history_path,
+    page_digests,
+    path_through_page,
 )
 from ledger.values import Digest, Height
 from mbi.cli.check_proof import ProofRejected, merkle_root_from_path
@@ -65,6 +67,8 @@ def test_a_path_is_valid_only_for_its_own_index_and_leaf_count(count: int) -> No
     assert root == plain_root(leaves)
     for index in {0, count // 2, count - 1}:
         path = dense_path(leaves, index)
+        page = leaves[index - index % 16 :][:16]
+        assert path_through_page(page, page_digests(leaves), index) == path
         assert root_from_path(leaves[index], index, count, path) == root
         for wrong in ((index + 1, count), (index, count + 1), (index, count * 16)):
             with suppress(ProofRejected):

@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.ports import Persist, Store
+from ledger.merkle import dense_path
 from ledger.validators import NULL_VALUE, RoundNumber, Vote, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, View
 from node.home import Database
@@ -22,8 +23,11 @@ from storage.schema import (
     ACCOUNT_TOPIC_PREFIX,
     BLOCK_HEIGHT_PREFIX,
     BLOCKS,
+    BODIES,
+    CHUNK_TRANSACTIONS,
     IDENTITY_KEY,
     SPAN_HEIGHTS,
+    SUPPLY_PREFIX,
     Location,
     Topic,
     encode_height,
@@ -90,6 +94,38 @@ def test_all_data_of_stored_blocks_is_found_after_a_restart() -> None:
     assert chain_store.receipt(1, -1) is chain_store.receipt(1, 4096) is None
 
 
+@pytest.mark.parametrize("count", [1, 2, CHUNK_TRANSACTIONS, 2 * CHUNK_TRANSACTIONS + 1])
+def test_a_transaction_and_its_paths_are_read_from_its_own_chunk(count: int) -> None:
+    world = BusyChain(0)
+    step = world.extend(count)
+    world.save(step)
+    assert world.chain.block(Height(1)) == step.block
+    if count > CHUNK_TRANSACTIONS:
+        with write_batch(world.store) as batch:
+            batch.delete(BODIES.prefix + encode_height(1) + step.digest + bytes(2))
+        with raises_storage_error("store_corrupt", "its body is missing"):
+            world.chain.block(Height(1))
+    last = count - 1
+    outcome = step.outcome
+    expected = (step.block.transactions[last], outcome.receipts[last], outcome.balances[last])
+    assert world.chain.transaction(world.chain.head(), last) == expected
+    paths = world.chain.merkle_paths(world.chain.head(), last)
+    assert paths.transaction == dense_path(outcome.wire_hashes, last)
+    assert paths.receipt == dense_path(outcome.receipt_leaves, last)
+
+
+def test_a_past_balance_is_exact_at_every_height() -> None:
+    world = BusyChain(0)
+    holdings = [(address(name), asset) for name in PEOPLE for asset in (MYR, THB)]
+    expected = []
+    for _ in range(2 * SPAN_HEIGHTS + 5):
+        expected.append([world.state.balance(*holding) for holding in holdings])
+        world.save(world.extend())
+    world.restart()
+    for height, balances in enumerate(expected):
+        assert [world.chain.balance_at(*holding, height) for holding in holdings] == balances
+
+
 def test_the_nearest_finalization_at_or_after_a_height_is_found() -> None:
     world = BusyChain(20)
     certified = [height for height, step in enumerate(world.steps) if step.certificate is not None]
@@ -119,6 +155,7 @@ def test_a_block_stored_with_a_vote_is_kept_only_if_it_is_finalized(*, is_restar
     assert world.chain.block(step.digest) == step.block
     world.save(world.extend())
     assert world.chain.block(other.digest) is None
+    assert all(other.digest not in key for key, _ in BODIES.scan(world.store))
     assert world.chain.block(step.digest) == step.block
 
 
@@ -188,6 +225,7 @@ def test_one_piece_of_evidence_is_kept_per_voter_and_epoch() -> None:
 
 TOPICS = [
     *(Topic.account(address(name)) for name in PEOPLE),
+    *(Topic.holding(address(name), asset) for name in PEOPLE[:2] for asset in (MYR, THB)),
     *(Topic.object(f"asset:{asset}") for asset in (MYR, THB, "bank/M", "bank/")),
     *map(Topic.type, ("transferred", "minted")),
 ]
@@ -245,7 +283,7 @@ def test_history_excludes_a_block_until_its_batch_is_written() -> None:
 
 def test_a_span_is_on_disk_by_the_end_of_the_next_span() -> None:
     world = BusyChain(3 * SPAN_HEIGHTS - 1)
-    on_disk = {key: len(value) // 3 for key, value in world.store.iterate(b"x", b"y")}
+    on_disk = {key: len(value) // 3 for key, value in world.store.iterate(b"x", SUPPLY_PREFIX)}
     for topic in TOPICS:
         for first in (0, SPAN_HEIGHTS):
             heights = [location.height for location in world.locations(topic)]

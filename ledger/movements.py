@@ -1,0 +1,87 @@
+"""Movements: the changes that a transaction makes to available balances.
+
+A movement is one debit or one credit of one account. A transfer therefore has two movements, and a
+transaction that pays three accounts has six. An amount that is locked in a settlement or under a
+court order leaves the giver's balance when it is locked, and enters a balance again when it is
+delivered or released.
+
+Movements are not part of the protocol's data. They follow from the events in a receipt, and each
+line of an account's statement is one movement.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, MutableMapping, Sequence
+from typing import Literal, NamedTuple
+
+from ledger.instruments.assets import Burned, Minted, Transferred
+from ledger.instruments.settlements import Delivered, Locked
+from ledger.operation import Event
+from ledger.transaction import Receipt
+from ledger.values import Address, Digest
+
+MovementKind = Literal["transfer", "mint", "burn", "lock", "delivery", "release"]
+
+
+class Movement(NamedTuple):
+    """A change to one account's available balance of one asset."""
+
+    kind: MovementKind
+    """The cause. A ``delivery`` pays a locked amount to its receiver, and a ``release`` returns it
+    to its giver."""
+    account: Address
+    asset: str
+    amount: int
+    """The change in minor units. It is negative for a debit."""
+    counterparty: Address | None = None
+    """The other account of a transfer, the issuer of a mint, or the giver of a delivery."""
+    settlement: Digest | None = None
+    """The settlement or court order of a lock, a delivery or a release."""
+
+
+def movements(events: Iterable[Event]) -> list[Movement]:
+    """Return the movements that events record, in the order in which the balances changed."""
+    return [movement for event in events for movement in _event_movements(event)]
+
+
+def _event_movements(event: Event) -> list[Movement]:
+    match event:
+        case Transferred(asset=asset, source=source, to=to, amount=amount):
+            debit = Movement("transfer", source, asset, -amount, counterparty=to)
+            credit = Movement("transfer", to, asset, amount, counterparty=source)
+            return [debit, credit]
+        case Minted(asset=asset, issuer=issuer, to=to, amount=amount):
+            return [Movement("mint", to, asset, amount, counterparty=issuer)]
+        case Burned(asset=asset, issuer=issuer, amount=amount):
+            return [Movement("burn", issuer, asset, -amount)]
+        case Locked(settlement=settlement, giver=giver, asset=asset, amount=amount):
+            return [Movement("lock", giver, asset, -amount, settlement=settlement)]
+        case Delivered(settlement=settlement, giver=giver, to=to, asset=asset, amount=amount):
+            if to == giver:
+                return [Movement("release", giver, asset, amount, settlement=settlement)]
+            return [Movement("delivery", to, asset, amount, giver, settlement)]
+    return []
+
+
+def rewind_balances(
+    receipts: Sequence[Receipt], balances: MutableMapping[tuple[bytes, str], int]
+) -> list[list[int]]:
+    """Compute ``BlockOutcome.balances`` without executing the block, by undoing its movements.
+
+    Args:
+        receipts: The receipts of one block.
+        balances: The available balances after the block, by address and asset id. On return, it
+            holds the balances before the block.
+
+    Returns:
+        For each receipt, the balance after each of its movements.
+    """
+    by_receipt = []
+    for receipt in reversed(receipts):
+        after = []
+        for movement in reversed(movements(receipt.events)):
+            holding = (movement.account, movement.asset)
+            after.append(balances[holding])
+            balances[holding] -= movement.amount
+        by_receipt.append(after[::-1])
+    return by_receipt[::-1]

@@ -1,0 +1,104 @@
+"""The current and past values of two kinds of totals: an asset's supply, and a locked amount.
+
+A *locked amount* is the sum of all that one account has locked of one asset, in settlements and
+under court orders. At every height, an asset's supply equals the sum of its available balances and
+its locked amounts.
+
+A block that changes a total stores the value that the total had *before* the block, under the
+block's height. The current value is stored under :data:`CURRENT`, which is above every height. The
+value after block H is therefore in the first row above H. No lookup needs an older row, so old rows
+can be deleted. Transfers change no total, so they write nothing here.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from ledger.instruments.assets import Burned, Minted, Transferred
+from ledger.instruments.settlements import Delivered, Locked, Settlement
+from ledger.records import Asset
+from ledger.values import UINT64_MAX
+from storage.schema import TOTALS, Topic, encode_height
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from ledger.state import StateRecord
+    from ledger.transaction import Receipt
+    from storage.kv import Batch, KeyValueStore
+
+CURRENT: Final = encode_height(UINT64_MAX)
+"""The encoded height in the key of a total's current value."""
+
+
+def total_at(store: KeyValueStore, total: Topic, height: int) -> int:
+    """Return a total as it was after a block, in minor units.
+
+    Args:
+        store: The store to read.
+        total: The result of ``Topic.supply`` or ``Topic.locked``.
+        height: The height of a stored block.
+    """
+    start = total + encode_height(height + 1)
+    stop = total + CURRENT + b"\0"
+    for _, value in TOTALS.scan(store, start, stop, limit=1):
+        return value
+    return 0
+
+
+def totals_in_records(records: Iterable[tuple[bytes, StateRecord]]) -> Counter[Topic]:
+    """Return the amounts that state records, given with their keys, contribute to each total."""
+    totals: Counter[Topic] = Counter()
+    for key, leaf in records:
+        if key.startswith(Asset.prefix):
+            asset = msgspec.msgpack.decode(leaf.value, type=Asset)
+            totals[Topic.supply(asset.id)] += asset.supply
+        elif key.startswith(Settlement.prefix):
+            for leg in msgspec.msgpack.decode(leaf.value, type=Settlement).locked_legs():
+                totals[Topic.locked(leg.giver, leg.asset)] += leg.amount
+    return totals
+
+
+def changes_in_receipts(receipts: Iterable[Receipt]) -> Counter[Topic]:
+    """Return the net change that transactions made to each total."""
+    changes: Counter[Topic] = Counter()
+    for receipt in receipts:
+        for event in receipt.events:
+            if type(event) is Transferred:
+                continue  # This is by far the most common event.
+            if type(event) is Minted:
+                changes[Topic.supply(event.asset)] += event.amount
+            elif type(event) is Burned:
+                changes[Topic.supply(event.asset)] -= event.amount
+            elif type(event) is Locked:
+                changes[Topic.locked(event.giver, event.asset)] += event.amount
+            elif type(event) is Delivered:
+                changes[Topic.locked(event.giver, event.asset)] -= event.amount
+    return changes
+
+
+def add_to_totals(
+    batch: Batch, store: KeyValueStore, changes: Mapping[Topic, int], height: int | None
+) -> None:
+    """Add changes to the current totals, and keep the previous values.
+
+    Args:
+        batch: The batch to add to. All earlier batches that change totals must have been written.
+        store: The store that holds the current values.
+        changes: The amount to add to each total.
+        height: The height of the block that made the changes. It is None for the initial state,
+            which has no previous values.
+    """
+    for total, change in changes.items():
+        if change == 0:
+            continue
+        before = TOTALS.get(store, total + CURRENT) or 0
+        if height is not None:
+            TOTALS.put(batch, total + encode_height(height), before)
+        if before + change == 0:
+            batch.delete(total + CURRENT)
+        else:
+            TOTALS.put(batch, total + CURRENT, before + change)
