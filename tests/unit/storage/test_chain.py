@@ -155,7 +155,7 @@ def test_a_block_stored_with_a_vote_is_kept_only_if_it_is_finalized(*, is_restar
     assert world.chain.block(step.digest) == step.block
     world.save(world.extend())
     assert world.chain.block(other.digest) is None
-    assert all(other.digest not in key for key, _ in BODIES.scan(world.store))
+    assert not any(key[8:].startswith(other.digest) for key, _ in BODIES.scan(world.store))
     assert world.chain.block(step.digest) == step.block
 
 
