@@ -72,7 +72,7 @@ class HttpConfig(Section, frozen=True):
     client_cpu_percent: Percent = 20
     """The share of the event loop's time that one untrusted client may use."""
     connections_max: Annotated[int, Meta(ge=2, le=10_000)] = 1000
-    """Limit on open connections. The default leaves file descriptors for the database and peers."""
+    """Limit on open connections. Each needs a file descriptor."""
     client_connections_max: Annotated[int, Meta(ge=1, le=10_000)] = 64
     """Limit on the requests, including event streams, that one untrusted client has in progress."""
     buffer_mib: Annotated[int, Meta(ge=4, le=65_536)] = 64

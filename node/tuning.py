@@ -1,4 +1,4 @@
-"""Process-wide performance settings for the scheduler, the allocator and the garbage collector.
+"""Process-wide performance settings for the scheduler, memory and file descriptors.
 
 None of them affects correctness. A setting that the platform does not support is skipped.
 """
@@ -8,8 +8,10 @@ from __future__ import annotations
 import ctypes
 import gc
 import os
+import resource
 import struct
 import sys
+from contextlib import suppress
 from typing import Final
 
 from ledger.crypto import IS_NATIVE
@@ -40,12 +42,17 @@ GC_THRESHOLD: Final = 100_000
 consists of three container objects and has no reference cycle, so collecting it would free nothing.
 The threshold is high so that filling the mempool should not trigger a collection."""
 
+OPEN_FILES_WANTED: Final = 16_384
+"""Requested limit on file descriptors. It covers the largest ``http.connections_max``, the HTTP
+connections that wait to be started, the peers and the database. The usual default is 1,024."""
+
 
 def tune_process() -> None:
     """Apply the settings that must be in place before any thread starts or the database opens."""
     lower_compaction_priority()
     _request_long_time_slices()
     _set_mmap_threshold()
+    _raise_open_files_limit()
     if not IS_NATIVE:
         # Without the native verifier, each verification holds the GIL. The shorter interval returns
         # the GIL to the event loop after about ten signatures instead of a hundred.
@@ -57,6 +64,16 @@ def tune_garbage_collector() -> None:
     gc.collect()
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
+
+
+def _raise_open_files_limit() -> None:
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = OPEN_FILES_WANTED
+    if hard_limit != resource.RLIM_INFINITY:
+        wanted = min(wanted, hard_limit)
+    if soft_limit != resource.RLIM_INFINITY and soft_limit < wanted:
+        with suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard_limit))
 
 
 def _request_long_time_slices() -> None:

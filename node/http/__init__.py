@@ -2,8 +2,8 @@
 
 ``server.serve`` is the entry point. A request passes through these modules:
 
-1. ``connection`` bounds the number of connections and their memory. ``clients`` determines which
-   client a connection or a request belongs to.
+1. ``listener`` accepts connections, and ``connection`` bounds their number and their memory.
+   ``clients`` determines which client a connection or a request belongs to.
 2. ``limits`` runs the request within the client's CPU budget, which ``budget`` keeps.
 3. ``middleware`` checks the Host and Origin headers, and turns exceptions into the error responses
    that ``problems`` defines.

@@ -14,7 +14,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from node.config import HttpConfig
-from node.http.budget import ClientBudget
+from node.http.budget import ClientBudget, Consumer
 
 RECENT_CLIENTS_MAX: Final = 4096
 """Number of the newest clients that are kept even without a connection, at about 1 KB each. An
@@ -29,8 +29,11 @@ _ADDRESS_WITH_PORT: Final = re.compile(r"\[(?P<ipv6>.+)\](:[0-9]+)?|(?P<ipv4>[0-
 IpAddress = IPv4Address | IPv6Address
 
 
-class Client:
-    """The state that all connections and requests of one client share."""
+class Client(Consumer):
+    """The state that all connections and requests of one client share.
+
+    Its ``used_s`` orders the queue of new connections in ``node.http.listener``.
+    """
 
     def __init__(self, name: str, budget: ClientBudget | None, *, is_trusted: bool) -> None:
         self.name = name

@@ -63,8 +63,8 @@ class RequestLimiter:
         self, request: web.BaseRequest, connection: HttpConnection
     ) -> web.StreamResponse:
         # A probe needs no turn if it is the first request on its connection and has no body. That
-        # is safe because the event loop accepts connections one at a time, which limits the rate of
-        # such probes. Later probes on the same connection could arrive at any rate, so they wait.
+        # is safe because the listener starts only a few connections at a time. Later probes on the
+        # same connection could arrive at any rate, so they wait.
         if connection.responses == 0 and not request.body_exists:
             return await self._respond(request)
         if not self._scheduler.try_turn(connection.job):

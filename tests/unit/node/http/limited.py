@@ -116,7 +116,11 @@ def limited_server(served: Served, **settings: Any) -> Iterator[LimitedServer]:
 
     def is_listening() -> bool:
         with socket.socket() as probe:
-            return probe.connect_ex((TRUSTED, http.port)) == 0
+            if probe.connect_ex((TRUSTED, http.port)) != 0:
+                return False
+            # Wait until the server has seen and closed this connection.
+            probe.shutdown(socket.SHUT_WR)
+            return read_until_closed(probe) == b""
 
     with (
         patch.object(home, "config", replace(home.config, http=http)),

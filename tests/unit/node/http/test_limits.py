@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import select
 import socket
+import threading
 import tracemalloc
 from time import perf_counter
 from unittest.mock import patch
@@ -11,6 +12,7 @@ from unittest.mock import patch
 import pytest
 
 from node.http import budget, limits
+from node.http.connection import HttpConnection
 from node.http.routes import events, submission
 from tests.unit.node.http.conftest import Served
 from tests.unit.node.http.limited import (
@@ -305,3 +307,34 @@ def test_forwarded_address_from_an_untrusted_client_is_ignored(
     with limited_server(served, trusted_proxies=(PROXY,), client_cpu_percent=1) as limited:
         exhaust_budget(limited, ATTACKER)
         assert limited.request(ATTACKER, "/v1/status", X_Forwarded_For=TRUSTED).status == 429
+
+
+@pytest.mark.parametrize("source", [HONEST, TRUSTED])
+def test_a_new_connection_overtakes_a_flood_of_new_connections(
+    served: Served, monkeypatch: pytest.MonkeyPatch, source: str
+) -> None:
+    """The flood also exceeds the number of connections that may wait."""
+    monkeypatch.setattr("node.http.listener.WAITING_MAX", 50)
+    with limited_server(served) as limited:
+        started: list[str] = []
+        add = limited.table.add
+
+        def record(connection: HttpConnection) -> None:
+            started.append(connection.client.name)
+            add(connection)
+
+        monkeypatch.setattr(limited.table, "add", record)
+        rejected = limited.rejected("connections")
+        # The event loop is blocked, so that all connections are in the kernel's queue at once.
+        all_connected = threading.Event()
+        served.loop.call_soon_threadsafe(all_connected.wait)
+        try:
+            for _ in range(100):
+                limited.connect(ATTACKER)
+            probe = limited.connect(source, request_bytes("/healthz"))
+        finally:
+            all_connected.set()
+        assert read_response(probe).status == 200
+        assert started.index(source) < 30
+        wait_until(lambda: len(started) + limited.rejected("connections") - rejected == 101)
+        assert len(started) < 101
