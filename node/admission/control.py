@@ -8,6 +8,8 @@ that a transaction needs (``ledger.weight``). The same rules apply to all source
   transactions, so a forged transaction never uses up the mempool space of its alleged sender.
 - Validating a transaction that is then not admitted is *wasted* work. A source that causes too much
   wasted work is paused.
+- Gossip whose nonce is already taken is dropped undecoded, and does not count as wasted work. An
+  honest peer can be late, and cannot know that a sender gave another transaction to this node.
 
 A client's request waits briefly when it cannot continue, and is then rejected. Gossiped
 transactions are dropped at once; the node fetches them later if a block contains them. In both
@@ -25,7 +27,7 @@ from typing import Final
 
 from consensus.ports import PeerId
 from ledger.records import Account
-from ledger.transaction import SENDER_SLICE, wire_hash
+from ledger.transaction import SENDER_SLICE, peek_nonce_key, wire_hash
 from ledger.values import Digest
 from ledger.weight import size_weight
 from node.admission.queue import Batch, ClientRequest, FairQueue, Submission, SubmitResult
@@ -49,12 +51,14 @@ RETRY_TIMES_MAX: Final = 100_000
 fixed size, and take 9 MB together."""
 
 WASTE_ALLOWANCE: Final = 100_000
-"""Wasted weight above which a source is paused: 2,400 expired payments, or 650 forged ones."""
+"""Wasted weight that all clients share, and likewise all peers: 2,400 expired payments, or 650
+forged ones. Once it is used up, the sources that have wasted more than an equal part are paused."""
+WASTE_PARTS_MAX: Final = 100
+"""Largest number of parts into which the allowance is divided, so that a few mistakes never pause
+an honest source."""
 WASTE_PER_S: Final = 100_000
 """Weight that is subtracted per second from the recorded waste, in equal parts for all sources that
-have any. A unit of weight is about a microsecond, so this is a tenth of a core. Once they have used
-their allowances, all clients together can waste no more than that, and the same holds for all
-peers. Each new client address brings a new allowance."""
+have any. A unit of weight is about a microsecond, so this is a tenth of a core."""
 WASTE_INTERVAL_S: Final = 0.1
 """Shortest interval between two subtractions of ``WASTE_PER_S``."""
 WASTE_SOURCES_MAX: Final = 4_096
@@ -74,21 +78,28 @@ class WasteBudget:
 
     def __init__(self) -> None:
         self._debts: dict[Hashable, float] = {}
+        self._total_debt = 0.0
         self._forgiven_s = monotonic()
 
     def charge(self, source: Hashable, weight: int) -> None:
         """Add wasted weight to a source's debt."""
         self._forgive()
         self._debts[source] = self._debts.get(source, 0) + weight
+        self._total_debt += weight
         if len(self._debts) > WASTE_SOURCES_MAX:
-            del self._debts[next(iter(self._debts))]
+            self._total_debt -= self._debts.pop(next(iter(self._debts)))
+
+    def is_used_up(self) -> bool:
+        """Return whether all debts together exceed the allowance."""
+        self._forgive()
+        return self._total_debt > WASTE_ALLOWANCE
 
     def is_paused(self, source: Hashable) -> bool:
-        """Return whether a source's debt exceeds the allowance."""
-        if source not in self._debts:
+        """Return whether the allowance is used up, and a source has used more than its part."""
+        if source not in self._debts or not self.is_used_up():
             return False
-        self._forgive()
-        return self._debts.get(source, 0) > WASTE_ALLOWANCE
+        parts = min(len(self._debts), WASTE_PARTS_MAX)
+        return self._debts.get(source, 0) > WASTE_ALLOWANCE / parts
 
     def _forgive(self) -> None:
         """Reduce the debts by ``WASTE_PER_S`` in total for each second since the last reduction."""
@@ -98,6 +109,7 @@ class WasteBudget:
         self._forgiven_s += elapsed_s
         each = WASTE_PER_S * elapsed_s / max(1, len(self._debts))
         self._debts = {source: debt - each for source, debt in self._debts.items() if debt > each}
+        self._total_debt = sum(self._debts.values())
 
 
 class AdmissionControl:
@@ -110,7 +122,7 @@ class AdmissionControl:
         self.gossip = FairQueue()
         """The gossip messages of peers."""
         self.in_flight: set[Digest] = set()
-        """Wire hashes of the queued gossip and of all transactions that are being validated."""
+        """Wire hashes of the transactions that are being validated."""
         self.has_waiting = asyncio.Event()
         """An event that is set while any request waits for capacity."""
         self._core = core
@@ -176,7 +188,10 @@ class AdmissionControl:
         self.has_waiting.set()
 
     def enqueue_gossip(self, peer: PeerId, wires: Sequence[bytes]) -> None:
-        """Queue the transactions of a gossip message that are neither pending nor in flight."""
+        """Queue the transactions of a gossip message that are neither pending nor in flight.
+
+        Copies from several peers are all queued, because the first of these peers may be paused.
+        """
         new = {wire_hash(wire): wire for wire in wires}
         for duplicate in {*self.in_flight.intersection(new), *self._core.mempool.find(new)}:
             del new[duplicate]
@@ -187,7 +202,6 @@ class AdmissionControl:
             self._rejected["gossip_queue_full"] += len(new)
             return
         batch.queued.extend([Submission(wire, digest, batch) for digest, wire in new.items()])
-        self.in_flight.update(new)
         self.gossip.reserve(batch)
         self.gossip.schedule(batch)
 
@@ -211,6 +225,9 @@ class AdmissionControl:
         must_wait = False
         served = 0
         while batch.queued and served < TURN_WEIGHT:
+            if request is None and self.is_redundant(batch.queued[0]):
+                batch.queued.popleft()
+                continue
             rejection = SOURCE_PAUSED if is_paused else self._capacity_rejection(batch.queued[0])
             if rejection is None:
                 served += begin(batch.queued.popleft())
@@ -246,9 +263,20 @@ class AdmissionControl:
         found = []
         for batch in self.gossip:
             queued = batch.queued
-            found += [item for item in queued if item.wire_hash in wire_hashes]
-            batch.queued = deque(item for item in queued if item.wire_hash not in wire_hashes)
+            wanted = [item for item in queued if item.wire_hash in wire_hashes]
+            if wanted:
+                found += wanted
+                batch.queued = deque(item for item in queued if item.wire_hash not in wire_hashes)
         return found
+
+    def is_redundant(self, submission: Submission) -> bool:
+        """Return whether a copy of a transaction is being validated, or its nonce is taken."""
+        nonce_key = peek_nonce_key(submission.wire)
+        return (
+            submission.wire_hash in self.in_flight
+            or self._core.mempool.get_by_nonce_key(nonce_key) is not None
+            or nonce_key in self._core.used_nonces
+        )
 
     def _capacity_rejection(self, submission: Submission) -> CapacityRejection | None:
         """Check an undecoded transaction against the limits of the mempool."""
@@ -272,6 +300,10 @@ class AdmissionControl:
 
     # ------------------------------------------------------------------ results
 
+    def is_waste_high(self) -> bool:
+        """Return whether the clients or the peers have used up their allowance of wasted work."""
+        return self._client_waste.is_used_up() or self._peer_waste.is_used_up()
+
     def charge_waste(self, batch: Batch, weight: int) -> None:
         """Charge the source of a batch for validating a transaction that was not admitted."""
         request = batch.request
@@ -287,7 +319,6 @@ class AdmissionControl:
         self._rejected[rejection.code] += 1
         request = submission.batch.request
         if request is None:
-            self.in_flight.discard(submission.wire_hash)
             return
         if len(self._retry_times_s) > RETRY_TIMES_MAX:
             newer_half = islice(self._retry_times_s.items(), RETRY_TIMES_MAX // 2, None)

@@ -61,6 +61,8 @@ CONCURRENT_GROUPS_MAX: Final = 2
 while the first is added to the mempool. The second group starts only when enough transactions are
 queued to fill it, so that single submissions still accumulate into groups."""
 
+_NONCE_CONFLICTS: Final = ("nonce_reserved", "nonce_used")
+
 Candidate = tuple[Submission, DecodedTransaction]
 """A decoded submission that has passed the steps so far."""
 
@@ -96,7 +98,7 @@ class Admission:
         self._on_admitted = on_admitted
         self._control = AdmissionControl(core, self.rejected)
         self._in_flight = self._control.in_flight
-        """Wire hashes of the transactions that are being validated, or are queued as gossip."""
+        """Wire hashes of the transactions that are being validated."""
         self._local_keys: asyncio.Queue[Candidate] = asyncio.Queue()
         self._gossip_keys: asyncio.Queue[Candidate] = asyncio.Queue()
         """These two queues hold verified transactions whose public keys are not validated yet. The
@@ -110,7 +112,7 @@ class Admission:
     @property
     def idle_s(self) -> float:
         """Seconds since a transaction last entered the mempool, or 0 while any is in flight."""
-        if self._in_flight or self._control.local:
+        if self._in_flight or self._control.local or self._control.gossip:
             return 0.0
         return monotonic() - self._last_admitted_s
 
@@ -192,12 +194,15 @@ class Admission:
         """Take a group from the queues, and return its transactions that pass the cheap checks."""
         candidates: list[Candidate] = []
         group_weight = 0
+        # A source is paused only after its group has been verified. During a flood, a small group
+        # therefore limits the work that each new address can waste.
+        target_weight = SLICE_WEIGHT if self._control.is_waste_high() else GROUP_WEIGHT
         while True:
             decoded: list[Candidate] = []
             with self._core.cpu_timers.measure("checks"):
                 group_weight += self._serve_slice(partial(self._decode, decoded))
                 candidates += self._validate(decoded)
-            if group_weight >= GROUP_WEIGHT or not (self._control.gossip or self._control.local):
+            if group_weight >= target_weight or not (self._control.gossip or self._control.local):
                 return candidates
             await asyncio.sleep(0)
 
@@ -457,10 +462,10 @@ class Admission:
             # The peer is not at fault if this node has no room for the transaction.
             if result.code in (MEMPOOL_FULL.code, SENDER_QUOTA.code):
                 return
-            # Honest gossip can arrive when the transaction is already pending or finalized, so only
-            # its size is charged. If it were free, a peer could replay old transactions forever.
-            is_late = result.status != "rejected"
-            if is_late:
+            # An honest peer can lose a race in which the nonce is taken during validation, so only
+            # the size is charged. If that were free, a peer could send many rivals for one nonce.
+            has_lost_race = result.status != "rejected" or result.code in _NONCE_CONFLICTS
+            if has_lost_race:
                 wasted_weight = 0
             # An honest peer never sends malformed bytes (a result without an id) or a bad
             # signature. All other rejections depend on this node's clock and state, which the peer
@@ -473,10 +478,7 @@ class Admission:
 
     async def prioritize(self, wire_hashes: Iterable[Digest]) -> None:
         """Validate a proposal's transactions now, if they are waiting in the gossip queue."""
-        wanted = self._in_flight.intersection(wire_hashes)
-        if not wanted:
-            return
-        queued = deque(self._control.pop_gossip(wanted))
+        queued = deque(self._control.pop_gossip(set(wire_hashes)))
         candidates: list[Candidate] = []
         total_weight = 0
         while queued and total_weight <= BLOCK_WEIGHT_MAX:
@@ -484,13 +486,14 @@ class Admission:
             slice_end = total_weight + SLICE_WEIGHT
             with self._core.cpu_timers.measure("checks"):
                 while queued and total_weight < slice_end:
-                    total_weight += self._decode(decoded, queued.popleft())
+                    submission = queued.popleft()
+                    if not self._control.is_redundant(submission):
+                        total_weight += self._decode(decoded, submission)
                 candidates += self._validate(decoded)
             if queued:
                 await asyncio.sleep(0)
         # Transactions are left in `queued` only if the total weight exceeds the limit of a block.
         # The proposal that lists them is then invalid, so they are dropped.
-        self._in_flight.difference_update(submission.wire_hash for submission in queued)
         await self._verify_and_admit(candidates, urgent=True)
 
     async def wait_until_pending(self, wire_hashes: Iterable[Digest], timeout_s: float) -> None:

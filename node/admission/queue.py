@@ -25,6 +25,9 @@ from ledger.values import Digest, Height
 QUEUE_WEIGHT_MAX: Final = 500_000
 """Capacity of a queue, which is about 12,000 payments or 4 MB. Queued transactions are not decoded
 yet, so only the part of their weight that depends on their size counts (``size_weight``)."""
+ABSENT_SOURCES_MAX: Final = 4_096
+"""Number of sources whose served weight is remembered while they have no batch that is ready. The
+oldest is evicted first."""
 
 
 class SubmitResult(Struct, array_like=True, frozen=True, gc=False):
@@ -104,8 +107,8 @@ class FairQueue:
 
     This is start-time fair queuing (Goyal et al., SIGCOMM 1996): in each *turn*, the caller takes
     some transactions from one batch. The queue adds up the weight taken from each source, and the
-    next turn goes to the source with the lowest total. A new source starts with the current lowest
-    total, not with zero.
+    next turn goes to the source with the lowest total. A source keeps its total while it is
+    absent from the queue. When it enters, its total is raised to at least the current lowest one.
     """
 
     def __init__(self) -> None:
@@ -118,7 +121,10 @@ class FairQueue:
         """A heap with each source's served weight, a sequence number for ties, and the source."""
         self._sequence = count()
         self._least_served = 0
-        """The served weight of the source that got the latest turn, when that turn began."""
+        """The served weight of the source that was served last, when its turn began."""
+        self._served_at_turn_start = 0
+        """The served weight of the source whose turn is in progress."""
+        self._served_by_absent_source: dict[Hashable, int] = {}
 
     def __bool__(self) -> bool:
         return bool(self._turns)
@@ -154,13 +160,14 @@ class FairQueue:
         """Put a batch behind the other batches of its source."""
         if batch.source not in self._batches:
             self._batches[batch.source] = deque()
-            heappush(self._turns, (self._least_served, next(self._sequence), batch.source))
+            served = max(self._least_served, self._served_by_absent_source.pop(batch.source, 0))
+            heappush(self._turns, (served, next(self._sequence), batch.source))
         self._batches[batch.source].append(batch)
         self.ready_weight += batch.weight
 
     def start_turn(self) -> Batch:
         """Take the first batch of the least served source. :meth:`end_turn` must follow."""
-        self._least_served, _, source = heappop(self._turns)
+        self._served_at_turn_start, _, source = heappop(self._turns)
         return self._batches[source].popleft()
 
     def end_turn(self, batch: Batch, served_weight: int, *, is_ready: bool) -> None:
@@ -180,8 +187,14 @@ class FairQueue:
         else:
             # One client's requests alternate, because several users may share its IP address.
             batches.append(batch)
+        if served_weight:
+            self._least_served = max(self._least_served, self._served_at_turn_start)
+        served = self._served_at_turn_start + served_weight
         if batches:
-            served = self._least_served + served_weight
             heappush(self._turns, (served, next(self._sequence), batch.source))
         else:
             del self._batches[batch.source]
+            absent = self._served_by_absent_source
+            absent[batch.source] = served
+            if len(absent) > ABSENT_SOURCES_MAX:
+                del absent[next(iter(absent))]

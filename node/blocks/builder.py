@@ -129,7 +129,7 @@ class BlockBuilder:
         ancestors = self._unexecuted_ancestors(parent)
         # Transactions stay in the mempool until their block is executed. Do not count those that
         # are already in an ancestor.
-        weight = mempool.weight - sum(block.weight for block in ancestors)
+        weight = mempool.pending_weight - sum(block.weight for block in ancestors)
         count = len(mempool) - sum(len(block.transactions) for block in ancestors)
         count_max = self._core.state.parameters.block_transactions_max
         return weight >= self._pacing.target_weight or count >= count_max

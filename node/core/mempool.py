@@ -126,6 +126,8 @@ class Mempool:
         """
         self.weight = 0
         """Total weight of the pending transactions, and of those reserved with :meth:`reserve`."""
+        self.pending_weight = 0
+        """Total weight of the pending transactions alone."""
         self.bytes = 0
         """Total wire size of the pending transactions."""
 
@@ -266,6 +268,7 @@ class Mempool:
         self._by_id[transaction.id] = entry
         self._by_nonce_key[transaction.nonce_key] = entry
         self.reserve(transaction, organisation)
+        self.pending_weight += transaction.weight
         self.bytes += len(transaction.wire)
         if body.until_ms < self._earliest_expiry_ms:
             self._earliest_expiry_ms = body.until_ms
@@ -278,6 +281,7 @@ class Mempool:
         del self._by_id[transaction.id]
         del self._by_nonce_key[transaction.nonce_key]
         self.release(transaction, entry.organisation)
+        self.pending_weight -= transaction.weight
         self.bytes -= len(transaction.wire)
         return entry
 

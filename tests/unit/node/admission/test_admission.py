@@ -589,26 +589,78 @@ async def test_a_flood_of_expired_gossip_is_paused_without_a_penalty(harness: Ha
 
 
 @pytest.mark.parametrize("is_final", [True, False])
-async def test_a_flood_of_replayed_gossip_is_paused_without_a_penalty(
-    harness: Harness, is_final: bool
+@pytest.mark.parametrize("nonce", [0, 127, 128, 2**8, 2**16, 2**32, 2**64 - 1])
+async def test_late_or_conflicting_gossip_is_dropped_undecoded_and_does_not_pause_its_peer(
+    harness: Harness, nonce: int, is_final: bool
 ) -> None:
-    """Any peer can repeat a final transaction, or a pending one with a changed signature."""
-    harness.set_limits(WASTE_ALLOWANCE=WEIGHT)
-    transaction = harness.chain.transaction("alice", PAY)
+    """An honest peer relays both kinds: a sender can give each node another transaction."""
+    harness.set_limits(WASTE_ALLOWANCE=1)
+    transaction = harness.chain.transaction("alice", PAY, nonce=nonce)
     if is_final:
         harness.finalize(transaction)
-        replayed = transaction.wire
     else:
         await harness.submit_one(transaction.wire)
-        replayed = with_bad_signature(transaction.wire)
+    rival = harness.chain.wire("alice", PAY_TWO, nonce=nonce)
+    fresh = harness.wire("bob", nonce=nonce)
     with patch.object(pipeline, "decode_transaction", wraps=decode_transaction) as decode:
-        for _ in range(25):
-            harness.admission.on_gossip(PEER, [replayed])
-            harness.monotonic_s += 1e-6  # The idle time is then positive once nothing is in flight.
-            await until(lambda: harness.admission.idle_s > 0)
-    assert decode.call_count == WEIGHT // size_weight(len(replayed)) + 1
-    assert harness.admission.rejected == {"too_many_rejections": 25 - decode.call_count}
+        for wire in (transaction.wire, with_bad_signature(transaction.wire), rival, fresh):
+            harness.admission.on_gossip(PEER, [wire])
+        await until(lambda: harness.is_pending(fresh))
+    assert decode.call_count == 1
+    assert harness.admission.rejected == {}
     assert harness.penalties == []
+
+
+async def test_the_queued_copy_of_a_paused_peer_does_not_hide_another_copy(
+    harness: Harness,
+) -> None:
+    harness.set_limits(WASTE_ALLOWANCE=1)
+    harness.admission.on_gossip(PEER, [b"\xc1"])
+    await until(lambda: bool(harness.penalties))
+    wire = harness.wire()
+    for peer in (PEER, PeerId(b"q" * 32), PeerId(b"r" * 32)):
+        harness.admission.on_gossip(peer, [wire])
+    await until(lambda: harness.is_pending(wire))
+    assert harness.verifier.group_sizes == [1]
+
+
+async def test_copies_from_several_peers_are_verified_once_for_a_proposal(harness: Harness) -> None:
+    wire = harness.wire()
+    for peer in (PEER, PeerId(b"q" * 32)):
+        harness.admission.on_gossip(peer, [wire])
+    await harness.admission.prioritize([wire_hash(wire)])
+    assert harness.verifier.group_sizes == [1]
+
+
+async def test_a_new_address_does_not_get_a_whole_allowance_during_a_flood(
+    harness: Harness,
+) -> None:
+    """An honest client can still make a mistake, and submit many transactions afterwards."""
+    harness.set_limits(WAIT_S=0, SLICE_WEIGHT=1, WASTE_ALLOWANCE=20_000)
+    forged = [harness.forged()] * 15
+    verified = []
+    for address in range(12):
+        results = await harness.admission.submit(forged, address)
+        verified.append(sum(result.code == "invalid_signature" for result in results))
+    assert verified[0] == 15
+    assert 0 < verified[-1] <= 3
+    await harness.admission.submit([with_bad_signature(harness.wire())], "alice")
+    results = await harness.admission.submit([harness.wire() for _ in range(50)], "alice")
+    assert {result.status for result in results} == {"accepted"}
+
+
+async def test_a_source_that_returns_to_the_queue_waits_for_the_weight_that_it_was_served(
+    harness: Harness,
+) -> None:
+    harness.set_limits(TURN_WEIGHT=1)
+    heavy = [harness.chain.wire("alice", *[PAY] * 100) for _ in range(2)]
+    await harness.admission.submit(heavy[:1], "alice")
+    payments = [harness.wire("bob") for _ in range(5)]
+    await asyncio.gather(
+        harness.admission.submit(heavy[1:], "alice"), harness.admission.submit(payments, "bob")
+    )
+    order = [entry.transaction.wire for entry in harness.mempool.oldest(10)]
+    assert order == [heavy[0], *payments, heavy[1]]
 
 
 async def test_one_peer_cannot_fill_the_gossip_queue_for_the_others(harness: Harness) -> None:

@@ -202,10 +202,8 @@ async def test_only_gossip_that_is_not_admitted_counts_towards_the_rate_limit_of
 ) -> None:
     charge = Mock()
     monkeypatch.setattr(control.WasteBudget, "charge", charge)
-    final = pipeline.payment(1, nonce=5)
-    pipeline.finalize(final)
-    await pipeline.gossip(final.wire, pipeline.payment().wire, pipeline.payment(2, nonce=5).wire)
-    assert [call.args for call in charge.call_args_list] == [(PEER, ANY), (PEER, ANY)]
+    await pipeline.gossip(pipeline.payment().wire, expired_payment(pipeline).wire)
+    charge.assert_called_once_with(PEER, ANY)
     pipeline.penalize.assert_not_called()
 
 
@@ -292,7 +290,7 @@ async def test_a_bad_signature_or_key_is_charged_the_full_weight(
     assert charges == [payment.weight, weak.weight] * 2
 
 
-async def test_gossip_that_loses_a_race_is_charged_in_full_only_if_it_is_rejected(
+async def test_gossip_that_loses_a_race_for_its_nonce_is_charged_only_by_size(
     pipeline: Pipeline, charges: list[int]
 ) -> None:
     late = pipeline.payment()
@@ -301,7 +299,7 @@ async def test_gossip_that_loses_a_race_is_charged_in_full_only_if_it_is_rejecte
     pipeline.make_pending(late)
     pipeline.make_pending(pipeline.payment(1, nonce=500))
     await pipeline.finish_verifying()
-    assert charges == [size_weight(len(late.wire)), rival.weight]
+    assert charges == [size_weight(len(late.wire)), size_weight(len(rival.wire))]
     pipeline.penalize.assert_not_called()
 
 

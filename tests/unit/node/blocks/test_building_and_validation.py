@@ -28,7 +28,7 @@ from tests.world.chain import Chain
 from tests.world.engine import Net, validators
 from tests.world.genesis import GENESIS_TIME_MS, make_genesis, make_network
 from tests.world.node import make_core
-from tests.world.operations import large_operation, pay
+from tests.world.operations import DOCUMENT, affirm, large_operation, pay
 
 NOW = GENESIS_TIME_MS + 500
 
@@ -296,6 +296,16 @@ async def test_a_block_that_arrives_complete_during_a_transaction_fetch_is_used(
     other = Harness(chain=harness.chain)
     other.block_during_fetch = block
     assert await other.validate(block) is Verdict.VALID
+
+
+def test_transactions_that_are_only_reserved_do_not_make_a_block_full(harness: Harness) -> None:
+    """Their public keys are still being validated, so the block could not include them."""
+    heavy = harness.chain.transaction("alice", *[affirm(DOCUMENT)] * 100)
+    harness.mempool.reserve(heavy, "bank")
+    assert not harness.builder.would_be_full(harness.genesis)
+    harness.mempool.release(heavy, "bank")
+    harness.mempool.add(heavy, "bank", TimeMs(NOW))
+    assert harness.builder.would_be_full(harness.genesis)
 
 
 def test_no_block_is_built_while_the_pool_is_full(
