@@ -6,12 +6,13 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext, suppress
+from dataclasses import dataclass
 from typing import Final
 
 from consensus.ports import FetchBlock, FetchChain, PeerId, RequestVerification
 from ledger.errors import LedgerError
 from ledger.transaction import DecodedTransaction
-from ledger.values import Digest
+from ledger.values import Digest, View
 from node.admission.pipeline import Admission
 from node.blocks.pool import PoolBlock
 from node.core.shared import Charging, Spawn
@@ -33,6 +34,17 @@ GOSSIP_GRACE_S: Final = 0.03
 gossip, and an immediate request would transfer the transactions twice."""
 
 REQUEST_TIMEOUT_S: Final = REQUEST_TIMEOUT_MS / 1000
+
+
+@dataclass(slots=True, eq=False)
+class _ProposalWork:
+    """A running call of :meth:`Fetcher.fetch_transactions`."""
+
+    request: RequestVerification
+    is_abandoned: bool = False
+    timeout: asyncio.Timeout | None = None
+    """Interrupts the fetch and the verification when it expires. It is None during the wait for
+    gossip, because admission must finish the transactions that it has begun to validate."""
 
 
 class Fetcher:
@@ -64,6 +76,7 @@ class Fetcher:
         self._charging = charging
         self._chain_fetch: ChainFetch | None = None
         """The latest chain fetch, which may be done."""
+        self._proposals: list[_ProposalWork] = []
         self._response_processed = asyncio.Event()
         """Event that wakes all waiting fetches when a response has been processed. Each time the
         event is set, it is replaced by a new event."""
@@ -78,13 +91,44 @@ class Fetcher:
             missing: The wire hashes of the missing transactions, by index in the block.
 
         Returns:
-            The transactions that could be obtained, verified and keyed by wire hash.
+            The transactions that could be obtained, verified and keyed by wire hash. There are none
+            if :meth:`abandon_proposal` has ended the work.
 
         Raises:
             LedgerError: A transaction is malformed or has an invalid signature. The block commits
                 to its hash, so the block is invalid regardless of which peer sent the transaction.
         """
-        await self._admission.wait_until_pending(missing.values(), GOSSIP_GRACE_S)
+        work = _ProposalWork(request)
+        self._proposals.append(work)
+        try:
+            await self._admission.wait_until_pending(missing.values(), GOSSIP_GRACE_S)
+            if work.is_abandoned:
+                return {}
+            async with asyncio.timeout(None) as work.timeout:
+                return await self._fetch_and_verify(request, missing)
+        except TimeoutError:
+            return {}
+        finally:
+            self._proposals.remove(work)
+
+    def abandon_proposal(self, view: View, *, unless: Digest) -> RequestVerification | None:
+        """End the work for the proposal of a view, unless its block has the hash ``unless``.
+
+        Returns:
+            The proposal's request, or None if no work was ended.
+        """
+        for work in self._proposals:
+            is_unwanted = work.request.header.view == view and work.request.block_hash != unless
+            if is_unwanted and not work.is_abandoned:
+                work.is_abandoned = True
+                if work.timeout is not None:
+                    work.timeout.reschedule(asyncio.get_running_loop().time())
+                return work.request
+        return None
+
+    async def _fetch_and_verify(
+        self, request: RequestVerification, missing: Mapping[int, Digest]
+    ) -> dict[Digest, DecodedTransaction]:
         found = self._context.core.mempool.find(missing.values())
         still_missing = {index: digest for index, digest in missing.items() if digest not in found}
         fetch = TransactionFetch(self._context, request, still_missing, _monotonic_ms())

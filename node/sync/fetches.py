@@ -424,7 +424,7 @@ class ChainFetch(Fetch):
 
     def next_request(self, now_ms: int) -> PeerRequest | None:
         """Return a request that is due, unless execution is too far behind."""
-        if not self._outstanding and self._is_execution_behind():
+        if not self.is_done and not self._outstanding and self._is_execution_behind():
             self.wake_ms = now_ms + BACKLOG_POLL_MS
             self.is_done = now_ms > self._accepted_ms + BACKLOG_WAIT_MS_MAX
             return None

@@ -25,7 +25,7 @@ from consensus.ports import (
 )
 from ledger.block import Block
 from ledger.transaction import wire_hash
-from ledger.values import ZERO_DIGEST, Epoch, Height, StrictDecoder, TimeMs, encode
+from ledger.values import ZERO_DIGEST, Epoch, Height, StrictDecoder, TimeMs, View, encode
 from node.admission.pipeline import Admission
 from node.blocks.pool import BlockPool, PoolBlock
 from node.sync import fetcher, fetches, server
@@ -79,11 +79,11 @@ class Harness:
         # The source chain is still at its genesis here, so the node starts at height 0.
         self.core = make_core(self.source, post=self._post)
         self.pool = BlockPool(must_retain=lambda *_: True)
-        admission = Admission(
+        self.admission = Admission(
             self.core, self.verifier, publish=Mock(), penalize=Mock(), on_admitted=Mock()
         )
         context = FetchContext(core=self.core, pool=self.pool, peers=self)
-        self.fetcher = Fetcher(context, admission, self._send_request, self._spawn)
+        self.fetcher = Fetcher(context, self.admission, self._send_request, self._spawn)
         self.honest: Behaviour = make_server(self.source).respond
         self.peers[HONEST] = self.honest
 
@@ -426,6 +426,41 @@ async def test_fetched_transactions_must_match_the_requested_hashes(harness: Har
     found = await harness.fetcher.fetch_transactions(request, missing)
     assert {item.wire for item in found.values()} == set(block.transactions)
     assert harness.penalties == [(LIAR, "bad_response")]
+
+
+@pytest.mark.parametrize("stage", ["gossip", "request", "verification"])
+async def test_the_work_for_a_proposal_ends_when_its_view_is_abandoned(
+    harness: Harness, stage: str
+) -> None:
+    digest, block, _, _ = harness.source.steps[1]
+    missing = dict(enumerate(map(wire_hash, block.transactions)))
+    request = RequestVerification(digest, block.header, None, HONEST)
+    harness.verifier.gate.clear()
+    if stage == "request":
+        harness.unresponsive.add(HONEST)
+    fetching = asyncio.create_task(harness.fetcher.fetch_transactions(request, missing))
+    if stage == "gossip":
+        # The view is abandoned while gossip for the proposal is being verified.
+        harness.admission.on_gossip(HONEST, block.transactions[:1])
+    await until(lambda: bool(harness.tasks if stage == "request" else harness.verifier.group_sizes))
+    view = block.header.view
+    assert harness.fetcher.abandon_proposal(View(view + 1), unless=ZERO_DIGEST) is None
+    assert harness.fetcher.abandon_proposal(view, unless=digest) is None
+    assert harness.fetcher.abandon_proposal(view, unless=ZERO_DIGEST) == request
+    if stage == "gossip":
+        harness.verifier.gate.set()
+    async with asyncio.timeout(DEADLINE_S):
+        assert await fetching == {}
+    assert len(harness.core.mempool) == (1 if stage == "gossip" else 0)
+    assert len(harness.tasks) == (0 if stage == "gossip" else 1)
+
+
+def test_a_chain_fetch_that_is_done_stays_done_while_execution_is_behind(harness: Harness) -> None:
+    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
+    fetch = ChainFetch(context, FetchChain(Height(1000), None, ()), now_ms=0)
+    fetch.is_done = True
+    assert fetch.next_request(0) is None
+    assert fetch.is_done
 
 
 def test_silent_peers_cannot_prolong_the_fetch_of_a_proposals_transactions(
