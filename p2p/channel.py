@@ -24,6 +24,7 @@ from p2p.protocol import (
     ChannelEvent,
     Connection,
     Limits,
+    QueueLimit,
     Traffic,
     closing_events,
     frame_message,
@@ -67,8 +68,8 @@ Arguments = TypeVarTuple("Arguments")
 class SendQueue:
     """The frames waiting to be sent to one peer, in one bounded queue per priority."""
 
-    def __init__(self, limits: Limits, traffic: Traffic) -> None:
-        self._limits = limits.queue_limits
+    def __init__(self, limits: dict[Priority, QueueLimit], traffic: Traffic) -> None:
+        self._limits = limits
         self._traffic = traffic
         self._queues = {priority: deque[bytes]() for priority in sorted(Priority)}
         """The queues in the order in which they are sent."""
@@ -134,6 +135,9 @@ class ChannelOwner(Protocol):
 
     def run_callback(self, callback: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
         """Run an event loop callback, and stop the network if it raises an exception."""
+
+    def peers(self) -> list[Peer]:
+        """Return all listed peers."""
 
     def hello(self) -> Hello:
         """Return the Hello that this node sends."""
@@ -292,7 +296,8 @@ class Channel(asyncio.Protocol):
         limits = self._owner.limits
         own_hello = self._owner.hello()
         self._traffic = peer.traffic
-        self._queue = SendQueue(limits, peer.traffic)
+        queue_limits = limits.queue_limits_among(len(self._owner.peers()))
+        self._queue = SendQueue(queue_limits, peer.traffic)
         self.connection = Connection(own_hello, node_id, limits, peer.traffic)
         self.send(frame_message(own_hello), Priority.CONSENSUS)
         self._loop.call_later(limits.hello_s, self._owner.run_callback, self._on_hello_timeout)

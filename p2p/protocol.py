@@ -73,8 +73,11 @@ QUEUE_LIMITS: Final = {
     # This holds 50,000 transfers, which is more than the mempool holds.
     Priority.TRANSACTIONS: QueueLimit(frames_max=1024, bytes_max=8 * 1024 * 1024),
 }
-"""Capacity of each peer's send queues, 32 MiB in total. If 40 peers all stop reading, the node
-holds at most 1.3 GiB for the few seconds until it disconnects them."""
+"""Largest capacity of a peer's send queues, 32 MiB in total."""
+
+SEND_BYTES_MAX: Final = 256 * 1024 * 1024
+"""Capacity of the send queues of all peers together. With more than eight listed peers, each gets
+an equal part of it. A broadcast counts once per peer, although it is in memory only once."""
 
 VALIDATOR_CPU: Final = CpuShare(each=0.2, together=0.6)
 """CPU budget of validators. It is several times the cost of their messages at full load."""
@@ -143,6 +146,15 @@ class Limits:
     backoff_rejected_s: float = 30.0
     """Delay before redialing after a configuration error, such as a peer on another network."""
     queue_limits: dict[Priority, QueueLimit] = field(default_factory=lambda: QUEUE_LIMITS)
+
+    def queue_limits_among(self, peer_count: int) -> dict[Priority, QueueLimit]:
+        """Return one peer's ``queue_limits``, reduced to its part of ``SEND_BYTES_MAX``."""
+        total_bytes = peer_count * sum(limit.bytes_max for limit in self.queue_limits.values())
+        fraction = min(1.0, SEND_BYTES_MAX / total_bytes)
+        return {
+            priority: QueueLimit(limit.frames_max, int(limit.bytes_max * fraction))
+            for priority, limit in self.queue_limits.items()
+        }
 
 
 class FrameParser:

@@ -5,7 +5,7 @@ transactions can be looked up. The *head* is the last executed block. The *histo
 Merkle tree over all executed blocks. A *round* is an epoch and a view in that epoch.
 
 An *object* is something other than an account that an event refers to, such as an asset. A *span*
-is a group of :data:`SPAN_HEIGHTS` consecutive heights. Under the prefix ``x``, *offset* is a
+is a group of up to :data:`SPAN_HEIGHTS` consecutive heights. Under the prefix ``x``, *offset* is a
 block's position in its span, and *index* is a transaction's position in that block. A *page* is a
 group of hashes of the history tree that are stored as one value. A *chunk* is a group of
 :data:`CHUNK_TRANSACTIONS` consecutive transactions of a block. A *holding* is one account's balance
@@ -95,6 +95,9 @@ SPAN_HEIGHTS: Final = 32
 """Number of consecutive heights that share one index entry per topic. With 100,000 accounts,
 doubling this number would save only a tenth of the entries, but would double the index's memory
 (10 MB at 1,000 transactions per block) and its rebuild time at startup."""
+SPAN_TOPICS_MAX: Final = 120_000
+"""Number of topics after which a span takes no further block. They use about 30 MB of memory.
+Rebuilding a span must give the same result, so this number is part of the database layout."""
 
 CHUNK_TRANSACTIONS: Final = ARITY
 """Number of transactions that are stored as one value, so that reading one of them does not read

@@ -29,7 +29,7 @@ from p2p.messages import (
     TransactionBatch,
     Transactions,
 )
-from p2p.peers import BAN_S
+from p2p.peers import BAN_S, PeerConfig
 from p2p.protocol import QueueLimit, encode_frame, frame_message
 from tests.unit.p2p.conftest import Lab, Node, RawPeer, inbound_config, make_hello, outbound_config
 from tests.unit.waiting import DEADLINE_S, NEVER_S, POLL_S, until
@@ -376,6 +376,18 @@ async def test_send_returns_false_when_the_fetch_queue_is_full(lab: Lab) -> None
         await asyncio.sleep(0)
     assert 0 < accepted < 100
     assert node.peer(slow.id).traffic.dropped["fetch_queue_full"] == 1
+
+
+async def test_the_send_queues_of_many_peers_share_one_limit(lab: Lab) -> None:
+    node = lab.start(lab.issue("one"), [])
+    others = [PeerConfig("other", PeerId(bytes([n]) * 32), "", None) for n in range(63)]
+    node.network.update_peers(others)
+    _, slow = await lab.attach_raw_peer(node)
+    response = BlockResponse(1, bytes(100_000))
+    queued_bytes = 0
+    while node.network.send(slow.id, response, priority=Priority.FETCH):
+        queued_bytes += len(frame_message(response))
+    assert queued_bytes == pytest.approx(1024 * 1024, abs=100_000)
 
 
 async def test_malformed_messages_are_counted_and_lead_to_a_ban(lab: Lab) -> None:

@@ -270,6 +270,25 @@ def test_histories_survive_restarts_between_blocks(every: int) -> None:
         assert all_pages(world.chain, topic, 10) == world.locations(topic)
 
 
+@pytest.mark.parametrize("topics_max", [1, 6])
+def test_blocks_after_a_full_span_are_indexed_on_disk(
+    monkeypatch: pytest.MonkeyPatch, topics_max: int
+) -> None:
+    monkeypatch.setattr("storage.index.SPAN_TOPICS_MAX", topics_max)
+    world = BusyChain(0, seed=3)
+    for height in range(1, 2 * SPAN_HEIGHTS + 9):
+        if height % 20 == 0:
+            world.restart()
+        world.save(world.extend(2))
+    heights_on_disk = {int.from_bytes(key[-8:]) for key, _ in world.store.iterate(b"x", b"y")}
+    assert max(heights_on_disk) > 2 * SPAN_HEIGHTS
+    for topic in TOPICS:
+        expected = world.locations(topic)
+        for limit in (1, 7):
+            assert all_pages(world.chain, topic, limit) == expected
+            assert all_pages(world.chain, topic, limit, newest_first=True) == expected[::-1]
+
+
 def test_history_excludes_a_block_until_its_batch_is_written() -> None:
     world = BusyChain(3)
     before = world.locations(TOPICS[1])
