@@ -7,6 +7,7 @@ genesis file instead.
 
 from __future__ import annotations
 
+import re
 import tomllib
 from collections.abc import Mapping
 from ipaddress import IPv6Network, ip_network
@@ -25,6 +26,9 @@ T = TypeVar("T")
 ENVIRONMENT_PREFIX: Final = "MBI_"
 PEERS_MAX: Final = 200
 """Limit on the configured peers. It allows for 128 validators and some observers."""
+
+_ORIGIN: Final = re.compile(r"[a-z][a-z0-9+.-]*://[a-z0-9_.:\[\]-]+")
+_HOST_NAME: Final = re.compile(r"[a-z0-9_.-]+")
 
 Port = Annotated[int, Meta(ge=0, le=PORT_MAX)]
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
@@ -79,12 +83,28 @@ class HttpConfig(Section, frozen=True):
     """Limit on the memory for the requests and unsent responses of untrusted clients."""
 
     def __post_init__(self) -> None:
-        """Reject a malformed address or network."""
+        """Reject a malformed origin, host name, address or network."""
         _remove_brackets(self)
+        for text in self.allowed_origins:
+            if not _ORIGIN.fullmatch(text) or text.endswith(_default_port(text)):
+                raise ValueError(
+                    f"allowed_origins: {text!r} would never match; write it as browsers do, such "
+                    "as https://shop.example, in lower case and without a path or a default port"
+                )
+        for text in self.allowed_hosts:
+            if not _HOST_NAME.fullmatch(text):
+                raise ValueError(
+                    f"allowed_hosts: {text!r} would never match; write a name such as "
+                    "node.example, in lower case and without a scheme or a port"
+                )
         for text in self.trusted_proxies:
             _validate_network("trusted_proxies", text)
         for text in self.trusted_clients:
             _validate_network("trusted_clients", text)
+
+
+def _default_port(origin: str) -> str:
+    return ":443" if origin.startswith("https:") else ":80"
 
 
 def _remove_brackets(section: HttpConfig | P2pConfig) -> None:
@@ -154,6 +174,14 @@ class KeysConfig(Section, frozen=True):
     """The file with the hex seed of the faucet account's key, on development networks only."""
 
 
+class DevConfig(Section, frozen=True):
+    """Settings that are allowed only if the genesis marks the network as a development network."""
+
+    clock_file: Text | None = None
+    """The file through which all nodes on one machine share a movable clock. The path is relative
+    to the home directory."""
+
+
 class NameConfig(Section, frozen=True):
     """The name under which this node appears in API responses and logs."""
 
@@ -170,6 +198,7 @@ class NodeConfig(Section, frozen=True):
     storage: StorageConfig = StorageConfig()
     log: LogConfig = LogConfig()
     keys: KeysConfig = KeysConfig()
+    dev: DevConfig = DevConfig()
 
     @property
     def name(self) -> str:

@@ -22,6 +22,7 @@ import uvloop
 
 from ledger.crypto import IS_NATIVE, self_test
 from node.config import load_config
+from node.core.clock import use_clock_file
 from node.errors import ConfigError, FatalError
 from node.home import OpenHome
 from node.http.server import serve as serve_http
@@ -65,7 +66,10 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
             "signatures_one_by_one",
             extra={"advice": "the native verifier is twice as fast; run `mbi doctor` for details"},
         )
-    node = Node(OpenHome(home, config))
+    open_home = OpenHome(home, config)  # Rejects a clock file unless the genesis allows it.
+    if config.dev.clock_file is not None:
+        _share_clock(home / config.dev.clock_file)
+    node = Node(open_home)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             runner.run(_serve(node, environment))
@@ -79,6 +83,16 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
         sys.stderr.write(f"node stopped: {code}: {cause}\n")
         return EXIT_FAILED
     return 0
+
+
+def _share_clock(path: Path) -> None:
+    try:
+        use_clock_file(path)
+    except (OSError, ValueError) as error:
+        raise ConfigError(
+            f"dev.clock_file: cannot use {path}: {error}; restore the file, or start a new chain "
+            "with `mbi localnet reset`"
+        ) from error
 
 
 async def _serve(node: Node, environment: Mapping[str, str]) -> None:

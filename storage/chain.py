@@ -35,6 +35,7 @@ from consensus.rules import is_boundary
 from ledger.block import BLOCK_TRANSACTIONS_MAX, Block, Header, block_hash
 from ledger.merkle import page_digests, path_through_page
 from ledger.movements import movements
+from ledger.operation import Event
 from ledger.records import VALIDITY_WINDOW_MS_MAX, Holding
 from ledger.transaction import Receipt, receipt_leaf, wire_hash
 from ledger.validators import Vote
@@ -414,6 +415,17 @@ class ChainStore:
             self.require_executed(height)  # This raises unless the block is permanent.
         for _, chunk in table.scan(self._store, encode_height(height), encode_height(height + 1)):
             yield chunk
+
+    def transaction_with_event(self, height: int, event: Event) -> Digest | None:
+        """Return the id of the first transaction of a block that produced an event, if any did."""
+        encoded_event = encode(event)
+        for chunk in self._receipt_chunks(_RAW_RECEIPTS, height):
+            # Searching the bytes is much faster than decoding, but a hash could also contain them.
+            candidates = (raw for raw in chunk.receipts if encoded_event in bytes(raw))
+            for receipt in map(_decode_receipt, candidates):
+                if event in receipt.events:
+                    return receipt.transaction_id
+        return None
 
     def history(
         self, topic: Topic, after: Location | None, limit: int, *, newest_first: bool

@@ -23,6 +23,7 @@ from typing import Any, Final, Literal
 import click
 
 from ledger.values import units_text
+from mbi.cli.advance import advance
 from mbi.cli.base import PATH, MbiCommand, MbiGroup, Session
 from mbi.cli.confirm import YES_OPTION, confirm
 from mbi.cli.output import Output, escape_controls, print_stream_line
@@ -121,6 +122,9 @@ def localnet() -> None:
     chamber. In production, give each chamber an odd number of validators, so that even a fully
     malicious chamber cannot fork the chain.
     """
+
+
+localnet.add_command(advance)
 
 
 @localnet.command(params=[*NETWORK_OPTIONS])

@@ -31,6 +31,7 @@ from ledger.validators import ValidatorSet
 from ledger.values import Digest, View
 from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BLOCKS_MAX, BlockPool, PoolBlock
+from node.core.clock import without_clock_moves
 from node.core.shared import Charging, Core
 from node.home import ValidatorIdentity
 from storage.kv import Batch
@@ -277,6 +278,7 @@ class Driver:
         with core.cpu_timers.measure("checks"):
             core.used_nonces.merge_block(header.time_ms, block.nonces)
             latencies_s = core.mempool.remove_finalized(block.transactions, now_ms)
+            latencies_s = without_clock_moves(latencies_s, now_ms)
             expired_ids = core.mempool.expire(header.time_ms)
         if block.is_boundary or outcome.schedule is not None:
             core.epochs.reload()

@@ -4,6 +4,9 @@ Consensus uses the wall clock for two purposes only: the timestamp that a leader
 block, and the check that a proposed block is not too far in the future. Timeouts use the monotonic
 clock.
 
+The nodes of a local development network add a shared offset to the system time, so that tests can
+move the chain's time forward (ADR 0043). The offset is in a file that they all map into memory.
+
 Elapsed time says little when several nodes share a machine, so the stage timers measure the CPU
 time of the thread. A stage that starts inside another stage suspends the outer one. The sum of all
 stages therefore never exceeds the CPU time of the process. The remainder is spent in the event
@@ -12,17 +15,90 @@ loop, sockets, TLS, HTTP and the interpreter itself.
 
 from __future__ import annotations
 
+import fcntl
+import mmap
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
 from typing import Final, Literal, get_args
 
 from ledger.values import TimeMs
 
+CLOCK_FILE_BYTES: Final = 16
+"""A clock file holds two 64-bit integers in the machine's byte order: the offset in milliseconds,
+and the time to which the clock was last moved. A new file consists of zeros."""
+
+
+class _ClockFile:
+    """The state of a movable clock, which is shared with other processes."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        with path.open("r+b") as file:
+            self._memory = mmap.mmap(file.fileno(), CLOCK_FILE_BYTES)
+        self._numbers = memoryview(self._memory).cast("Q")
+
+    @property
+    def offset_ms(self) -> int:
+        return self._numbers[0]
+
+    @property
+    def moved_to_ms(self) -> int:
+        return self._numbers[1]
+
+    def advance_to(self, time_ms: int) -> None:
+        with self._path.open("rb") as file:
+            # Without the lock, two nodes that move the clock at once could move it back.
+            fcntl.flock(file, fcntl.LOCK_EX)
+            offset_ms = time_ms - _system_time_ms()
+            if offset_ms > self.offset_ms:
+                self._numbers[1] = time_ms
+                self._numbers[0] = offset_ms
+                self._memory.flush()
+
+
+_clock_file: _ClockFile | None = None
+
+
+def _system_time_ms() -> int:
+    return time.time_ns() // 1_000_000
+
 
 def now_ms() -> TimeMs:
     """Return the current time in milliseconds since the Unix epoch."""
-    return TimeMs(time.time_ns() // 1_000_000)
+    offset_ms = 0 if _clock_file is None else _clock_file.offset_ms
+    return TimeMs(_system_time_ms() + offset_ms)
+
+
+def use_clock_file(path: Path) -> None:
+    """Make the clock of this process movable, and share it with all users of the same file.
+
+    Raises:
+        OSError: The file cannot be opened for writing.
+        ValueError: The file is shorter than ``CLOCK_FILE_BYTES``.
+    """
+    global _clock_file
+    _clock_file = _ClockFile(path)
+
+
+def is_movable() -> bool:
+    """Return whether :func:`use_clock_file` has been called."""
+    return _clock_file is not None
+
+
+def advance_to(time_ms: int) -> None:
+    """Move a movable clock forward to a time. A time in the past changes nothing."""
+    assert _clock_file is not None
+    _clock_file.advance_to(time_ms)
+
+
+def without_clock_moves(durations_s: list[float], end_ms: TimeMs) -> list[float]:
+    """Return those of the durations ending at ``end_ms`` during which the clock was not moved."""
+    if _clock_file is None:
+        return durations_s
+    since_move_s = (end_ms - _clock_file.moved_to_ms) / 1000
+    return [duration_s for duration_s in durations_s if duration_s <= since_move_s]
 
 
 Stage = Literal[

@@ -27,23 +27,32 @@ PROBE_PATHS: Final = frozenset({"/healthz", "/readyz"})
 """The health probes. They are never rejected. On a new connection, they do not wait for a turn."""
 
 Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
+HeaderWriter = Callable[[web.BaseRequest, web.StreamResponse], None]
 
 
 class RequestLimiter:
     """The function that aiohttp calls for each request."""
 
-    def __init__(self, application: Handler, table: ConnectionTable, metrics: Metrics) -> None:
+    def __init__(
+        self,
+        application: Handler,
+        table: ConnectionTable,
+        metrics: Metrics,
+        add_headers: HeaderWriter,
+    ) -> None:
         """Wrap an application.
 
         Args:
             application: Routes a request and returns its response.
             table: Tracks the open connections and their clients, and provides the scheduler.
             metrics: Counts the rejected requests.
+            add_headers: Completes the headers of a response that the application has not sent.
         """
         self._application = application
         self._table = table
         self._scheduler = table.scheduler
         self._metrics = metrics
+        self._add_headers = add_headers
 
     async def __call__(self, request: web.BaseRequest) -> web.StreamResponse:
         """Respond to a request, or reject it with status 429."""
@@ -122,6 +131,7 @@ class RequestLimiter:
 
     async def _reject(self, request: web.BaseRequest, problem: Problem) -> web.StreamResponse:
         response = problem.response()
+        self._add_headers(request, response)
         self._metrics.http_rejected.labels(problem.code).inc()
         # The request was never routed, so its route label is "none".
         self._metrics.http_requests["none", str(response.status)] += 1

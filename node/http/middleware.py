@@ -1,4 +1,4 @@
-"""The steps that apply to every request: origin checks, error responses and metrics."""
+"""The steps that apply to every request: origin checks, CORS, error responses and metrics."""
 
 from __future__ import annotations
 
@@ -15,16 +15,35 @@ from aiohttp import web
 from ledger.errors import InvariantViolation, LedgerError
 from node.config import HttpConfig
 from node.http import problems
-from node.http.problems import Problem
-from node.http.routing import NODE
+from node.http.problems import COMMON_HEADERS, Problem
+from node.http.routing import HEIGHT_HEADER, NODE
+from node.node import Node
 from storage.errors import HistoryPruned, StorageError
 
 FATAL_ERROR: Final = web.AppKey[asyncio.Future[None]]("fatal_error")
 """A future that fails when a request hits an error after which the node must stop."""
 ECHOED_CHARACTERS_MAX: Final = 64
 """Maximum length of a header value that is repeated in an error message."""
+PREFLIGHT_HEADERS: Final = {
+    "Access-Control-Allow-Methods": "GET, HEAD, POST",
+    "Access-Control-Allow-Headers": "*, Authorization",  # The wildcard excludes Authorization.
+    "Access-Control-Max-Age": "600",
+}
+"""The response to a CORS preflight, with which a browser asks whether a page may send a request."""
+EXPOSED_HEADERS: Final = (
+    f"Content-Disposition, Location, {HEIGHT_HEADER}, Retry-After, X-Request-Id"
+)
+"""The response headers that the pages of an allowed origin may read."""
 
 log = logging.getLogger("node.http")
+
+
+class _HeadersOnly(Exception):
+    """Ends a route that is about to stream a body in response to a HEAD request."""
+
+    def __init__(self, stream: web.StreamResponse) -> None:
+        super().__init__()
+        self.response = web.Response(status=stream.status, headers=stream.headers)
 
 
 @web.middleware
@@ -36,7 +55,12 @@ async def handle_request(
     response: web.StreamResponse
     try:
         _validate_headers(request, node.home.config.http)
-        response = await handler(request)
+        if _is_preflight(request):
+            response = web.Response(status=204, headers=COMMON_HEADERS | PREFLIGHT_HEADERS)
+        else:
+            response = await handler(request)
+    except _HeadersOnly as head:
+        response = head.response
     except ConnectionError:
         raise  # The client has disconnected, so no response can be sent.
     except Exception as error:
@@ -45,6 +69,38 @@ async def handle_request(
     route = "none" if resource is None else resource.canonical
     node.metrics.http_requests[route, str(response.status)] += 1
     return response
+
+
+async def on_response_prepare(request: web.Request, response: web.StreamResponse) -> None:
+    """Complete the headers of a response or stream. aiohttp calls this before it sends them."""
+    # aiohttp omits the body of a complete response to a HEAD request, but not that of a stream.
+    if request.method == "HEAD" and not isinstance(response, web.Response):
+        raise _HeadersOnly(response)
+    add_headers(request.app[NODE], request, response)
+
+
+def add_headers(node: Node, request: web.BaseRequest, response: web.StreamResponse) -> None:
+    """Add the headers that depend on the node's height and on the request's origin.
+
+    Args:
+        node: The running node.
+        request: The request, which need not have been routed.
+        response: The response, whose headers have not been sent yet.
+    """
+    # The state can be a block ahead of the stored chain, and the response may reflect that block.
+    response.headers[HEIGHT_HEADER] = str(node.state.height)
+    allowed_origins = node.home.config.http.allowed_origins
+    if not allowed_origins:
+        return
+    response.headers["Vary"] = "Origin"
+    origin = request.headers.get("Origin")
+    if origin in allowed_origins:
+        response.headers["Access-Control-Allow-Origin"] = origin
+        response.headers["Access-Control-Expose-Headers"] = EXPOSED_HEADERS
+
+
+def _is_preflight(request: web.Request) -> bool:
+    return request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers
 
 
 def _error_response(app: web.Application, error: Exception) -> web.Response:
@@ -78,7 +134,7 @@ def _error_response(app: web.Application, error: Exception) -> web.Response:
 
 
 def _validate_headers(request: web.Request, config: HttpConfig) -> None:
-    """Raise a Problem for a request from another website, or for a compressed body."""
+    """Raise a Problem for a request from another website, or with an unsupported header."""
     host = request.headers.get("Host", "")
     if host and not _is_allowed_host(host, config.allowed_hosts):
         raise problems.ForbiddenOrigin(
@@ -86,17 +142,34 @@ def _validate_headers(request: web.Request, config: HttpConfig) -> None:
             "address, or add the name to http.allowed_hosts"
         )
     origin = request.headers.get("Origin")
-    if origin is not None:
-        is_same_origin = origin.partition("://")[2] == host
-        if not is_same_origin and origin not in config.allowed_origins:
-            raise problems.ForbiddenOrigin(
-                f"requests from pages of {origin[:ECHOED_CHARACTERS_MAX]!a} are not allowed; add "
-                "the site to http.allowed_origins"
-            )
+    if origin is not None and not _is_allowed_origin(request, origin, config):
+        raise problems.ForbiddenOrigin(
+            f"requests from pages of {origin[:ECHOED_CHARACTERS_MAX]!a} are not allowed; add "
+            "the site to http.allowed_origins"
+        )
+    if "Idempotency-Key" in request.headers and request.method == "POST":
+        raise problems.BadRequest(
+            "the Idempotency-Key header would not prevent a second payment, because the key must "
+            "be signed; pass idempotency_key in the body of /v1/transactions/prepare instead"
+        )
     if "Content-Encoding" in request.headers:
         raise problems.UnsupportedMediaType(
             "compressed bodies are not supported; send the body without Content-Encoding"
         )
+
+
+def _is_allowed_origin(request: web.Request, origin: str, config: HttpConfig) -> bool:
+    """Return whether a browser may send this request on behalf of a page of ``origin``."""
+    if origin in config.allowed_origins:
+        return True
+    if origin.partition("://")[2] == request.headers.get("Host"):
+        return True
+    # A reverse proxy may have replaced the Host header. The browser's own verdict still shows that
+    # the page came from this node, and a page cannot forge it.
+    if request.headers.get("Sec-Fetch-Site") == "same-origin":
+        return True
+    # Browsers send that verdict only over TLS or to localhost. The explorer's files are public.
+    return request.path.startswith("/explorer/")
 
 
 @lru_cache(maxsize=256)

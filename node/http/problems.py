@@ -48,7 +48,7 @@ class ProblemDocument(Struct):
     """An error response (RFC 9457)."""
 
     type: str
-    """The path of a page on this node that explains the code."""
+    """The path of a page that explains the code. Append it to the node's base URL."""
     title: str
     """A short description that is the same for every error with this code."""
     status: int
@@ -176,7 +176,8 @@ class InvalidParameter(Problem):
 class InvalidCursor(Problem):
     """Invalid cursor.
 
-    Pass the next_cursor of the previous page unchanged, with the same path and parameters.
+    Pass the next_cursor of the previous page unchanged, with the same path and parameters. For the
+    event stream, pass the id of a message from the same chain.
     """
 
 
@@ -254,13 +255,14 @@ class Pruned(Problem):
     status = 410
 
 
-class LengthRequired(Problem):
-    """Length required.
+class CursorAhead(Problem):
+    """The cursor is ahead of the chain.
 
-    Send a Content-Length header. Chunked request bodies are not supported.
+    This node is ready and knows of no block at that height. If the other nodes say the same, the
+    network has been reset or the cursor is wrong.
     """
 
-    status = 411
+    status = 409
 
 
 class BodyTooLarge(Problem):
@@ -337,6 +339,16 @@ class MempoolFull(Problem):
 
     Submit the same transaction again after the number of seconds in the Retry-After header. This is
     always safe, because a transaction is executed at most once.
+    """
+
+    status = 503
+
+
+class HeightNotReached(Problem):
+    """The node has not reached the requested height.
+
+    The request was not processed. Send it to another node, or send it again after the number of
+    seconds in the Retry-After header.
     """
 
     status = 503

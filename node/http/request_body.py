@@ -6,17 +6,19 @@ import asyncio
 from typing import Any, Final
 
 from aiohttp import web
+from aiohttp.http import HttpProcessingError
+from msgspec import Struct
 
 from ledger.errors import LedgerError
-from ledger.json_codec import load_json
+from ledger.json_codec import from_json, load_json
 from node.http.problems import (
+    BadRequest,
     BodyTimeout,
     BodyTooLarge,
     InvalidBody,
-    LengthRequired,
     UnsupportedMediaType,
 )
-from node.http.routing import JSON_TYPE, MSGPACK_TYPE
+from node.http.routing import JSON_TYPE, MSGPACK_TYPE, RequestBody
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 BODY_TIMEOUT_S: Final = 15.0
@@ -28,32 +30,38 @@ could contain half a million tiny values, and parsing them would block the event
 
 
 async def read_body(request: web.Request) -> bytes:
-    """Return the whole request body. The declared length is checked before anything is read.
+    """Return the whole request body, which may be chunked.
+
+    A declared length is checked before anything is read, and a chunked body while it arrives.
 
     This can be called only once per request, because it consumes the stream. It avoids aiohttp's
     ``request.read``, which would keep a copy of the body for as long as the connection stays idle
     afterwards.
 
     Raises:
-        LengthRequired: The request has no Content-Length header.
-        BodyTooLarge: The declared length is above ``BODY_BYTES_MAX``.
+        BodyTooLarge: The body is longer than ``BODY_BYTES_MAX``.
         BodyTimeout: The body did not arrive within ``BODY_TIMEOUT_S``.
+        BadRequest: The chunked encoding is malformed.
     """
     length = request.content_length
-    if length is None:
-        raise LengthRequired("this route needs a request body with a Content-Length header")
-    if length > BODY_BYTES_MAX:
+    if length is not None and length > BODY_BYTES_MAX:
         raise BodyTooLarge(f"the body has {length} bytes, but the limit is {BODY_BYTES_MAX}")
     # A small body usually arrives with the headers. In that case, skip the timeout, because
     # setting it up would cost more than the read.
-    if request.content.is_eof():
+    if length is not None and request.content.is_eof():
         return await request.content.read()
+    body = bytearray()
     try:
         async with asyncio.timeout(BODY_TIMEOUT_S):
-            return await request.content.read()
+            async for part in request.content.iter_any():
+                body += part
+                if len(body) > BODY_BYTES_MAX:
+                    raise BodyTooLarge(f"the body exceeds the limit of {BODY_BYTES_MAX} bytes")
     except TimeoutError as error:
-        detail = f"the body of {length} bytes did not arrive within {BODY_TIMEOUT_S:g} s"
-        raise BodyTimeout(detail) from error
+        raise BodyTimeout(f"the body did not arrive within {BODY_TIMEOUT_S:g} s") from error
+    except (HttpProcessingError, web.RequestPayloadError) as error:
+        raise BadRequest("the chunked encoding of the body is malformed") from error
+    return bytes(body)
 
 
 async def read_json(request: web.Request) -> Any:
@@ -78,3 +86,15 @@ async def read_json(request: web.Request) -> Any:
         return load_json(body, BODY_BYTES_MAX)
     except LedgerError as error:
         raise InvalidBody(str(error)) from error
+
+
+def json_body(structure: type[Struct], example: Any) -> RequestBody:
+    """Declare a body that is the JSON form of a structure. The example is shown in OpenAPI."""
+
+    async def read(request: web.Request) -> Struct:
+        try:
+            return from_json(structure, await read_json(request))
+        except LedgerError as error:
+            raise InvalidBody(str(error)) from error
+
+    return RequestBody(read=read, json_type=structure, example=example)

@@ -17,6 +17,9 @@ The function receives these arguments:
   otherwise. It is required unless it has a default. A trailing underscore is dropped from the
   name, so the argument ``from_`` receives the parameter ``from``.
 
+Every route under ``/v1/`` also accepts the parameter ``min_height``, which is handled here. Every
+GET route also serves HEAD requests.
+
 The function reports an error by raising a ``node.http.problems.Problem``. Its signature and
 docstring also become its entry in the OpenAPI document (see ``node.http.openapi``).
 """
@@ -58,9 +61,15 @@ from ledger.json_codec import (
     record_to_json,
     union_members,
 )
-from ledger.values import AMOUNT_MAX, DIGEST_BYTES, Address, Digest, Wire, parse_address
+from ledger.values import AMOUNT_MAX, DIGEST_BYTES, Address, Digest, Height, Wire, parse_address
 from node.http.connection import CONNECTION
-from node.http.problems import COMMON_HEADERS, InvalidCursor, InvalidParameter
+from node.http.problems import (
+    COMMON_HEADERS,
+    BadRequest,
+    HeightNotReached,
+    InvalidCursor,
+    InvalidParameter,
+)
 from node.node import Node
 
 VERSION: Final = metadata.version("mbi-node")
@@ -169,6 +178,8 @@ def _struct_serializer(struct_type: type[Struct]) -> Callable[[Struct], dict[str
 
 TEXT_CHARACTERS_MAX: Final = 256
 """Maximum length of a text parameter."""
+WAIT_S_MAX: Final = 30.0
+"""Longest time for which a client may ask a request to wait."""
 
 
 class Parser(NamedTuple):
@@ -215,10 +226,43 @@ def _parse_text(text: str) -> str:
 def _parse_seconds(text: str) -> float:
     if not re.fullmatch(r"[0-9]{1,6}(\.[0-9]{1,3})?", text, re.ASCII):
         raise ValueError("expected a number of seconds with at most 3 decimal places")
+    if float(text) > WAIT_S_MAX:
+        raise ValueError(f"expected at most {WAIT_S_MAX:g} seconds, got {text}")
     return float(text)
 
 
 Seconds = Annotated[float, Parser(_parse_seconds)]
+
+
+# --- Waiting for a height -------------------------------------------------------------------------
+
+HEIGHT_WAIT_S: Final = 5.0
+"""Longest wait for a requested height. It stays below the usual client timeout of 10 s."""
+HEIGHT_HEADER: Final = "MBI-Height"
+MIN_HEIGHT_DESCRIPTION: Final = (
+    "Process the request only once this node has executed the block at this height. After "
+    f"{HEIGHT_WAIT_S:g} seconds, the request fails with `height_not_reached`. Pass the highest "
+    f"`{HEIGHT_HEADER}` header that you have received, so that no node shows you an earlier state."
+)
+
+
+async def wait_for_height(node: Node, height: Height) -> None:
+    """Wait until a block is executed and stored.
+
+    Raises:
+        HeightNotReached: That did not happen within ``HEIGHT_WAIT_S``.
+    """
+    if height <= node.progress.height:
+        return
+    try:
+        async with asyncio.timeout(HEIGHT_WAIT_S):
+            await node.progress.wait_above(Height(height - 1))
+    except TimeoutError as error:
+        raise HeightNotReached(
+            f"this node is at height {node.progress.height}, and did not reach height {height} "
+            f"within {HEIGHT_WAIT_S:g} s; retry later, or use another node",
+            retry_after_s=1,
+        ) from error
 
 
 # --- Pagination -----------------------------------------------------------------------------------
@@ -239,12 +283,12 @@ POSITION_NUMBER_BYTES: Final = 8
 
 PAGE_PARAMETERS: Final = {
     "limit": (
-        f"The maximum number of items on the page. The default is {PAGE_ITEMS}, and values above "
-        f"{PAGE_ITEMS_MAX} are treated as {PAGE_ITEMS_MAX}."
+        f"The maximum number of items on the page. The default is {PAGE_ITEMS}, and the largest "
+        f"allowed value is {PAGE_ITEMS_MAX}."
     ),
     "cursor": (
-        "The `next_cursor` of the previous page. All other parameters except `limit` must be the "
-        "same as for that page."
+        "The `next_cursor` of the previous page. All other parameters except `limit` and "
+        "`min_height` must be the same as for that page."
     ),
     "order": (
         "`asc` or `desc`. By default, blocks and transactions are listed newest first, and other "
@@ -312,15 +356,16 @@ def decode_position(page: PageRequest, count: int) -> tuple[int, ...] | None:
 def _pop_page_request(request: web.Request, texts: dict[str, str]) -> PageRequest:
     """Parse the pagination parameters, and remove them from ``texts``."""
     limit_text = texts.pop("limit", str(PAGE_ITEMS))
-    limit = parse_decimal(limit_text, "limit", minimum=1, maximum=AMOUNT_MAX)
+    limit = parse_decimal(limit_text, "limit", minimum=1, maximum=PAGE_ITEMS_MAX)
     order = _parse_choice(("desc", "asc"), texts.pop("order")) if "order" in texts else None
     after = _decode_cursor(request, texts.pop("cursor")) if "cursor" in texts else None
-    return PageRequest(limit=min(limit, PAGE_ITEMS_MAX), after=after, order=order)
+    return PageRequest(limit=limit, after=after, order=order)
 
 
 def _fingerprint(request: web.Request) -> bytes:
     """Hash the path and the parameters that must stay the same from one page to the next."""
-    fixed = sorted(item for item in request.query.items() if item[0] not in ("cursor", "limit"))
+    may_change = ("cursor", "limit", "min_height")
+    fixed = sorted(item for item in request.query.items() if item[0] not in may_change)
     return sha256(repr((request.path, fixed)).encode()).digest()[:FINGERPRINT_BYTES]
 
 
@@ -334,9 +379,11 @@ def _decode_cursor(request: web.Request, cursor: str) -> bytes:
         data = urlsafe_b64decode(cursor + padding)
     except ValueError as error:
         raise InvalidCursor(INVALID_CURSOR_DETAIL) from error
-    if data[:FINGERPRINT_BYTES] != _fingerprint(request):
+    position = data[FINGERPRINT_BYTES:]
+    # This compares the fingerprint, and also detects characters that the decoder has skipped.
+    if _encode_cursor(request, position) != cursor:
         raise InvalidCursor(INVALID_CURSOR_DETAIL)
-    return data[FINGERPRINT_BYTES:]
+    return position
 
 
 # --- Routes ---------------------------------------------------------------------------------------
@@ -415,6 +462,13 @@ class Route:
                     parser=parser_for(annotation),
                     is_required=argument.default is argument.empty,
                 )
+        if path.startswith("/v1/"):
+            self.parameters["min_height"] = Parameter(
+                argument="min_height",
+                annotation=Height,
+                parser=Parser(parser_for(Height).parse, MIN_HEIGHT_DESCRIPTION),
+                is_required=False,
+            )
 
     @property
     def is_paginated(self) -> bool:
@@ -426,13 +480,17 @@ class Route:
         arguments = self._parse_parameters(request)
         if self.body is not None:
             arguments["body"] = await self.body.read(request)
+        elif request.body_exists:
+            raise BadRequest("this route takes no request body; pass its parameters in the URL")
         if self._request_argument is not None:
             arguments[self._request_argument] = request
 
+        node = request.app[NODE]
+        if "min_height" in arguments:
+            await wait_for_height(node, arguments.pop("min_height"))
         # A new block becomes readable in the database (node.chain) just before node.progress is
         # updated. An earlier response may already have shown that block, so wait for node.progress
         # to catch up. Otherwise a client could see the height decrease.
-        node = request.app[NODE]
         if node.chain.head().height > node.progress.height:
             await node.progress.wait_above(node.progress.height)
 
@@ -487,9 +545,8 @@ class Route:
         return arguments
 
     def _unknown_parameter(self, name: str) -> InvalidParameter:
-        known = list(self.parameters)
-        if self.is_paginated:
-            known += PAGE_PARAMETERS
+        known = list(PAGE_PARAMETERS) if self.is_paginated else []
+        known += self.parameters
         accepted = ", ".join(known) or "no parameters"
         return InvalidParameter(
             f"{name[:TEXT_CHARACTERS_MAX]}: unknown parameter; this route accepts {accepted}"

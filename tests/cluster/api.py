@@ -9,7 +9,8 @@ from __future__ import annotations
 import http.client
 import json
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from email.message import Message
 from typing import Any, Final
 from urllib.parse import urlsplit
 
@@ -29,11 +30,12 @@ class NoResponse(OSError):
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """The status, content type and body of an HTTP response."""
+    """The status, content type, body and headers of an HTTP response."""
 
     status: int
     content_type: str
     body: bytes
+    headers: Message = field(default_factory=Message, compare=False)
 
     @property
     def document(self) -> Any:
@@ -103,7 +105,7 @@ class Api:
         try:
             self._connection.request(method, path, body, names)
             raw = self._connection.getresponse()
-            response = Response(raw.status, raw.headers.get_content_type(), raw.read())
+            response = Response(raw.status, raw.headers.get_content_type(), raw.read(), raw.headers)
         except TRANSPORT_ERRORS as error:
             self.close()
             raise NoResponse(f"{method} {path} on port {self.port}: {error!r}") from error

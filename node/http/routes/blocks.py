@@ -17,9 +17,8 @@ from ledger.json_codec import parse_decimal, parse_hex
 from ledger.records import EpochRecord
 from ledger.validators import Chamber, Validator, members_of
 from ledger.values import DIGEST_BYTES, Digest, Height, TimeMs, encode
-from node.http.problems import NotFound
+from node.http.problems import InvalidParameter, NotFound
 from node.http.routes.records import read_records
-from node.http.routes.submission import WAIT_S_MAX
 from node.http.routing import (
     MSGPACK_TYPE,
     Page,
@@ -257,9 +256,13 @@ async def block_ids(
         timeout: The number of seconds to wait if the requested height is not final yet. The default
             is 0, and the maximum is 30.
     """
-    if timeout and isinstance(block, int):
+    if timeout:
+        if not isinstance(block, int):
+            raise InvalidParameter(
+                "timeout: the node can wait only for a block given by its height"
+            )
         with suppress(TimeoutError):
-            async with asyncio.timeout(min(timeout, WAIT_S_MAX)):
+            async with asyncio.timeout(timeout):
                 await node.progress.wait_above(Height(block - 1))
     executed = _require_executed(node, block)
     height = executed.height

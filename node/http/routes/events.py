@@ -14,21 +14,35 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from time import monotonic
 from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 from aiohttp import web
 
-from ledger.block import BLOCK_TRANSACTIONS_MAX
+from ledger.errors import LedgerError
 from ledger.registry import event_accounts, event_objects
 from ledger.values import Height, format_address, name_of
-from node.http.problems import COMMON_HEADERS, InvalidCursor
+from node.http.event_ids import (
+    END_INDEX,
+    NO_INDEX,
+    Position,
+    event_id_at,
+    format_event_id,
+    require_start_block,
+    resolve_cursor,
+)
+from node.http.problems import COMMON_HEADERS, InvalidParameter
 from node.http.routes.blocks import Block, describe_block
 from node.http.routes.consensus import Consensus, consensus
-from node.http.routing import Parser, get, serializer_for
+from node.http.routing import TEXT_CHARACTERS_MAX, Parser, get, serializer_for
+from node.http.topics import ID_VALIDATORS
 from node.http.transaction_models import Transaction, final_transactions
 from node.node import Node
+from storage.errors import HistoryPruned
 
 LAG_BLOCKS_MAX: Final = 256
 """Maximum lag in blocks. A stream that reaches this lag sends a ``lagged`` message and ends. The
@@ -36,8 +50,8 @@ limit applies only after the stream has caught up with the latest block once."""
 POLL_INTERVAL_S: Final = 1.0
 """Interval at which an idle stream checks whether the state of consensus has changed."""
 HEARTBEAT_INTERVAL_S: Final = 3.0
-"""An idle stream sends an ``alive`` message this often, because the explorer reports a lost
-connection after 5 s of silence. An SSE comment would not work: browsers hide it from scripts."""
+"""A stream sends an ``alive`` message this often, so that proxies keep it open and clients notice a
+lost connection. An SSE comment would not work: it has no id, and browsers hide it from scripts."""
 CACHE_BYTES_MAX: Final = 16 * 1024 * 1024
 """Memory for the cache of encoded slices. It holds a full block, or minutes of a quiet chain."""
 ITEM_OVERHEAD_BYTES: Final = 800
@@ -60,31 +74,14 @@ TOPIC_PATTERNS: Final = (
     "event:TYPE",
 )
 
-NO_INDEX: Final = -1
-"""Placeholder for an absent transaction index or event index. It sorts before all real indices."""
-POSITION_DIGITS_MAX: Final = 18
-"""Maximum length of a number in a cursor, which keeps the number within 63 bits."""
-
 FEED: Final = web.AppKey["Feed"]("feed")
 """The key under which the aiohttp application stores the feed that all streams share."""
 
 _encode_json: Final = msgspec.json.Encoder().encode
 
 
-class Position(NamedTuple):
-    """The position of an item. Blocks precede their transactions, which precede their events."""
-
-    height: int
-    transaction: int = NO_INDEX
-    event: int = NO_INDEX
-
-    def __str__(self) -> str:
-        """Format the position as a cursor, such as ``12``, ``12-3`` or ``12-3-0``."""
-        return "-".join(str(part) for part in self if part != NO_INDEX)
-
-
 class FeedItem(NamedTuple):
-    """A block, a transaction or a ledger event, ready to be sent."""
+    """A transaction or a ledger event, ready to be sent."""
 
     position: Position
     topics: frozenset[str]
@@ -97,32 +94,35 @@ class FeedSlice(NamedTuple):
     """The items of consecutive transactions of one block."""
 
     items: list[FeedItem]
-    next_index: int
-    """The index of the first transaction that is not in this slice."""
+    end: Position
+    """The position after the slice's last transaction, or after the block for its last slice."""
 
     def memory_bytes(self) -> int:
         """Estimate the memory that the slice occupies."""
-        return sum(len(item.message) + ITEM_OVERHEAD_BYTES for item in self.items)
-
-
-def _parse_position(text: str) -> Position:
-    parts = text.split("-")
-    are_numbers = all(part.isdecimal() and len(part) <= POSITION_DIGITS_MAX for part in parts)
-    if len(parts) > len(Position._fields) or not are_numbers:
-        raise ValueError("expected HEIGHT, HEIGHT-TRANSACTION or HEIGHT-TRANSACTION-EVENT")
-    return Position(*(int(part) for part in parts))
+        items_bytes = sum(len(item.message) + ITEM_OVERHEAD_BYTES for item in self.items)
+        return items_bytes + ITEM_OVERHEAD_BYTES  # The slice of an empty block takes memory too.
 
 
 def _parse_topics(text: str) -> frozenset[str]:
-    topics = frozenset(text.split(","))
-    known_kinds = {pattern.partition(":")[0] for pattern in TOPIC_PATTERNS}
-    requested_kinds = {topic.partition(":")[0] for topic in topics}
-    if len(topics) > TOPICS_MAX or not requested_kinds <= known_kinds:
-        raise ValueError(f"expected up to {TOPICS_MAX} of: {', '.join(TOPIC_PATTERNS)}")
-    return topics
+    topics = text.split(",")
+    if len(topics) > TOPICS_MAX:
+        raise ValueError(f"expected at most {TOPICS_MAX} topics, got {len(topics)}")
+    for topic in topics:
+        try:
+            _validate_topic(topic)
+        except (LedgerError, ValueError) as error:
+            raise ValueError(f"{topic[:TEXT_CHARACTERS_MAX]!r} can never match: {error}") from error
+    return frozenset(topics)
 
 
-Cursor = Annotated[Position, Parser(_parse_position)]
+def _validate_topic(topic: str) -> None:
+    kind, _, object_id = topic.partition(":")
+    if kind in ID_VALIDATORS:
+        ID_VALIDATORS[kind](object_id)
+    elif topic not in TOPIC_PATTERNS:
+        raise ValueError(f"expected one of {', '.join(TOPIC_PATTERNS)}")
+
+
 Topics = Annotated[
     frozenset[str],
     Parser(
@@ -138,28 +138,39 @@ async def events(
     node: Node,
     request: web.Request,
     topics: Topics = frozenset({"blocks"}),
-    cursor: Cursor | None = None,
+    cursor: str | None = None,
+    after_height: Height | None = None,
 ) -> web.StreamResponse:
     """Stream final blocks, transactions and ledger events as Server-Sent Events.
 
-    The type of a message is `block`, `transaction`, `consensus`, or the type of a ledger event. An
-    idle stream sends an `alive` message every 3 seconds. A client that falls too far behind
-    receives a `lagged` message with a `resume_from` cursor, and the stream ends.
+    The type of a message is `block`, `transaction`, `consensus`, or the type of a ledger event. The
+    data of a ledger event includes its `transaction` and `height`. The stream also sends an `alive`
+    message at the start and then every 3 seconds. Its `height` is the last block that the stream
+    has covered completely. A client that falls too far behind receives a `lagged` message with a
+    `resume_from` cursor, and the stream ends.
+
+    All messages except `consensus` have an `id`. Reconnect with the last id that you received, and
+    no message is lost or repeated. A node that does not have the block of that id yet waits up to 5
+    seconds for it, and then responds with `height_not_reached` or `cursor_ahead`.
 
     Args:
         cursor: Resume after the message with this `id`. Message ids are the same on every node. A
             `Last-Event-ID` header takes precedence. The default is to start at the next block.
+        after_height: Start with the block after this one, instead of at a cursor. Pass 0 to read
+            the whole chain.
     """
+    if cursor is not None and after_height is not None:
+        raise InvalidParameter("give either cursor or after_height, but not both")
+    # A browser reconnects with the original URL, and adds this header.
+    cursor = request.headers.get("Last-Event-ID") or cursor
+    if cursor is not None:
+        start = await resolve_cursor(node, cursor)
+    else:
+        height = node.progress.height if after_height is None else after_height
+        await require_start_block(node, height)
+        start = Position(height, END_INDEX)
+    node.chain.require_retained(start.completed_height + 1)
     feed = request.app[FEED]
-    last_event_id = request.headers.get("Last-Event-ID")
-    if last_event_id:
-        try:
-            cursor = _parse_position(last_event_id)
-        except ValueError as error:
-            raise InvalidCursor(f"Last-Event-ID: {error}") from error
-    if cursor is None:
-        # This position lies after every possible transaction of the latest block.
-        cursor = Position(node.progress.height, BLOCK_TRANSACTIONS_MAX)
 
     # X-Accel-Buffering tells a reverse proxy such as nginx to forward each message immediately.
     response = web.StreamResponse(headers=COMMON_HEADERS | {"X-Accel-Buffering": "no"})
@@ -169,11 +180,13 @@ async def events(
     assert task is not None
     feed.streams.add(task)
     try:
-        async for message in _stream_messages(node, feed, cursor, topics):
+        async for message in _stream_messages(node, feed, start, topics):
             await response.write(message)
             # HttpConnection measures buffered output only when the buffer first fills. Wait until
             # the buffer is empty, because further writes would use memory that is not counted.
             await request.writer.drain()
+    except HistoryPruned:
+        pass  # End the stream. The client gets the error when it reconnects.
     finally:
         feed.streams.discard(task)
     return response
@@ -188,69 +201,47 @@ async def cancel_streams(app: web.Application) -> None:
 async def _stream_messages(
     node: Node, feed: Feed, after: Position, topics: frozenset[str]
 ) -> AsyncIterator[bytes]:
-    """Yield the messages after a position. The stream ends only if the client lags too far."""
-    # A transaction index beyond any real one means that the whole block is to be skipped.
-    is_block_complete = after.transaction >= BLOCK_TRANSACTIONS_MAX
-    height = Height(after.height + 1 if is_block_complete else after.height)
+    """Yield the messages after a position. The stream ends only if the client lags too far.
+
+    ``after`` also advances past the items that do not match. A heartbeat carries this position, so
+    a client with a quiet filter does not have to scan those items again when it reconnects.
+    """
     has_caught_up = False
     last_consensus = b""
-    idle_s = 0.0
+    heartbeat_due_s = monotonic()
     while True:
+        if monotonic() >= heartbeat_due_s:
+            yield _encode_message(
+                event_id_at(node, after), "alive", {"height": after.completed_height}
+            )
+            heartbeat_due_s = monotonic() + HEARTBEAT_INTERVAL_S
         # Without this, a long run of blocks with no matching item would block the event loop.
         await asyncio.sleep(0)
         if "consensus" in topics:
             current_consensus = _encode_json(serializer_for(Consensus)(await consensus(node)))
             if current_consensus != last_consensus:
                 last_consensus = current_consensus
-                idle_s = 0.0
                 yield b"event: consensus\ndata: %s\n\n" % current_consensus
 
-        if height > node.progress.height:
+        blocks_behind = node.progress.height - after.completed_height
+        if blocks_behind == 0:
             has_caught_up = True
-            if not await _wait_for_block(node, height):
-                idle_s += POLL_INTERVAL_S
-                if idle_s >= HEARTBEAT_INTERVAL_S:
-                    idle_s = 0.0
-                    yield b"event: alive\ndata: {}\n\n"
-                continue
-
-        if has_caught_up and node.progress.height - height >= LAG_BLOCKS_MAX:
-            yield b'event: lagged\ndata: {"resume_from":"%s"}\n\n' % str(after).encode()
+            await _wait_for_block(node, min(POLL_INTERVAL_S, heartbeat_due_s - monotonic()))
+        elif has_caught_up and blocks_behind > LAG_BLOCKS_MAX:
+            cursor = event_id_at(node, after)
+            yield _encode_message(cursor, "lagged", {"resume_from": cursor})
             return
-
-        async for messages, last_position in _block_messages(node, feed, height, after, topics):
-            after = last_position
-            idle_s = 0.0
-            yield messages
-        height = Height(height + 1)
+        else:
+            messages, after = feed.read(after, topics)
+            if messages:
+                yield messages
 
 
-async def _block_messages(
-    node: Node, feed: Feed, height: Height, after: Position, topics: frozenset[str]
-) -> AsyncIterator[tuple[bytes, Position]]:
-    """For each slice of a block, yield the matching messages and the last message's position."""
-    if "blocks" in topics and Position(height) > after:
-        yield block_item(node, height).message, Position(height)
-    if topics <= {"blocks", "consensus"}:
-        return
-    count = node.chain.require_executed(height).header.transaction_count
-    # Start at the cursor's own transaction, because some of its events may not have been sent yet.
-    index = max(after.transaction, 0) if after.height == height else 0
-    while index < count:
-        messages, last_position, index = feed.read(Position(height, index), after, topics)
-        if messages:
-            yield messages, last_position
-        await asyncio.sleep(0)
-
-
-async def _wait_for_block(node: Node, height: Height) -> bool:
-    """Wait up to ``POLL_INTERVAL_S`` for a block, and return whether it was executed in time."""
-    try:
-        async with asyncio.timeout(POLL_INTERVAL_S):
-            await node.progress.wait_above(Height(height - 1))
-    except TimeoutError:
-        return False
-    return True
+async def _wait_for_block(node: Node, timeout_s: float) -> None:
+    """Wait until the next block is executed, or until the timeout passes."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await node.progress.wait_above(node.progress.height)
 
 
 class Feed:
@@ -264,50 +255,56 @@ class Feed:
         self._node = node
         self._cache: OrderedDict[Position, FeedSlice] = OrderedDict()
 
-    def read(
-        self, start: Position, after: Position, topics: frozenset[str]
-    ) -> tuple[bytes, Position, int]:
-        """Select messages from one slice.
+    def read(self, after: Position, topics: frozenset[str]) -> tuple[bytes, Position]:
+        """Select messages from the next block header or slice after a position.
 
         Only the messages are returned, so a stream that waits for a slow client does not keep the
         whole slice in memory.
 
         Args:
-            start: The position of the slice's first transaction, which must exist.
-            after: Items up to and including this position are left out.
+            after: Items up to and including this position are left out. It must lie before the end
+                of the latest block.
             topics: Items that have none of these topics are left out.
 
         Returns:
-            The selected messages, the position of the last of them (or ``after`` if there are
-            none), and the index of the transaction at which the next slice starts.
+            The selected messages, and the position after which the next call continues.
         """
+        if after.is_end_of_block:
+            height = Height(after.height + 1)
+            message = block_message(self._node, height) if "blocks" in topics else b""
+            needs_transactions = not topics <= {"blocks", "consensus"}
+            return message, Position(height, NO_INDEX if needs_transactions else END_INDEX)
+
+        # Within a transaction, start at that transaction, because it may have further events.
+        index = after.transaction + 1 if after.event == END_INDEX else max(after.transaction, 0)
+        start = Position(after.height, index)
         feed_slice = self._cache.get(start)
         if feed_slice is None:
             feed_slice = self._encode_slice(start)
             self._add_to_cache(start, feed_slice)
-        selected = [
-            item
+        messages = b"".join(
+            item.message
             for item in feed_slice.items
             if item.position > after and not topics.isdisjoint(item.topics)
-        ]
-        messages = b"".join(item.message for item in selected)
-        last_position = selected[-1].position if selected else after
-        return messages, last_position, feed_slice.next_index
+        )
+        return messages, feed_slice.end
 
     def _encode_slice(self, start: Position) -> FeedSlice:
         height = Height(start.height)
-        count = self._node.chain.require_executed(height).header.transaction_count
+        block = self._node.chain.require_executed(height)
+        indices = range(start.transaction, block.header.transaction_count)
+        format_id = partial(format_event_id, self._node.chain_id, block.block_hash)
         items: list[FeedItem] = []
         size_bytes = 0
-        index = start.transaction
-        for transaction in final_transactions(self._node, height, range(index, count)):
-            for item in _transaction_items(Position(height, index), transaction):
+        transactions = final_transactions(self._node, height, indices) if indices else ()
+        for index, transaction in zip(indices, transactions, strict=True):
+            position = Position(height, index)
+            for item in _transaction_items(position, transaction, format_id):
                 items.append(item)
                 size_bytes += len(item.message)
-            index += 1
-            if size_bytes >= SLICE_BYTES:
-                break
-        return FeedSlice(items=items, next_index=index)
+            if size_bytes >= SLICE_BYTES and index != indices[-1]:
+                return FeedSlice(items=items, end=Position(height, index, END_INDEX))
+        return FeedSlice(items=items, end=Position(height, END_INDEX))
 
     def _add_to_cache(self, start: Position, feed_slice: FeedSlice) -> None:
         self._cache[start] = feed_slice
@@ -317,29 +314,41 @@ class Feed:
             self.cached_bytes -= evicted.memory_bytes()
 
 
-def block_item(node: Node, height: Height) -> FeedItem:
-    """Return the item that announces a block."""
+def block_message(node: Node, height: Height) -> bytes:
+    """Return the message that announces a block."""
     block = describe_block(node, node.chain.require_executed(height))
-    return _encode_item(Position(height), "block", {"blocks"}, serializer_for(Block)(block))
+    message_id = event_id_at(node, Position(height))
+    return _encode_message(message_id, "block", serializer_for(Block)(block))
 
 
-def _transaction_items(position: Position, transaction: Transaction) -> Iterator[FeedItem]:
+def _transaction_items(
+    position: Position, transaction: Transaction, format_id: Callable[[Position], str]
+) -> Iterator[FeedItem]:
     """Yield the item for a transaction, followed by one item for each of its events."""
     data = serializer_for(Transaction)(transaction)
     transaction_id = data["id"]
-    topics = {"transactions", f"transaction:{transaction_id}"}
-    yield _encode_item(position, "transaction", topics, data)
+    yield FeedItem(
+        position=position,
+        topics=frozenset({"transactions", f"transaction:{transaction_id}"}),
+        message=_encode_message(format_id(position), "transaction", data),
+    )
     for index, event in enumerate(transaction.events):
         event_type = name_of(type(event))
         account_topics = {f"account:{format_address(address)}" for address in event_accounts(event)}
         topics = {"events", f"event:{event_type}", *event_objects(event), *account_topics}
-        event_data = {"transaction": transaction_id, **data["events"][index]}
-        yield _encode_item(position._replace(event=index), event_type, topics, event_data)
+        event_position = position._replace(event=index)
+        event_data = {
+            "transaction": transaction_id,
+            "height": position.height,
+            **data["events"][index],
+        }
+        yield FeedItem(
+            position=event_position,
+            topics=frozenset(topics),
+            message=_encode_message(format_id(event_position), event_type, event_data),
+        )
 
 
-def _encode_item(
-    position: Position, message_type: str, topics: set[str], data: dict[str, Any]
-) -> FeedItem:
-    fields = f"id: {position}\nevent: {message_type}\n".encode()
-    message = fields + b"data: " + _encode_json(data) + b"\n\n"
-    return FeedItem(position=position, topics=frozenset(topics), message=message)
+def _encode_message(message_id: str, message_type: str, data: dict[str, Any]) -> bytes:
+    fields = f"id: {message_id}\nevent: {message_type}\n".encode()
+    return fields + b"data: " + _encode_json(data) + b"\n\n"

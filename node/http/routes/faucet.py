@@ -8,19 +8,17 @@ from typing import Final
 from aiohttp import web
 from msgspec import Struct
 
-from ledger.errors import LedgerError
 from ledger.instruments.accounts import RegisterAccount, address_of
 from ledger.instruments.assets import Transfer
-from ledger.json_codec import from_json
 from ledger.operation import Operation
 from ledger.records import HOLDING_ASSET_OFFSET, Holding, KeyWeight
 from ledger.transaction import sign_transaction
-from ledger.values import Address, Amount, AmountField, PublicKey
+from ledger.values import Address, Amount, AmountField, AssetField, PublicKey
 from node.core.clock import now_ms
 from node.http.problems import InvalidBody, NotFound
-from node.http.request_body import read_json
+from node.http.request_body import json_body
 from node.http.routes.submission import rejection_problem, submit_for_client, wait_for_outcome
-from node.http.routing import RequestBody, ResponseModel, get, post
+from node.http.routing import ResponseModel, get, post
 from node.http.transaction_models import Outcome
 from node.node import Node
 
@@ -31,7 +29,7 @@ FAUCET_WAIT_S: Final = 5.0
 
 
 class FaucetRequest(Struct):
-    """A request for test money. It must contain an address or a public key."""
+    """A request for test money. It must contain either an address or a public key."""
 
     amount: AmountField
     """The amount in minor units."""
@@ -39,8 +37,8 @@ class FaucetRequest(Struct):
     """The address of an existing account."""
     public_key: PublicKey | None = None
     """An Ed25519 public key. The faucet pays the account whose address is derived from this key,
-    and first registers it if necessary. This field takes precedence over `address`."""
-    asset: str | None = None
+    and first registers it if necessary."""
+    asset: AssetField | None = None
     """The asset id. The default is the first asset that the faucet holds."""
 
 
@@ -56,21 +54,7 @@ class FaucetPayment(ResponseModel):
     """The status of the faucet's transaction."""
 
 
-async def _read_faucet_request(request: web.Request) -> FaucetRequest:
-    try:
-        return from_json(FaucetRequest, await read_json(request))
-    except LedgerError as error:
-        raise InvalidBody(str(error)) from error
-
-
-_FAUCET_BODY: Final = RequestBody(
-    read=_read_faucet_request,
-    json_type=FaucetRequest,
-    example={"address": "mbi1...", "amount": "1000"},
-)
-
-
-@post("/dev/faucet", _FAUCET_BODY)
+@post("/dev/faucet", json_body(FaucetRequest, example={"address": "mbi1...", "amount": "1000"}))
 async def faucet(node: Node, request: web.Request, body: FaucetRequest) -> FaucetPayment:
     """Get test money on a development network.
 
@@ -81,8 +65,8 @@ async def faucet(node: Node, request: web.Request, body: FaucetRequest) -> Fauce
     if faucet_key is None or faucet_address is None:
         raise NotFound("this node has no faucet; only nodes of a development network have one")
     recipient = address_of(body.public_key) if body.public_key else body.address
-    if recipient is None:
-        raise InvalidBody("the request must contain an address or a public_key")
+    if recipient is None or (body.public_key and body.address):
+        raise InvalidBody("the request must contain either an address or a public_key")
     asset = body.asset or _first_asset(node, faucet_address)
 
     # With `source=None`, an operation acts for the transaction's sender, which is the faucet.

@@ -1,7 +1,7 @@
 """Routes that return the records of the state.
 
 Every record type in ``ledger.registry.COLLECTIONS`` gets a list route automatically, such as
-``/v1/assets``. This module also has the routes for single organisations, licences and anchors.
+``/v1/assets``. This module also has the routes for single organisations and licences.
 """
 
 from __future__ import annotations
@@ -9,11 +9,9 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any
 
-from ledger.instruments.anchors import Anchor
 from ledger.instruments.organisations import Licence
 from ledger.records import Account, Asset, AssetClass, EpochRecord, Organisation, Record
 from ledger.registry import COLLECTIONS
-from ledger.values import Address, format_address
 from node.http.docstrings import class_description
 from node.http.problems import NotFound
 from node.http.routing import KeyedRecord, Page, PageRequest, get
@@ -91,6 +89,7 @@ async def organisation_accounts(node: Node, id: str, page: PageRequest) -> Page[
     Args:
         id: The organisation id.
     """
+    await organisation(node, id)  # Raises NotFound, so that a misspelled id is not an empty list.
     accounts = read_records(node, Account, page)
     sponsored = [account for account in accounts.items if account.organisation == id]
     return Page(sponsored, accounts.last_position)
@@ -108,18 +107,3 @@ async def licence(node: Node, holder: str, licence_class: AssetClass) -> Licence
     if not isinstance(record, Licence):
         raise NotFound(f"{holder} has no licence of class {licence_class.name.lower()}")
     return record
-
-
-@get("/v1/anchors/{address}/{reference:.+}")
-async def anchor(node: Node, address: Address, reference: str) -> KeyedRecord[Anchor]:
-    """Get the document hash that an account recorded under a reference.
-
-    Args:
-        address: The account that recorded the hash.
-        reference: The reference that the account chose, such as an invoice number.
-    """
-    key = Anchor.key(address, reference)
-    record = node.state.record(key)
-    if not isinstance(record, Anchor):
-        raise NotFound(f"{format_address(address)} has no anchor with the reference {reference}")
-    return KeyedRecord(key, record)

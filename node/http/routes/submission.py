@@ -22,7 +22,7 @@ from node.admission.pipeline import LOCAL_KEY_SLICE_WEIGHT
 from node.admission.queue import SubmitResult
 from node.core.clock import now_ms
 from node.http.connection import CONNECTION
-from node.http.problems import InvalidBody, Problem, Pruned
+from node.http.problems import InvalidBody, InvalidParameter, Problem, Pruned
 from node.http.request_body import read_body, read_json
 from node.http.routing import (
     MSGPACK_TYPE,
@@ -40,8 +40,6 @@ BATCH_TRANSACTIONS_MAX: Final = 1000
 """Maximum number of transactions in a batch. Verifying their signatures takes about 20 ms."""
 WAIT_S: Final = 10.0
 """Default time for which a request waits for a block."""
-WAIT_S_MAX: Final = 30.0
-"""Longest time for which a request waits for a block."""
 PRUNED_DETAIL: Final = (
     "the transaction is older than the history that this node retains, so it may have been "
     "executed; look up its id on a node that keeps the complete history before you sign it again"
@@ -117,7 +115,7 @@ async def submit_transaction(
     request: web.Request,
     body: bytes,
     wait: Literal["finalized"] | None = None,
-    timeout: Seconds = WAIT_S,
+    timeout: Seconds | None = None,
 ) -> JsonResponse[Outcome]:
     """Submit a signed transaction.
 
@@ -129,7 +127,11 @@ async def submit_transaction(
         body: The signed transaction, either wrapped in JSON or as raw bytes.
         wait: Set this to `finalized` to delay the response until the transaction is final.
         timeout: The longest time to wait, in seconds. The default is 10, and the maximum is 30.
+            It requires `wait`.
     """
+    if timeout is not None and wait is None:
+        raise InvalidParameter("timeout: this parameter has no effect without wait=finalized")
+    timeout_s = WAIT_S if timeout is None else timeout
     (result,) = await submit_for_client(node, request, [body])
     if result.status == "pruned":
         raise Pruned(
@@ -141,9 +143,10 @@ async def submit_transaction(
     if result.id is None or outcome.status == "rejected":
         raise rejection_problem(outcome)
     if wait is not None and outcome.status == "pending":
-        outcome = await wait_for_outcome(node, result.id, min(timeout, WAIT_S_MAX))
+        outcome = await wait_for_outcome(node, result.id, timeout_s)
     status = 202 if outcome.status == "pending" else 200
-    location = f"/v1/transactions/{result.id.hex()}"
+    # The URL is relative, so that it is also correct behind a proxy that adds a path prefix.
+    location = f"transactions/{result.id.hex()}"
     return JsonResponse(serializer_for(Outcome)(outcome), status, Location=location)
 
 

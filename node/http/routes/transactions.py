@@ -10,9 +10,10 @@ from msgspec import field
 from msgspec.structs import asdict
 
 from ledger.block import BLOCK_TRANSACTIONS_MAX
+from ledger.errors import LedgerError
 from ledger.values import Digest, Height, TimeMs
 from node.core.mempool import Entry
-from node.http.problems import InvalidCursor
+from node.http.problems import InvalidCursor, InvalidParameter
 from node.http.routing import (
     INVALID_CURSOR_DETAIL,
     PAGE_ITEMS,
@@ -23,6 +24,7 @@ from node.http.routing import (
     encode_position,
     get,
 )
+from node.http.topics import ID_VALIDATORS
 from node.http.transaction_models import (
     Transaction,
     content_fields,
@@ -165,6 +167,10 @@ async def history(
         id: The id of the object, percent-encoded. For the kind `event`, the event
             type, such as `transferred`.
     """
+    try:
+        ID_VALIDATORS[kind](id)
+    except (LedgerError, ValueError) as error:
+        raise InvalidParameter(f"id: {error}") from error
     topic = Topic.type(id) if kind == "event" else Topic.object(f"{kind}:{id}")
     return await read_history(node, [topic], page)
 

@@ -45,7 +45,9 @@ def read_response(connection: socket.socket) -> Response:
     response = HTTPResponse(connection)
     response.begin()
     assert response.status != 429 or int(response.headers["Retry-After"]) >= 1
-    return Response(response.status, response.headers.get_content_type(), response.read())
+    return Response(
+        response.status, response.headers.get_content_type(), response.read(), response.headers
+    )
 
 
 def read_until_closed(connection: socket.socket) -> bytes:

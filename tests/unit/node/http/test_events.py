@@ -6,6 +6,7 @@ import asyncio
 import http.client
 import json
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
 from unittest.mock import patch
@@ -14,10 +15,14 @@ from urllib.parse import quote
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
+from ledger.values import Height
 from mbi.client import Client
 from mbi.wallet import operation
+from node.http import routing
+from node.http.event_ids import END_INDEX, Position
 from node.http.routes import events
 from node.http.transaction_models import final_transactions
+from node.readiness import Readiness
 from tests.unit.node.http.conftest import Served
 from tests.unit.waiting import DEADLINE_S, wait_until
 from tests.world.chain import Chain
@@ -29,6 +34,13 @@ Event = dict[str, Any]
 
 @contextmanager
 def stream(served: Served, query: str, **headers: str) -> Iterator[Iterator[Event]]:
+    """Open a stream, and yield an iterator over its messages other than heartbeats."""
+    with raw_stream(served, query, **headers) as messages:
+        yield (message for message in messages if message["event"] != "alive")
+
+
+@contextmanager
+def raw_stream(served: Served, query: str, **headers: str) -> Iterator[Iterator[Event]]:
     """Open a stream, and yield an iterator over its messages with their id, event and data."""
     connection = http.client.HTTPConnection(served.api.host, served.api.port, DEADLINE_S)
     connection.request("GET", f"/v1/events?{query}", headers=headers)
@@ -57,16 +69,18 @@ def test_stream_resumes_after_any_message(served: Served) -> None:
     topics = "topics=blocks,transactions,events"
     served.pay(11, "resume")
     last = served.api.get("/v1/transactions?limit=1")["items"][0]
-    with stream(served, f"{topics}&cursor=0") as messages:
+    with stream(served, f"{topics}&after_height=0") as messages:
         seen: list[Event] = []
-        while not seen or seen[-1]["id"] != f"{last['height']}-0-0":
+        while not seen or f":{last['height']}-0-0:" not in seen[-1]["id"]:
             seen.append(next(messages))
     assert [event["event"] for event in seen[:3]] == ["block", "transaction", "transferred"]
     assert len({event["id"] for event in seen}) == len(seen)
     for index, event in enumerate(seen[:-1]):
         with stream(served, f"{topics}&cursor={event['id']}") as resumed:
             assert next(resumed) == seen[index + 1]
-        with stream(served, f"{topics}&cursor=0", **{"Last-Event-ID": event["id"]}) as resumed:
+        with stream(
+            served, f"{topics}&after_height=0", **{"Last-Event-ID": event["id"]}
+        ) as resumed:
             assert next(resumed) == seen[index + 1]
 
 
@@ -98,15 +112,99 @@ def test_stream_without_cursor_delivers_new_events(served: Served) -> None:
         paid = served.pay(12)
         event = next(messages)
         assert (event["event"], event["data"]["transaction"]) == ("transferred", paid["id"])
-        assert event["data"]["amount"] == "12"
+        assert (event["data"]["amount"], event["data"]["height"]) == ("12", paid["height"])
 
 
-def test_idle_stream_sends_a_heartbeat(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The heartbeat must be an event, because browsers hide SSE comments from scripts."""
-    monkeypatch.setattr(events, "POLL_INTERVAL_S", 0.02)
-    monkeypatch.setattr(events, "HEARTBEAT_INTERVAL_S", 0.04)
-    with stream(served, "topics=event:burned") as messages:
-        assert next(messages) == {"event": "alive", "data": {}}
+def start_id(served: Served, query: str = "") -> str:
+    """Return the id of the first message of a new stream."""
+    with raw_stream(served, query) as messages:
+        first = next(messages)
+    assert first["event"] == "alive"
+    return str(first["id"])
+
+
+def test_payment_during_a_break_is_delivered_after_the_first_id(served: Served) -> None:
+    topics = f"topics=account:{served.bob}"
+    cursor = start_id(served, topics)
+    paid = served.pay(16)
+    with stream(served, topics, **{"Last-Event-ID": cursor}) as messages:
+        assert next(messages)["data"]["transaction"] == paid["id"]
+
+
+def test_idle_stream_sends_heartbeats(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(events, "HEARTBEAT_INTERVAL_S", 0.01)
+    with raw_stream(served, "topics=event:burned") as messages:
+        assert [next(messages)["event"] for _ in range(3)] == 3 * ["alive"]
+
+
+def test_busy_stream_sends_heartbeats_from_which_it_resumes_exactly(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A replay never waits for a block. Its heartbeats also fall in the middle of blocks."""
+    monkeypatch.setattr(events, "HEARTBEAT_INTERVAL_S", 0.0)
+    monkeypatch.setattr(events, "SLICE_BYTES", 100)
+    height = served.api.height()
+    anchors = [
+        operation("anchor_record", {"reference": f"busy-{number}", "document": 64 * "d"})
+        for number in range(6)
+    ]
+    wires = [served.wallet("bob").sign(anchors[index : index + 2]).wire for index in (0, 2, 4)]
+    served.api.submit_batch(wires)
+    last_height = max(served.submit(wire)["height"] for wire in wires)
+
+    def read_all(start: str) -> list[Event]:
+        seen = []
+        with raw_stream(served, f"topics=account:{served.bob}&{start}") as messages:
+            for message in messages:
+                if message["event"] == "alive" and message["data"]["height"] >= last_height:
+                    break
+                seen.append(message)
+        return seen
+
+    def anchored(messages: list[Event]) -> list[Event]:
+        return [message for message in messages if message["event"] == "anchored"]
+
+    complete = read_all(f"after_height={height}")
+    assert len(anchored(complete)) == 6
+    assert any("-0-end:" in message["id"] for message in complete)
+    for index, message in enumerate(complete):
+        assert anchored(read_all(f"cursor={message['id']}")) == anchored(complete[index + 1 :])
+
+
+def test_cursor_of_another_chain_or_history_is_rejected(served: Served) -> None:
+    chain, position, block = start_id(served, "after_height=1").split(":")
+    assert served.node.chain_id.hex().startswith(chain)
+    for cursor, expected_detail in (
+        (f"00000000:{position}:{block}", "chain whose id starts with 00000000"),
+        (f"{chain}:{position}:00000000", "may have been reset"),
+        (f"{chain}:1-500:{block}", "no transaction 500"),
+    ):
+        response = served.api.request("GET", "/v1/events", Last_Event_ID=cursor)
+        assert response.document["code"] == "invalid_cursor"
+        assert expected_detail in response.document["detail"]
+
+
+def test_cursor_above_the_node_is_retryable_only_if_the_node_is_behind(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(routing, "HEIGHT_WAIT_S", 0.01)
+    path = f"/v1/events?cursor={served.node.chain_id.hex()[:8]}:999999-end:00000000"
+    wait_until(lambda: served.api.request("GET", path).document["code"] == "cursor_ahead")
+    monkeypatch.setattr(Readiness, "network_height", lambda _: served.node.progress.height + 1)
+    assert served.api.request("GET", path).document["code"] == "height_not_reached"
+
+
+def test_stream_waits_for_a_start_block_that_the_node_lacks(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Behind a load balancer, the previous node may have been a few blocks ahead."""
+    monkeypatch.setattr(routing, "HEIGHT_WAIT_S", DEADLINE_S)
+    height = served.api.height() + 3
+    with ThreadPoolExecutor(1) as pool:
+        first_id = pool.submit(start_id, served, f"after_height={height}")
+        while served.pay(1)["height"] < height:
+            pass
+    assert f":{height}-end:" in first_id.result()
 
 
 def test_consensus_topic_starts_with_the_current_state(served: Served) -> None:
@@ -124,9 +222,8 @@ def test_lagging_client_receives_a_cursor_and_is_disconnected(
         seen = next(messages)
         monkeypatch.setattr(events, "LAG_BLOCKS_MAX", 0)
         served.pay(14)
-        assert next(event for event in messages if event["event"] == "lagged")["data"][
-            "resume_from"
-        ]
+        lagged = next(event for event in messages if event["event"] == "lagged")
+        assert lagged["data"] == {"resume_from": lagged["id"]}
         assert list(messages) == []
     assert seen["event"] == "block"
 
@@ -139,8 +236,20 @@ def test_lagging_client_receives_a_cursor_and_is_disconnected(
             "topics=" + ",".join(["blocks"] * 3 + [f"asset:{n}" for n in range(20)]),
             "invalid_parameter",
         ),
-        ("cursor=1-2-3-4", "invalid_parameter"),
-        ("cursor=x", "invalid_parameter"),
+        ("topics=blocks,", "invalid_parameter"),
+        ("topics=blocks:1", "invalid_parameter"),
+        ("topics=account", "invalid_parameter"),
+        ("topics=account:bob", "invalid_parameter"),
+        ("topics=account:ADDRESS", "invalid_parameter"),
+        ("topics=asset:MYR", "invalid_parameter"),
+        ("topics=asset:issuer/LAND:lot1", "invalid_parameter"),
+        ("topics=event:transfer", "invalid_parameter"),
+        ("topics=organisation:Bank", "invalid_parameter"),
+        ("topics=settlement:1", "invalid_parameter"),
+        ("topics=transaction:" + 64 * "A", "invalid_parameter"),
+        ("cursor=x&after_height=0", "invalid_parameter"),
+        ("cursor=1", "invalid_cursor"),
+        ("cursor=x", "invalid_cursor"),
     ],
 )
 def test_invalid_topics_or_cursor_are_rejected(served: Served, query: str, code: str) -> None:
@@ -154,9 +263,11 @@ async def test_stream_yields_to_the_event_loop_after_each_block(topics: frozense
     chain.blocks(9)
     node = make_observer(chain)
     request = make_mocked_request("GET", "/v1/events")
-    request.app[events.FEED] = events.Feed(node)
-    with patch.object(events, "_block_messages", wraps=vars(events)["_block_messages"]) as read:
-        reading = asyncio.ensure_future(events.events(node, request, topics, events.Position(0)))
+    feed = request.app[events.FEED] = events.Feed(node)
+    with patch.object(feed, "read", wraps=feed.read) as read:
+        reading = asyncio.ensure_future(
+            events.events(node, request, topics, after_height=Height(0))
+        )
         for _ in range(3):
             await asyncio.sleep(0)
         reading.cancel()
@@ -173,11 +284,10 @@ async def test_feed_limits_its_work_and_its_cache_by_bytes(monkeypatch: pytest.M
     def read(index: int) -> int:
         """Read one slice, and return 1 if it had to be encoded, or 0 if it was cached."""
         with patch.object(events, "final_transactions", wraps=final_transactions) as encode:
-            messages, last, next_index = feed.read(
-                events.Position(1, index), events.Position(0), frozenset({"transactions"})
-            )
+            after = Position(1, index - 1, END_INDEX) if index else Position(1)
+            messages, end = feed.read(after, frozenset({"transactions"}))
         assert messages.count(b"event: transaction") == 1
-        assert (last, next_index) == (events.Position(1, index), index + 1)
+        assert end == Position(1, index, END_INDEX)
         return encode.call_count
 
     assert [read(0), read(0)] == [1, 0]

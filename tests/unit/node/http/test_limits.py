@@ -142,17 +142,17 @@ def test_replaying_streams_do_not_delay_a_live_stream(
         # Every block that a replay reads costs the attacker its whole budget.
         attacker_budget = limited.client(ATTACKER).budget
         assert attacker_budget is not None
-        encode_block = events.block_item
+        encode_block = events.block_message
         replayed = []
 
-        def expensive_block_item(*arguments: object) -> events.FeedItem:
+        def expensive_block_message(*arguments: object) -> bytes:
             replayed.append(arguments)
             attacker_budget.charge(NEVER_S, perf_counter())
             return encode_block(*arguments)  # type: ignore[arg-type]
 
-        monkeypatch.setattr(events, "block_item", expensive_block_item)
+        monkeypatch.setattr(events, "block_message", expensive_block_message)
         monkeypatch.setattr(budget, "SLICE_S", 0.0)
-        replay = request_bytes("/v1/events?topics=blocks,events&cursor=0")
+        replay = request_bytes("/v1/events?topics=blocks,events&after_height=0")
         replays = [limited.connect(ATTACKER, replay) for _ in range(20)]
         wait_until(lambda: len(attacker_budget.jobs.waiting) == len(replays) and bool(replayed))
 

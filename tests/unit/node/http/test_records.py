@@ -106,7 +106,7 @@ def test_holdings_and_locked_amounts_add_up_to_the_supply(served: Served) -> Non
     locked_total = sum(int(value) for _, value, _ in locked_amounts())
     assert sum(int(entry["amount"]) for entry in holders) == supply - locked_total
     assert {"alice", "bob"} <= {entry["name"] for entry in holders}
-    assert all_items(served, f"/v1/history/asset/{250 * 'x'}?") == []
+    assert all_items(served, "/v1/history/asset/issuer/UNUSED?") == []
     cancel = operation("cancel_settlement", {"settlement": settlement_id})
     served.submit(served.alice.sign([cancel]).wire)
     assert settlement_id not in {locked_id for locked_id, _, _ in locked_amounts()}

@@ -32,7 +32,11 @@ PAGINATED_PATHS: Final = [
     path for path, route in GET_ROUTES.items() if "Page" in json.dumps(route["responses"]["200"])
 ]
 STREAM_PATH: Final = "/v1/events"
-NOT_FOUND_PATHS: Final = ("/v1/settlements/{id}", "/v1/anchors/{address}/{reference}")
+NOT_FOUND_PATHS: Final = (
+    "/v1/settlements/{id}",
+    "/v1/anchors/{address}",
+    "/v1/anchors/{address}/{reference}",
+)
 """Routes that return 404 here, because the example ids name no settlement and no anchor."""
 
 
@@ -55,7 +59,8 @@ def example_url(served: Served, path: str) -> str:
         parameters["id"] = "issuer%2FMYR"
     if "/transactions/" in path or "/settlements/" in path:
         parameters["id"] = served.payment
-    return path.format(**parameters) + ("?q=alice" if path == "/v1/search" else "")
+    queries = {"/v1/search": "?q=alice", "/v1/anchors/{address}": "?reference=none"}
+    return path.format(**parameters) + queries.get(path, "")
 
 
 @pytest.mark.parametrize("path", [path for path in GET_ROUTES if path != STREAM_PATH])
@@ -151,10 +156,18 @@ def test_pagination_returns_every_item_exactly_once(served: Served, path: str) -
             "invalid_parameter",
             "limt: unknown parameter; this route accepts limit",
         ),
-        ("/v1/status?x=1", "invalid_parameter", "accepts no parameters"),
+        ("/healthz?x=1", "invalid_parameter", "accepts no parameters"),
         ("/v1/blocks?limit=1&limit=2", "invalid_parameter", "once"),
         ("/v1/blocks/1/transactions?block=2", "invalid_parameter", "once"),
         ("/v1/blocks?limit=0", "invalid_parameter", "from 1"),
+        ("/v1/blocks?limit=101", "invalid_parameter", "from 1 to 100"),
+        ("/v1/blocks?min_height=-1", "invalid_parameter", "min_height"),
+        ("/v1/blocks/latest/ids?timeout=1", "invalid_parameter", "by its height"),
+        ("/v1/blocks/1/ids?timeout=31", "invalid_parameter", "at most 30"),
+        ("/v1/history/event/transfered", "invalid_parameter", "transferred"),
+        ("/v1/history/asset/MYR", "invalid_parameter", "asset id"),
+        ("/v1/history/settlement/AB", "invalid_parameter", "lower-case hex"),
+        ("/v1/organisations/nobody/accounts", "not_found", "no organisation"),
         ("/v1/blocks?limit=1e3", "invalid_parameter", "decimal"),
         ("/v1/blocks?order=up", "invalid_parameter", "desc or asc"),
         ("/v1/blocks?cursor=AAAA", "invalid_cursor", "next_cursor"),
@@ -195,6 +208,8 @@ def test_certificate_and_validators_have_their_own_routes(served: Served) -> Non
 
 def test_cursor_from_another_list_is_rejected(served: Served) -> None:
     cursor = served.api.get("/v1/blocks?limit=1")["next_cursor"]
+    damaged = served.api.request("GET", f"/v1/blocks?cursor={cursor[:4]}!!!!{cursor[4:]}")
+    assert damaged.document["code"] == "invalid_cursor"
     for path in ("/v1/transactions?", "/v1/blocks?order=asc&"):
         response = served.api.request("GET", f"{path}cursor={cursor}")
         assert response.document["code"] == "invalid_cursor"
@@ -240,9 +255,10 @@ def test_listed_records_include_the_fields_from_their_keys(served: Served) -> No
             ]
         ).wire
     )
-    anchor = served.api.get("/v1/anchors")["items"][0]
+    anchors = served.api.items("/v1/anchors", "asc")
+    anchor = next(item for item in anchors if item["reference"] == "INV/1")
     assert anchored.items() <= anchor.items()
-    assert served.api.get(f"/v1/anchors/{alice}/INV/1") == anchor
+    assert anchor.items() <= served.api.get(f"/v1/anchors/{alice}/INV/1").items()
     for licence in served.api.get("/v1/licences")["items"]:
         assert (
             served.api.get(f"/v1/licences/{licence['holder']}/{licence['licence_class']}")

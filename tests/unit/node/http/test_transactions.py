@@ -181,10 +181,7 @@ def test_invalid_body_is_rejected(
 
 def test_length_is_validated_before_the_body_is_read(served: Served) -> None:
     """The rejection arrives even though the client has not sent any of the body."""
-    for line, code in (
-        (b"Content-Length: %d" % (BODY_BYTES_MAX + 1), b"body_too_large"),
-        (b"Transfer-Encoding: chunked", b"length_required"),
-    ):
+    for line, code in ((b"Content-Length: %d" % (BODY_BYTES_MAX + 1), b"body_too_large"),):
         with served.connect(HEAD + line + b"\r\n\r\n") as connection:
             assert code in connection.recv(65536)
 

@@ -1,0 +1,42 @@
+"""Idempotency keys, which let a request take effect at most once (protocol section 2.8).
+
+A nonce prevents the replay of one signed transaction, but not a second transaction for the same
+payment. A client prevents that by starting each attempt with an anchor whose reference is a key of
+its choice. The ledger has no rule for these anchors. They are a convention that the node and the
+client libraries share, so that each of them recognizes a request that another one has made.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from ledger.crypto import tag, tagged_hash
+from ledger.instruments.anchors import AnchorRecord
+from ledger.operation import Operation
+from ledger.values import encode, validate_anchor_reference
+
+REQUEST_TAG: Final = tag("MBI-REQUEST-v1")
+
+
+def idempotency_record(key: str, operations: Sequence[Operation], memo: str) -> AnchorRecord:
+    """Return the operation that must precede a request's operations in its transaction.
+
+    It must come first. Otherwise a repeated payment could fail with ``insufficient_balance``
+    instead of ``anchor_exists``, and the client would not notice that it has already paid.
+
+    Args:
+        key: The idempotency key. It is public, belongs to the sender, and never expires.
+        operations: The operations of the request, without this record.
+        memo: The memo of the transaction.
+
+    Returns:
+        An anchor whose document is the hash of the request. A client compares this hash with the
+        recorded one to tell a repeated request from a different request with the same key.
+
+    Raises:
+        InvalidName: The key is not a valid anchor reference.
+    """
+    validate_anchor_reference(key)
+    request_hash = tagged_hash(REQUEST_TAG, encode((tuple(operations), memo)))
+    return AnchorRecord(source=None, reference=key, document=request_hash)

@@ -1,0 +1,96 @@
+"""The command ``mbi localnet advance``, which moves the clock of a local network."""
+
+from __future__ import annotations
+
+import os
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Final
+
+import click
+
+from ledger.values import UNIX_EPOCH, time_text
+from mbi.cli.base import PATH, MbiCommand, Session
+from mbi.errors import OperationFailed, UsageError, command_line
+from mbi.localnet import processes
+from mbi.localnet.network import NETWORK_FILE, load_network
+
+DEFAULT_DIRECTORIES: Final = (Path(), Path("localnet"))
+COUNT: Final = click.IntRange(min=0)
+
+
+@click.command(cls=MbiCommand)
+@click.argument("directory", type=PATH, required=False)
+@click.option("--dir", "directory_option", type=PATH, help="Directory of the network.")
+@click.option("--days", type=COUNT, default=0, help="Days to add.")
+@click.option("--hours", type=COUNT, default=0, help="Hours to add.")
+@click.option("--seconds", type=COUNT, default=0, help="Seconds to add.")
+@click.option("--to", metavar="TIME", help="Move to this ISO 8601 time, in UTC by default.")
+def advance(
+    session: Session,
+    directory: Path | None,
+    directory_option: Path | None,
+    days: int,
+    hours: int,
+    seconds: int,
+    to: str | None,
+) -> None:
+    r"""Move the clock of a running local network forward.
+
+    All nodes move together, and the command returns once a block with the new time is final. Only
+    `mbi localnet reset` moves the clock back.
+
+    The network is the one in DIRECTORY, or the one that --node or MBI_NODE names. Otherwise it is
+    the one in the current directory or in ./localnet, or else that of `mbi dev`.
+
+    \b
+    Examples:
+      mbi localnet advance --days 366
+      mbi localnet advance demo --to 2040-01-01
+    """
+    duration_s = (days * 24 + hours) * 3600 + seconds
+    if (to is None) == (duration_s == 0):
+        raise UsageError("give either --to, or a duration with --days, --hours or --seconds")
+    if directory is not None and directory_option is not None:
+        raise UsageError("give the directory either as an argument or with --dir")
+    _select_node(session, directory or directory_option)
+
+    client = session.client()
+    now_ms = client.get("/v1/status")["now_ms"]
+    target_ms = now_ms + duration_s * 1000 if to is None else _parse_time_ms(to)
+    if target_ms < now_ms:
+        raise UsageError(f"the clock cannot move back, and it already shows {time_text(now_ms)}")
+    state = client.post("/dev/clock", {"now_ms": target_ms})
+    text = f"the time is now {time_text(state['now_ms'])}, as of block {state['height']}"
+    session.output.result(state, text)
+
+
+def _select_node(session: Session, directory: Path | None) -> None:
+    """Point the session at a running node of the network in a directory, if one applies."""
+    if directory is not None and "node" in session.flags:
+        raise UsageError("give either a directory or --node")
+    is_node_named = "node" in session.flags or bool(os.environ.get("MBI_NODE"))
+    if directory is None and not is_node_named:
+        existing = (path for path in DEFAULT_DIRECTORIES if (path / NETWORK_FILE).exists())
+        directory = next(existing, None)
+    if directory is None:
+        return
+    running = [node for node in load_network(directory).nodes if processes.process_of(node)]
+    if not running:
+        raise OperationFailed(
+            f"the network in {directory} is not running; name another network with --node, or "
+            f"start this one with: {command_line('localnet', 'start', directory)}"
+        )
+    session.flags["node"] = running[0].http
+
+
+def _parse_time_ms(text: str) -> int:
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError as error:
+        raise UsageError(
+            f"--to {text[:80]!r}: expected a time such as 2040-01-01 or 2040-01-01T09:00+08:00"
+        ) from error
+    if moment.tzinfo is None:
+        moment = moment.replace(tzinfo=UTC)
+    return (moment - UNIX_EPOCH) // timedelta(milliseconds=1)

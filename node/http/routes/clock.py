@@ -1,0 +1,100 @@
+"""The route that moves the clock of a local network, so that tests need not wait for an expiry."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from contextlib import suppress
+from typing import Final
+
+from aiohttp import web
+from msgspec import Struct
+
+from ledger.instruments.anchors import AnchorRecord
+from ledger.transaction import sign_transaction
+from ledger.values import ZERO_DIGEST, Height, TimeMs, time_text
+from node.core import clock
+from node.http.problems import InvalidBody, NotFound, NotReady
+from node.http.request_body import json_body
+from node.http.routes.submission import submit_for_client
+from node.http.routing import ResponseModel, post
+from node.node import Node
+
+CLOCK_MS_MAX: Final = 7_289_654_399_999
+"""The end of the year 2200. The clock cannot move back, so a mistyped time would be permanent."""
+BLOCK_WAIT_S: Final = 8.0
+"""Longest wait for a block with the new time. It stays below the usual client timeout of 10 s."""
+
+
+class ClockRequest(Struct):
+    """A request to move the clock forward."""
+
+    now_ms: TimeMs
+    """The new time. It is absolute, so that the request can be retried safely."""
+
+
+class ClockState(ResponseModel):
+    """The clock of a local network after it has been moved."""
+
+    now_ms: TimeMs
+    """The current time on the network's clock, which keeps running."""
+    height: Height
+    """The height of the latest block."""
+    time_ms: TimeMs
+    """The time of the latest block. It is not before the requested time."""
+
+
+@post("/dev/clock", json_body(ClockRequest, example={"now_ms": 1_924_992_000_000}))
+async def move_clock(node: Node, request: web.Request, body: ClockRequest) -> ClockState:
+    """Move the clock of a local development network forward.
+
+    All nodes of the network move together. The response is sent once a block with the new time is
+    final. The clock never moves back, so an earlier time changes nothing. The route exists only on
+    nodes that have the setting `dev.clock_file`.
+    """
+    if not clock.is_movable():
+        raise NotFound(
+            "this node's clock cannot be moved; only a network that `mbi dev` or `mbi localnet` "
+            "runs outside containers has a movable clock"
+        )
+    if body.now_ms > CLOCK_MS_MAX:
+        raise InvalidBody(
+            f"$.now_ms: expected milliseconds since the Unix epoch, up to the end of the year 2200 "
+            f"({CLOCK_MS_MAX}), got {body.now_ms}"
+        )
+    clock.advance_to(body.now_ms)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(BLOCK_WAIT_S):
+            while node.chain.head().header.time_ms < body.now_ms:
+                await _wait_for_empty_block(node, request)
+    head = node.chain.head()
+    if head.header.time_ms < body.now_ms:
+        raise NotReady(
+            f"the clock has moved to {time_text(body.now_ms)}, but no block with that time is "
+            f"final yet: {node.readiness.reason or 'the network is slow'}",
+            retry_after_s=1,
+        )
+    return ClockState(now_ms=clock.now_ms(), height=head.height, time_ms=head.header.time_ms)
+
+
+async def _wait_for_empty_block(node: Node, request: web.Request) -> None:
+    """Cause a block that changes no state, and wait until the next block is executed.
+
+    The faucet submits a transaction that expires at the time of the latest block, so no block can
+    include it. The leader then proposes an empty block to make the expiry final. A node without a
+    faucet has to wait for a block that has another cause.
+    """
+    head = node.chain.head()
+    faucet_key = node.home.faucet_key()
+    if faucet_key is not None and node.genesis.faucet is not None:
+        wire = sign_transaction(
+            node.chain_id,
+            sender=node.genesis.faucet,
+            nonce=secrets.randbits(64),
+            until_ms=head.header.time_ms,
+            operations=[AnchorRecord(source=None, reference="clock", document=ZERO_DIGEST)],
+            memo="",
+            keys=[faucet_key],
+        )
+        await submit_for_client(node, request, [wire])
+    await node.progress.wait_above(head.height)

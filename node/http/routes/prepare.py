@@ -1,0 +1,121 @@
+"""The route that encodes a transaction for clients that have only JSON and Ed25519."""
+
+from __future__ import annotations
+
+import secrets
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from ledger.errors import LedgerError
+from ledger.idempotency import idempotency_record
+from ledger.instruments.accounts import address_of
+from ledger.registry import AnyOperation
+from ledger.transaction import (
+    NO_SIGNATURE,
+    OPERATIONS_MAX,
+    TRANSACTION_VERSION,
+    Transaction,
+    decode_transaction,
+)
+from ledger.values import MEMO_BYTES_MAX, Address, Digest, Nonce, PublicKey, TimeMs, encode
+from node.core.clock import now_ms
+from node.http.problems import InvalidBody
+from node.http.request_body import json_body
+from node.http.routing import ResponseModel, post
+from node.node import Node
+
+VALID_FOR_MS: Final = 60_000
+"""Time after which a prepared transaction expires, unless the network allows only less."""
+
+
+class PrepareRequest(Struct):
+    """The contents of a transaction that one key will sign."""
+
+    public_key: PublicKey
+    """The Ed25519 public key that will sign."""
+    operations: Annotated[tuple[AnyOperation, ...], Meta(min_length=1, max_length=OPERATIONS_MAX)]
+    """The operations, with amounts in minor units. A field may be omitted if it can be null or has
+    a default."""
+    sender: Address | None = None
+    """The sending account. The default is the address that is derived from `public_key`."""
+    memo: Annotated[str, Meta(max_length=MEMO_BYTES_MAX)] = ""
+    """A public note."""
+    idempotency_key: str | None = None
+    """A public name for this request, such as an invoice number: a letter or digit, followed by up
+    to 63 letters, digits and the characters `.`, `/` and `-`. Only one transaction of the sender
+    with this key can ever succeed, and later ones fail with `anchor_exists`. The key takes up one
+    of the transaction's 100 operations."""
+
+
+class PreparedTransaction(ResponseModel):
+    """An unsigned transaction. Sign it only if you trust the node or have decoded it yourself."""
+
+    id: Digest
+    """The transaction id, which is the SHA-256 hash of `message`."""
+    message: bytes
+    """The bytes to sign with Ed25519."""
+    prefix: bytes
+    """The encoded transaction without its last 64 bytes, which are the signature."""
+    until_ms: TimeMs
+    """The time at which the transaction expires."""
+
+
+_EXAMPLE: Final = {
+    "public_key": "d75a9801...",
+    "operations": [{"type": "transfer", "to": "mbi1...", "asset": "issuer/MYR", "amount": "500"}],
+    "idempotency_key": "invoice-17",
+}
+
+
+@post("/v1/transactions/prepare", json_body(PrepareRequest, _EXAMPLE))
+async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTransaction:
+    """Encode a transaction for signing.
+
+    Sign `message` with Ed25519, append the signature to `prefix`, and submit the result as `tx` to
+    `POST /v1/transactions`. The node stores nothing. Each call draws a new nonce, so a program that
+    runs twice pays twice unless it passes an `idempotency_key`.
+
+    **You sign bytes that the node built.** A compromised node or proxy can substitute any
+    transaction that your key may authorize. Use this route only with your own node, over loopback
+    or TLS. To check the result offline, append 128 zeros to `prefix`, pass it as `{"tx": "..."}` to
+    `mbi tx decode --chain-id ID`, read the operations, and compare the printed id with the SHA-256
+    hash of `message`.
+    """
+    operations = body.operations
+    if body.idempotency_key is not None:
+        if len(operations) == OPERATIONS_MAX:
+            raise InvalidBody(
+                f"$.operations: expected at most {OPERATIONS_MAX - 1} operations, because the "
+                "idempotency key takes up one more"
+            )
+        try:
+            record = idempotency_record(body.idempotency_key, operations, body.memo)
+        except LedgerError as error:
+            raise InvalidBody(f"$.idempotency_key: {error}") from error
+        operations = (record, *operations)
+
+    # Half of the validity window leaves room for the slower clock of another node.
+    valid_for_ms = min(VALID_FOR_MS, node.state.parameters.validity_window_ms // 2)
+    until_ms = TimeMs(now_ms() + valid_for_ms)
+    wire = encode(
+        Transaction(
+            version=TRANSACTION_VERSION,
+            sender=body.sender or address_of(body.public_key),
+            nonce=Nonce(secrets.randbits(64)),
+            until_ms=until_ms,
+            operations=operations,
+            memo=body.memo,
+            signers=(body.public_key,),
+            signatures=(NO_SIGNATURE,),
+        )
+    )
+    # Validating the public keys in operations is too expensive for an unsigned request. Admission
+    # validates them after it has verified the signature.
+    decoded = decode_transaction(node.chain_id, wire, validate_keys=False)
+    return PreparedTransaction(
+        id=decoded.id,
+        message=decoded.preimage,
+        prefix=wire.removesuffix(NO_SIGNATURE),
+        until_ms=until_ms,
+    )

@@ -1,0 +1,57 @@
+"""Validates topics, the names by which clients select events and histories.
+
+A misspelled topic would select nothing, which a client could not tell from a quiet chain. A topic
+is therefore rejected unless it can match. The object that it names does not have to exist yet.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ledger.json_codec import parse_hex
+from ledger.registry import EVENT_NAMES
+from ledger.values import (
+    DIGEST_BYTES,
+    TITLE_SEPARATOR,
+    format_address,
+    organisation_of_asset,
+    parse_address,
+    validate_organisation_id,
+    validate_title_reference,
+)
+
+
+def validate_asset_id(text: str) -> None:
+    """Raise InvalidName unless the text is the well-formed id of an asset or a title."""
+    asset, separator, reference = text.partition(TITLE_SEPARATOR)
+    organisation_of_asset(asset)
+    if separator:
+        validate_title_reference(reference)
+
+
+def _validate_address(text: str) -> None:
+    # Topics are compared as text, so only the canonical spelling can match.
+    if format_address(parse_address(text)) != text:
+        raise ValueError("expected an address in lower case")
+
+
+def _validate_hash(text: str) -> None:
+    parse_hex(text, "the id", DIGEST_BYTES)
+
+
+def _validate_event_type(text: str) -> None:
+    if text not in EVENT_NAMES.values():
+        raise ValueError(f"expected one of the event types {', '.join(EVENT_NAMES.values())}")
+
+
+ID_VALIDATORS: Final[dict[str, Callable[[str], None]]] = {
+    "transaction": _validate_hash,
+    "account": _validate_address,
+    "asset": validate_asset_id,
+    "organisation": validate_organisation_id,
+    "settlement": _validate_hash,
+    "event": _validate_event_type,
+}
+"""For each kind of topic ``KIND:ID``, a function that raises a LedgerError or ValueError unless an
+object of that kind can have the id."""

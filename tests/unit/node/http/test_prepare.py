@@ -1,0 +1,102 @@
+"""A client with only JSON and Ed25519 can pay, and an idempotency key makes it pay only once."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+from typing import Any
+from urllib.parse import quote
+
+import pytest
+
+from ledger.crypto import SigningKey
+from ledger.idempotency import idempotency_record
+from ledger.instruments.accounts import address_of
+from ledger.json_codec import operation_from_json
+from ledger.values import format_address
+from tests.unit.node.http.conftest import Served
+
+
+def key_of(served: Served, name: str) -> SigningKey:
+    account = next(account for account in served.network.accounts if account.name == name)
+    return SigningKey(bytes.fromhex(account.private_key))
+
+
+def transfer(served: Served, amount: str = "5") -> dict[str, str]:
+    return {"type": "transfer", "to": served.bob, "asset": "issuer/MYR", "amount": amount}
+
+
+def prepare_and_sign(served: Served, name: str, **request: Any) -> bytes:
+    """Return a signed transaction that the node has encoded."""
+    key = key_of(served, name)
+    response = served.post(
+        "/v1/transactions/prepare", {"public_key": key.public_key.hex(), **request}
+    )
+    assert response.status == 200, response.body
+    message = bytes.fromhex(response.document["message"])
+    assert sha256(message).hexdigest() == response.document["id"]
+    return bytes.fromhex(response.document["prefix"]) + key.sign(message)
+
+
+def test_omitted_fields_get_their_defaults(served: Served) -> None:
+    asset = {"asset": "issuer/PTS", "name": "Points", "asset_class": "deposit", "decimals": 0}
+    operation = {"type": "create_asset", "issuer": served.bob, **asset}
+    outcome = served.submit(prepare_and_sign(served, "issuer", operations=[operation]))
+    assert outcome["status"] == "finalized"
+    assert served.api.get("/v1/assets/issuer/PTS")["asset"]["policy"]["memo_required"] is False
+
+
+@pytest.mark.parametrize("key", ["invoice-17", "a/../b", "a//b/", "a/."])
+def test_idempotency_key_pays_once_and_leads_to_the_payment(served: Served, key: str) -> None:
+    request = {"operations": [transfer(served)], "memo": "rent", "idempotency_key": key}
+    neighbour = prepare_and_sign(served, "bob", operations=[anchor_of(key)])
+    wire = prepare_and_sign(served, "alice", **request)
+    served.api.submit_batch([neighbour, wire])
+    first = served.submit(wire)
+    second = served.submit(prepare_and_sign(served, "alice", **request))
+    assert (first["status"], second["code"]) == ("finalized", "anchor_exists")
+
+    alice = format_address(address_of(key_of(served, "alice").public_key))
+    anchor = served.api.get(f"/v1/anchors/{alice}?reference={quote(key)}")
+    assert (anchor["transaction"], anchor["height"]) == (first["id"], first["height"])
+    record = idempotency_record(key, [operation_from_json(transfer(served))], "rent")
+    assert anchor["document"] == record.document.hex()
+    for encoded in (key, quote(key, safe="")):
+        assert served.api.get(f"/v1/anchors/{alice}/{encoded}") == anchor
+
+
+def test_anchor_of_a_pruned_block_has_no_transaction(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wire = prepare_and_sign(served, "bob", operations=[anchor_of("old")])
+    height = served.submit(wire)["height"]
+    served.pay(1)
+    monkeypatch.setattr(served.node.chain, "first_height", height + 1)
+    anchor = served.api.get(f"/v1/anchors/{served.bob}/old")
+    assert (anchor["transaction"], anchor["height"]) == (None, None)
+
+
+def anchor_of(reference: str) -> dict[str, str]:
+    return {"type": "anchor_record", "reference": reference, "document": 64 * "d"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected_detail"),
+    [
+        ({"idempotency_key": ""}, "$.idempotency_key"),
+        ({"idempotency_key": "invoice 17"}, "$.idempotency_key"),
+        ({"idempotencyKey": "a"}, "unknown field"),
+        ({"operations": []}, "$.operations"),
+        ({"operations": [anchor_of("not valid")]}, "reference"),
+        ({"operations": 100 * [anchor_of("a")], "idempotency_key": "a"}, "at most 99"),
+        ({"operations": [{"type": "burn", "asset": "issuer/MYR", "amount": 5}]}, "decimal string"),
+        ({"memo": 200 * "é"}, "256"),
+        ({"public_key": "ab"}, "$.public_key"),
+    ],
+)
+def test_invalid_request_is_rejected(
+    served: Served, changes: dict[str, Any], expected_detail: str
+) -> None:
+    request = {"public_key": 64 * "1", "operations": [transfer(served)]}
+    response = served.post("/v1/transactions/prepare", request | changes)
+    assert response.status == 400
+    assert expected_detail in response.document["detail"]
