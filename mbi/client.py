@@ -296,13 +296,17 @@ class Client:
 
 def parse_node_url(text: str) -> str:
     """Return a node's base URL without trailing slash; raises :class:`UsageError`."""
-    parts = urlsplit(text if "://" in text else f"http://{text}")
+    problem = UsageError(f"node URL {text!r} must look like http://127.0.0.1:26101")
     try:
-        is_usable = parts.scheme in ("http", "https") and parts.hostname and parts.port != 0
-    except ValueError:
-        is_usable = False
-    if not is_usable or parts.query or parts.fragment or parts.username is not None:
-        raise UsageError(f"node URL {text!r} must look like http://127.0.0.1:26101")
+        parts = urlsplit(text if "://" in text else f"http://{text}")
+        host = (parts.hostname or "").encode("idna")  # This rejects empty and overlong labels.
+        is_usable = parts.scheme in ("http", "https") and host and parts.port != 0
+    except ValueError as error:
+        raise problem from error
+    is_plain_text = text.isprintable() and " " not in text and parts.path.isascii()
+    has_extras = parts.query or parts.fragment or parts.username is not None
+    if not is_usable or not is_plain_text or has_extras:
+        raise problem
     return f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
 
 

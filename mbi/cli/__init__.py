@@ -110,6 +110,8 @@ def run(arguments: list[str]) -> int:
         failure = _Failure(ExitCode.FAILED, error.code, str(error))
     except OSError as error:
         failure = _os_failure(error)
+    except UnicodeError as error:
+        failure = _Failure(ExitCode.USAGE, "usage", f"an input is not valid text: {error}")
     # Printing can fail too, because the original error may have been a failed write to stdout or
     # stderr. The exit code is returned in any case.
     with contextlib.suppress(OSError):

@@ -51,6 +51,7 @@ COMMANDS: Final = {
     "localnet": CommandEntry(
         "mbi.cli.localnet", "Create and run a local network in the background."
     ),
+    "status": CommandEntry("mbi.cli.node", "Show the height, role and readiness of a node."),
     "node": CommandEntry("mbi.cli.node", "Run and inspect a single node."),
     "genesis": CommandEntry("mbi.cli.genesis", "Create and validate genesis files."),
     "keys": CommandEntry("mbi.cli.keys", "Create and manage key files."),

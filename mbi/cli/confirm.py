@@ -48,8 +48,8 @@ def change_text(before: object, after: object) -> str:
 class Preview:
     """The whole effect of a document that is about to be signed."""
 
-    title: str
-    fingerprint: str
+    title: str = ""
+    fingerprint: str = ""
     """The result of :func:`fingerprint` for a hash that covers everything that is signed."""
     sections: list[tuple[str, dict[str, str]]] = field(default_factory=list)
     """The heading of each section, and its values by label."""
@@ -62,12 +62,13 @@ class Preview:
 
     def lines(self) -> list[tuple[str, str]]:
         """Return the text and the style of each line, without the warnings."""
-        lines = [(self.title, "bold")]
+        lines = [(self.title, "bold")] if self.title else []
         for heading, values in self.sections:
             lines.append((heading, "bold"))
             width = max(map(len, values), default=0)
             lines += [(f"  {label.ljust(width)}  {value}", "") for label, value in values.items()]
-        lines.append((f"Fingerprint: {self.fingerprint}", "bold"))
+        if self.fingerprint:
+            lines.append((f"Fingerprint: {self.fingerprint}", "bold"))
         return lines
 
     def show(self, output: Output) -> None:

@@ -77,10 +77,18 @@ def status(session: Session) -> None:
 
     \b
     Example:
-      mbi node status --node http://127.0.0.1:26111
+      mbi status --node http://127.0.0.1:26111
     """
+    from ledger.values import time_text
+
     client = session.client()
-    session.output.result(client.status(), title=f"Node {client.url}")
+    document = client.status()
+    session.output.document(document)
+    fields = {
+        name.removesuffix("_ms"): time_text(value) if name.endswith("_ms") and value else value
+        for name, value in document.items()
+    }
+    session.output.fields(fields, title=f"Node {client.url}")
 
 
 @node.command("id")

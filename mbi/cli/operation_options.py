@@ -1,53 +1,56 @@
 """Derives command-line options from the fields of a ledger operation, and parses their values.
 
-Every field becomes one option. An option accepts the field's JSON value. For some types of field,
-it also accepts a more convenient form:
+Every field becomes one option. A field that is a structure, such as an asset's policy, becomes one
+option for each of its own fields. Values have these forms:
 
+* An amount is a decimal number in the units of its asset, such as ``100.50``.
+* A time has one of the forms in :mod:`mbi.cli.units`.
 * An address or a public key can be the name of one of the user's keys.
-* A hash can be the path of a file to hash.
-* A secret can be the path of a file that contains the secret.
-* A time can be a number of days from now, such as ``30d``.
-* A list can be comma-separated.
-* A nested structure can be its field values separated by spaces, with ``-`` for an omitted field.
-  The id of a title may itself contain spaces.
+* A hash can be the path of a file to hash, and a secret the path of a file that contains it.
+* A list is comma-separated. An item that is a structure is its values, separated by spaces.
+* The word ``none`` leaves an optional value empty.
 
-The amount of a payment is always a decimal number such as ``100.50``. This differs from the JSON
-form, which counts *minor units*, the smallest units of the asset.
+Any other value has its JSON form. JSON is not accepted for structures with amounts, because amounts
+in JSON count minor units.
 """
 
 from __future__ import annotations
 
-import ast
 import contextlib
-import inspect
 import json
 import re
-import time
-from collections.abc import Mapping
-from functools import cache
-from hashlib import sha256
-from itertools import pairwise
+from collections.abc import Iterator, Mapping
+from hashlib import file_digest
 from pathlib import Path
 from types import NoneType
-from typing import Annotated, Any, Final, TypeVar, get_args, get_origin
+from typing import Any, Final, NamedTuple, TypeVar, get_args, get_origin
 
-import click
 from msgspec import structs
 from msgspec.structs import FieldInfo
 
 from ledger.errors import InvalidField
-from ledger.instruments.assets import Burn, Mint, Transfer
-from ledger.instruments.orders import OrderHold
-from ledger.instruments.settlements import Leg
-from ledger.json_codec import codec_for
+from ledger.instruments.assets import CreateAsset, SetAsset
+from ledger.instruments.freezes import FreezeAccount
+from ledger.json_codec import codec_for, field_types, from_json
 from ledger.operation import Operation
-from ledger.values import DAY_MS, TITLE_SEPARATOR, Address, Amount, Digest, PublicKey, TimeMs, Wire
+from ledger.records import AssetPolicy
+from ledger.text import validate_text_fields
+from ledger.values import (
+    AMOUNT_MAX,
+    TITLE_SEPARATOR,
+    Address,
+    Amount,
+    Digest,
+    PublicKey,
+    TimeMs,
+    Wire,
+    time_text,
+    units_text,
+)
 from mbi.cli.base import Session, require_asset_id
+from mbi.cli.units import asset_of, base_type, is_structure, parse_time
 from mbi.errors import UsageError
 from mbi.wallet import minor_units
-
-DECIMAL_AMOUNT_TYPES: Final = (Burn, Leg, Mint, OrderHold, Transfer)
-"""Structures whose amount is entered as a decimal number. Their ``asset`` sets the precision."""
 
 OPTION_DEFAULTS: Final = {
     "salt": 0,
@@ -59,95 +62,219 @@ OPTION_DEFAULTS: Final = {
 }
 """Defaults for fields that the protocol requires but that may be omitted on the command line."""
 
-_THRESHOLD_FIELDS: Final = ("transfer_threshold", "admin_threshold")
+THRESHOLD_FIELDS: Final = ("transfer_threshold", "admin_threshold")
 """The defaults of these fields apply only to an account with a single key. With several keys, a
 default of 1 would let each key take over the account."""
 
-_DAYS: Final = re.compile(r"(\d{1,4}) ?d(?:ays?)?", re.ASCII)
 _BOOLEAN_WORDS: Final = {"yes": "true", "no": "false"}
+_HEX_32_BYTES: Final = re.compile(r"[0-9a-fA-F]{64}")
+_SECRET_BYTES: Final = 32
 
 Structure = TypeVar("Structure", bound=Wire)
 
 
-class FieldOption(click.Option):
-    """The command-line option for one field of an operation."""
+class OptionField(NamedTuple):
+    """A field of an operation, or of a structure in it, that has a command-line option."""
 
-    def __init__(self, operation_type: type[Operation], field: FieldInfo) -> None:
-        flag = f"--{field.name.replace('_', '-')}"
-        # A time can be given in days too, so `--until-ms` also has the shorter name `--until`.
-        flags = dict.fromkeys([flag.removesuffix("-ms"), flag])  # Removes a duplicate name.
-        is_optional = NoneType in get_args(field.type) or field.name in OPTION_DEFAULTS
-        super().__init__(
-            [field.name, *flags], required=field.required and not is_optional, metavar="VALUE"
-        )
-        self._operation_type = operation_type
-        self._field = field
+    name: str
+    """The name of the option's parameter, such as ``sandbox_supply_max``."""
+    owner: type[Wire]
+    """The structure that declares the field."""
+    field: FieldInfo
+    is_required: bool
 
-    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
-        """Build the help text on demand, because building it parses the ledger's source code."""
-        self.help = _describe_field(self._operation_type, self._field)
-        return super().get_help_record(ctx)
+    @property
+    def flag(self) -> str:
+        """The option as the user types it. A time is not in milliseconds, so it has no ``-ms``."""
+        return "--" + self.name.removesuffix("_ms").replace("_", "-")
 
 
-def parse_fields(
-    session: Session, structure: type[Structure], texts: Mapping[str, str | None]
-) -> Structure:
-    """Build an operation, or a structure nested in one, from command-line values.
+def option_fields(operation_type: type[Operation]) -> Iterator[OptionField]:
+    """Yield the fields that have options, in the order of their declaration."""
+    for field in structs.fields(operation_type):
+        if is_structure(base_type(field.type)):
+            yield from _nested_options(field)
+        else:
+            may_be_omitted = _is_optional(field.type) or field.name in OPTION_DEFAULTS
+            is_required = field.required and not may_be_omitted
+            yield OptionField(field.name, operation_type, field, is_required)
+
+
+def _nested_options(field: FieldInfo) -> list[OptionField]:
+    """Return the options of a nested structure. Those of an optional one start with its name."""
+    structure = base_type(field.type)
+    prefix = f"{field.name}_" if _is_optional(field.type) else ""
+    return [
+        OptionField(prefix + inner.name, structure, inner, is_required=False)
+        for inner in structs.fields(structure)
+    ]
+
+
+def _is_optional(annotation: Any) -> bool:
+    return NoneType in get_args(annotation)
+
+
+def parse_operation(
+    session: Session, operation_type: type[Operation], texts: Mapping[str, str | None]
+) -> Operation:
+    """Build an operation from command-line values, and validate it.
 
     Args:
-        session: Used to look up key names, and to ask the node for an asset's decimals.
-        structure: The type to build.
-        texts: The text for each field by name, or None if the field was omitted.
+        session: Used to look up key names, the time, and the decimals of assets.
+        operation_type: The type to build.
+        texts: The text of each of the :func:`option_fields` by name, or None if it was omitted.
 
     Returns:
-        The structure. Rules that involve several fields have not been validated.
+        The operation.
 
     Raises:
-        InvalidField: A value does not fit its field.
-        MbiError: An amount is malformed, its asset cannot be looked up, or a threshold was
-            omitted although there are several keys.
+        LedgerError: A value does not fit its field, or the operation breaks a rule.
+        MbiError: An amount or a time is malformed, an asset's decimals are unknown, or an option
+            that depends on another one is missing.
     """
+    asset = asset_of(operation_type, texts)
     values: dict[str, Any] = {}
-    for field in structs.fields(structure):
-        text = texts[field.name]
-        if text is None:
+    parser = _ValueParser(session, asset)
+    for field in structs.fields(operation_type):
+        if is_structure(base_type(field.type)):
+            if operation_type is CreateAsset:  # The asset does not exist yet.
+                parser = _ValueParser(session, asset, values["decimals"])
+            values[field.name] = _parse_nested(parser, operation_type, field, texts)
+        elif (text := texts[field.name]) is None:
             # `keys` is declared before the thresholds, so it has already been parsed.
-            if field.name in _THRESHOLD_FIELDS and len(values["keys"]) > 1:
+            if field.name in THRESHOLD_FIELDS and len(values["keys"]) > 1:
                 raise UsageError(
                     "with several keys, specify both --transfer-threshold and --admin-threshold"
                 )
             if field.required:  # The structure has no default, so use the CLI's default or None.
                 values[field.name] = OPTION_DEFAULTS.get(field.name)
-            continue
-        if _is_decimal_amount(structure, field):
-            asset_id = require_asset_id(str(texts["asset"]))
-            asset = session.client().get(f"/v1/assets/{asset_id}")["asset"]
-            text = str(minor_units(text, asset["decimals"]))
-        values[field.name] = _parse_value(session, text, field.type, f"--{field.name}")
+        elif (operation_type, field.name, text) == (FreezeAccount, "until_ms", "0"):
+            values[field.name] = 0  # This time lifts the freeze.
+        else:
+            flag = OptionField(field.name, operation_type, field, is_required=False).flag
+            values[field.name] = parser.parse(text, field.type, flag)
+    operation = operation_type(**values)
+    validate_text_fields(operation)
+    operation.validate()
+    return operation
+
+
+def _parse_nested(
+    parser: _ValueParser,
+    operation_type: type[Operation],
+    field: FieldInfo,
+    texts: Mapping[str, str | None],
+) -> Wire | None:
+    """Build a structure inside an operation from the options of its fields."""
+    structure: type[Wire] = base_type(field.type)
+    options = _nested_options(field)
+    given = {option.field.name: texts[option.name] for option in options}
+    omitted = [option for option in options if texts[option.name] is None]
+    if _is_optional(field.type) and omitted == options:
+        return None
+    if missing := [option.flag for option in omitted if option.field.required]:
+        raise UsageError(f"a {field.name} also needs {' and '.join(missing)}")
+    parser = parser.inside(structure, given)
+    values = {
+        option.field.name: parser.parse(text, option.field.type, option.flag)
+        for option in options
+        if (text := given[option.field.name]) is not None
+    }
+    if operation_type is SetAsset and omitted:
+        # The operation replaces the whole policy, so a default would silently lift a restriction.
+        return structs.replace(_current_policy(parser, omitted), **values)
     return structure(**values)
 
 
-def _parse_value(session: Session, text: str, annotation: Any, option: str) -> Any:
-    """Parse the text of one field. ``option`` names the field in error messages."""
-    value_type = _base_type(annotation)
-    if get_origin(value_type) is tuple and not text.startswith("["):
-        item_type = get_args(value_type)[0]
-        items = (item.strip() for item in text.split(","))
-        return tuple(_parse_value(session, item, item_type, option) for item in items)
-    if _is_structure(value_type) and not text.startswith("{"):
-        names = value_type.__struct_fields__
-        words = [None if word == "-" else word for word in _split_fields(text, names)]
-        if len(words) == len(names):
-            return parse_fields(session, value_type, dict(zip(names, words, strict=True)))
+def _current_policy(parser: _ValueParser, omitted: list[OptionField]) -> AssetPolicy:
+    response = parser.session.view.get(f"/v1/assets/{require_asset_id(str(parser.asset))}")
+    if response is None:
+        flags = ", ".join(option.flag for option in omitted)
+        raise UsageError(
+            f"the current policy of {parser.asset} could not be read from a node; "
+            f"check the id and the node, or also specify {flags}"
+        )
+    return from_json(AssetPolicy, response["asset"]["policy"])
 
-    text = _expand_shorthand(session, text, value_type)
+
+class _ValueParser(NamedTuple):
+    """Parses the values of one structure."""
+
+    session: Session
+    asset: str | None
+    """The asset in whose units amounts are given."""
+    decimals: int | None = None
+    """The asset's decimals, if they need not be looked up."""
+
+    def inside(self, structure: type[Wire], texts: Mapping[str, str | None]) -> _ValueParser:
+        """Return the parser for a nested structure, which may name an asset of its own."""
+        asset = asset_of(structure, texts)
+        return self if asset is None else _ValueParser(self.session, asset)
+
+    def parse(self, text: str, annotation: Any, option: str) -> Any:
+        """Parse the text of one field. ``option`` names the field in error messages."""
+        value_type = base_type(annotation)
+        if text == "none" and _is_optional(annotation):
+            return None
+        if text.startswith(("[", "{")) and _has_amounts(value_type):
+            raise UsageError(
+                f"{option} does not accept JSON, whose amounts are in minor units; see --help"
+            )
+        if get_origin(value_type) is tuple and not text.startswith("["):
+            item_type = get_args(value_type)[0]
+            items = tuple(self.parse(item.strip(), item_type, option) for item in text.split(","))
+            codec = codec_for(annotation)
+            return codec.read(codec.write(items), option)  # This checks the number of items.
+        if is_structure(value_type) and not text.startswith("{"):
+            return self._parse_words(text, value_type, option)
+        if value_type is Amount:
+            return self._parse_amount(text, option)
+        if value_type is TimeMs:
+            return self._parse_future_time(text, option)
+        return _parse_json(_expand_shorthand(self.session, text, value_type), annotation, option)
+
+    def _parse_words(self, text: str, structure: type[Structure], option: str) -> Structure:
+        types = field_types(structure)
+        words = _split_fields(text, tuple(types))
+        if len(words) != len(types):
+            raise UsageError(f"{option}: expected '{' '.join(types).upper()}', got {text[:200]!r}")
+        texts = dict(zip(types, words, strict=True))
+        parser = self.inside(structure, texts)
+        return structure(**{name: parser.parse(texts[name], types[name], option) for name in types})
+
+    def _parse_amount(self, text: str, option: str) -> int:
+        decimals = self.decimals
+        if decimals is None:
+            decimals = self.session.view.require_decimals(require_asset_id(str(self.asset)))
+        amount = minor_units(text, decimals)
+        if not 1 <= amount <= AMOUNT_MAX:
+            limits = f"{units_text(1, decimals)} to {units_text(AMOUNT_MAX, decimals)}"
+            raise UsageError(f"{option}: expected an amount from {limits}, got {text}")
+        return amount
+
+    def _parse_future_time(self, text: str, option: str) -> TimeMs:
+        now_ms = self.session.view.now_ms()
+        time_ms = parse_time(text, option, now_ms)
+        if time_ms <= now_ms:
+            raise UsageError(f"{option}: {time_text(time_ms)} has already passed")
+        return time_ms
+
+
+def _has_amounts(value_type: Any) -> bool:
+    """Return whether a type is a structure with an amount, or a list of such structures."""
+    if get_origin(value_type) is tuple:
+        return _has_amounts(get_args(value_type)[0])
+    return is_structure(value_type) and Amount in map(base_type, field_types(value_type).values())
+
+
+def _parse_json(text: str, annotation: Any, option: str) -> Any:
     codec = codec_for(annotation)
     # Try the text as a JSON string first, and then as any other JSON value, such as a number.
     with contextlib.suppress(InvalidField):
         return codec.read(text, option)
     try:
         json_value = json.loads(_BOOLEAN_WORDS.get(text, text))
-    except ValueError:
+    except (ValueError, RecursionError):
         json_value = text
     return codec.read(json_value, option)
 
@@ -166,87 +293,42 @@ def _split_fields(text: str, names: tuple[str, ...]) -> list[str]:
 
 
 def _expand_shorthand(session: Session, text: str, value_type: Any) -> str:
-    """Replace a key name, file path or number of days by the value that it stands for."""
+    """Replace a key name or a file path by the value that it stands for.
+
+    Text that is already such a value is never replaced, even if a file has the same name.
+    """
     if value_type is Address:
         return session.resolve_address(text)
-    if value_type is PublicKey and session.keys.path(text).exists():
-        return session.keys.open(text).public_key.hex()
-    if value_type is Digest and Path(text).is_file():
-        return sha256(Path(text).read_bytes()).hexdigest()
-    if value_type is bytes and Path(text).is_file():
-        return Path(text).read_bytes().hex()
-    if value_type is TimeMs and (days := _DAYS.fullmatch(text)):
-        return str(time.time_ns() // 1_000_000 + int(days[1]) * DAY_MS)
+    if value_type is PublicKey:
+        return resolve_public_key(session, text)
+    if value_type is Digest:
+        return resolve_hash(text)
+    if value_type is bytes:
+        return _resolve_secret(text)
     return text
 
 
-def _base_type(annotation: Any) -> Any:
-    """Strip ``Annotated[...]`` and ``| None`` from a type annotation."""
-    is_wrapped = get_origin(annotation) is Annotated or NoneType in get_args(annotation)
-    return _base_type(get_args(annotation)[0]) if is_wrapped else annotation
+def resolve_public_key(session: Session, text: str) -> str:
+    """Return the text if it is a public key in hex, or else the public key of the named key."""
+    if _HEX_32_BYTES.fullmatch(text):
+        return text.lower()
+    return session.keys.open(text).public_key.hex()
 
 
-def _is_structure(value_type: Any) -> bool:
-    return isinstance(value_type, type) and issubclass(value_type, Wire)
+def resolve_hash(text: str) -> str:
+    """Return the text if it is a hash in hex, or else the SHA-256 hash of the named file."""
+    if _HEX_32_BYTES.fullmatch(text):
+        return text.lower()
+    if not Path(text).is_file():
+        raise UsageError(f"{text!r} is neither a file nor a hash of 64 hex digits")
+    with Path(text).open("rb") as file:
+        return file_digest(file, "sha256").hexdigest()
 
 
-def _is_decimal_amount(structure: type[Wire], field: FieldInfo) -> bool:
-    return structure in DECIMAL_AMOUNT_TYPES and _base_type(field.type) is Amount
-
-
-# --- Help texts -----------------------------------------------------------------------------------
-
-
-def _describe_field(operation_type: type[Operation], field: FieldInfo) -> str:
-    """Return an option's help text: the field's docstring and the accepted format."""
-    meaning = _field_docstrings(operation_type).get(field.name, "")
-    # The docstrings describe the JSON form, which uses null and minor units.
-    meaning = meaning.replace("Null means", "Omitting it means")
-    meaning = meaning.replace("Null ", "Omit it ").replace("Otherwise null", "Otherwise omit it")
-    if _is_decimal_amount(operation_type, field):
-        meaning = meaning.replace(", in minor units", "")
-        value_format = "a decimal number, such as 100.50"
-    else:
-        value_format = _describe_format(field.type)
-    if field.name in _THRESHOLD_FIELDS:
-        meaning += " Required with several keys, and otherwise 1 by default."
-    return f"{meaning.replace('``', '`')} Format: {value_format}.".lstrip()
-
-
-def _describe_format(annotation: Any) -> str:
-    value_type = _base_type(annotation)
-    if get_origin(value_type) is tuple:
-        return f"a comma-separated list, each item {_describe_format(get_args(value_type)[0])}"
-    if _is_structure(value_type):
-        fields = structs.fields(value_type)
-        template = " ".join(field.name.upper() for field in fields)
-        uses_minor_units = any(
-            _base_type(field.type) is Amount and not _is_decimal_amount(value_type, field)
-            for field in fields
-        )
-        return f"'{template}', with amounts in minor units" if uses_minor_units else f"'{template}'"
-    if value_type is Address:
-        return "an address or a key name"
-    if value_type is TimeMs:
-        return "days from now, such as 30d, or Unix time in milliseconds"
-    description = codec_for(annotation).description
-    if value_type is Digest:
-        return f"{description}, or the path of a file to hash"
-    if value_type is bytes:
-        return f"{description}, or the path of a file with the raw bytes"
-    return description
-
-
-@cache
-def _field_docstrings(operation_type: type[Operation]) -> dict[str, str]:
-    """Return the docstring of each field by name. Python keeps these only in the source code."""
-    docstrings = {}
-    for owner in (Operation, operation_type):
-        (class_node,) = ast.parse(inspect.getsource(owner)).body
-        assert isinstance(class_node, ast.ClassDef)
-        # A field's docstring is a string literal that directly follows the field's annotation.
-        for statement, following in pairwise(class_node.body):
-            match statement, following:
-                case ast.AnnAssign(target=ast.Name(id=name)), ast.Expr(ast.Constant(str(text))):
-                    docstrings[name] = " ".join(text.split())
-    return docstrings
+def _resolve_secret(text: str) -> str:
+    if _HEX_32_BYTES.fullmatch(text):
+        return text.lower()
+    # The message omits the text and the file's content, which may be a mistyped secret.
+    if not Path(text).is_file() or Path(text).stat().st_size != _SECRET_BYTES:
+        raise UsageError("a secret must be 64 hex digits, or a file of exactly 32 bytes")
+    return Path(text).read_bytes().hex()

@@ -6,19 +6,20 @@ returns. To add them for a new kind of record, add an entry to ``mbi.cli.catalog
 
 from __future__ import annotations
 
-import re
+import functools
 from collections.abc import Callable, Iterable, Sequence
-from hashlib import file_digest
 from itertools import islice
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import click
 
+from ledger.registry import COLLECTIONS
 from ledger.values import time_text, units_text
 from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, require_asset_id
 from mbi.cli.catalog import RECORD_COMMANDS
+from mbi.cli.effects import describe_fields
 from mbi.cli.keys import new_account
+from mbi.cli.operation_options import resolve_hash
 from mbi.client import Json
 from mbi.errors import Unreachable, UsageError
 
@@ -50,9 +51,25 @@ SHARED_COLLECTIONS: Final = {
 }
 """Kinds of record that share a route. Every other kind has its own route, ``/v1/KINDs``."""
 
-_limit_option = click.option(
-    "--limit", type=click.IntRange(min=1), default=20, help="Maximum number of items to show."
-)
+LIMIT_DEFAULT: Final = 20
+
+
+def _limit_option(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options ``--limit`` and ``--all``. The command receives ``limit``, or None."""
+
+    @click.option(
+        "--limit",
+        type=click.IntRange(min=1, max=10**9),
+        help=f"Maximum number of items to show.  [default: {LIMIT_DEFAULT}]",
+    )
+    @click.option("--all", "shows_all", is_flag=True, help="Show all items.")
+    @functools.wraps(command)
+    def with_limit(*args: Any, limit: int | None, shows_all: bool, **kwargs: Any) -> None:
+        if shows_all and limit is not None:
+            raise UsageError("specify either --limit or --all, not both")
+        command(*args, limit=None if shows_all else limit or LIMIT_DEFAULT, **kwargs)
+
+    return with_limit
 
 
 @click.group(cls=MbiGroup)
@@ -84,10 +101,10 @@ def block_show(session: Session, reference: str, transactions: bool) -> None:
 
 @block.command("list")
 @_limit_option
-def block_list(session: Session, limit: int) -> None:
+def block_list(session: Session, limit: int | None) -> None:
     """List the latest blocks, newest first."""
-    blocks = session.client().items("/v1/blocks", limit=limit, order="desc")
-    _print_list(session, blocks, BLOCK_COLUMNS)
+    blocks = session.client().items("/v1/blocks", order="desc")
+    _print_list(session, blocks, BLOCK_COLUMNS, limit)
 
 
 @click.command(cls=MbiCommand)
@@ -108,9 +125,9 @@ def attestation() -> None:
 
 @attestation.command("list")
 @_limit_option
-def attestation_list(session: Session, limit: int) -> None:
+def attestation_list(session: Session, limit: int | None) -> None:
     """List attestations, ordered by the hash of their document."""
-    _print_list(session, session.client().items("/v1/attestations", limit=limit))
+    _print_list(session, session.client().items("/v1/attestations"), limit=limit)
 
 
 @attestation.command("show")
@@ -126,7 +143,7 @@ def attestation_show(session: Session, document: str) -> None:
     Example:
       mbi attestation show degree.pdf
     """
-    document_hash = _hash_document(document)
+    document_hash = resolve_hash(document)
     client = session.client()
     status = client.status()
     if not status["ready"]:
@@ -142,26 +159,16 @@ def attestation_show(session: Session, document: str) -> None:
         session.output.fields({name: _display_value(item, name) for name in item}, "Attestation")
 
 
-def _hash_document(text: str) -> str:
-    """Return the SHA-256 hash of the file with this path, or the text itself if it is a hash."""
-    if Path(text).is_file():
-        with Path(text).open("rb") as file:
-            return file_digest(file, "sha256").hexdigest()
-    if re.fullmatch("[0-9a-fA-F]{64}", text) is None:
-        raise UsageError(f"{text!r} is neither a file nor a hash of 64 hex digits")
-    return text.lower()
-
-
 @click.command("history", cls=MbiCommand, params=[*KEY_OPTIONS])
 @click.argument("address")
 @_limit_option
-def account_history(session: Session, address: str, limit: int) -> None:
+def account_history(session: Session, address: str, limit: int | None) -> None:
     """List the latest transactions that involve an account.
 
     ADDRESS is an account address or the name of one of your keys.
     """
     path = f"/v1/accounts/{session.resolve_address(address)}/transactions"
-    _print_list(session, session.client().items(path, limit=limit), TRANSACTION_COLUMNS)
+    _print_list(session, session.client().items(path), TRANSACTION_COLUMNS, limit)
 
 
 def make_record_group(kind: str) -> click.Group:
@@ -175,10 +182,15 @@ def make_record_group(kind: str) -> click.Group:
 
     @group.command("list", help=f"List {kind}s.")
     @_limit_option
-    def list_records(session: Session, limit: int) -> None:
+    def list_records(session: Session, limit: int | None) -> None:
         # If `includes` is None, `filter` keeps every record.
         records = filter(collection.includes, session.client().items(path))
-        _print_list(session, islice(records, limit))
+        _print_list(session, records, limit=limit)
+
+    def print_record(session: Session, record: Json) -> None:
+        if not session.output.is_json:
+            fields = describe_fields(session.view, COLLECTIONS[collection.name], record)
+            session.output.fields(fields, kind.capitalize())
 
     if is_account:
         show_summary = "Show an account by address or key name."
@@ -197,14 +209,18 @@ def make_record_group(kind: str) -> click.Group:
         if entry.lookup_field != "id":
             # The API looks up records only by id, so search the whole list.
             items = session.client().items(path)
-            _print_list(session, (item for item in items if item[entry.lookup_field] == identifier))
+            matches = [item for item in items if item[entry.lookup_field] == identifier]
+            session.output.document({"items": matches})
+            for item in matches:
+                print_record(session, item)
+            if not matches:
+                session.output.note("no results")
             return
         response = session.client().get(f"{path}/{_resolve_id(session, path, identifier)}")
         # Some routes wrap the record, as in {"account": {...}, "balances": [...]}.
         record = response.get(collection.name.removesuffix("s"), response)
         session.output.document(response)
-        fields = {name: _display_value(record, name) for name in record}
-        session.output.fields(fields, kind.capitalize())
+        print_record(session, record)
         if "balances" in response:
             _print_table(session, response["balances"], ("asset", "amount"))
 
@@ -219,17 +235,26 @@ def _resolve_id(session: Session, path: str, text: str) -> str:
         return require_asset_id(text)
     if text.endswith(ELLIPSIS):
         prefix = text.removesuffix(ELLIPSIS)
-        for item in session.client().items(path):
-            if item["id"].startswith(prefix):
-                return str(item["id"])
+        ids = [item["id"] for item in session.client().items(path)]
+        matches = [str(full_id) for full_id in ids if full_id.startswith(prefix)]
+        if len(matches) > 1:
+            raise UsageError(f"{len(matches)} ids start with {prefix!r}; give the whole id")
+        if matches:
+            return matches[0]
     return text
 
 
-def _print_list(session: Session, items: Iterable[Json], columns: Sequence[str] = ()) -> None:
+def _print_list(
+    session: Session, items: Iterable[Json], columns: Sequence[str] = (), limit: int | None = None
+) -> None:
     """Print items as JSON or as a table. By default every scalar field becomes a column."""
-    item_list = list(items)
-    session.output.document({"items": item_list})
-    _print_table(session, item_list, columns or _scalar_fields(item_list))
+    remaining = iter(items)
+    shown = list(islice(remaining, limit))
+    has_more = next(remaining, None) is not None
+    session.output.document({"items": shown, "has_more": has_more})
+    _print_table(session, shown, columns or _scalar_fields(shown))
+    if has_more:
+        session.output.warn(f"only the first {limit} items are shown; use --limit N or --all")
 
 
 def _scalar_fields(items: list[Json]) -> list[str]:

@@ -21,7 +21,10 @@ from tests.cluster.cluster import Cluster
 from tests.unit.mbi.commands import mbi, mbi_json
 
 DOCS: Final = Path("docs").resolve()
-PAGES: Final = [*sorted(DOCS.glob("guide/[1-9]-*.md")), DOCS / "api.md"]
+PAGES: Final = [
+    *sorted(DOCS.glob("guide/[1-9]*.md"), key=lambda page: int(page.name.partition("-")[0])),
+    DOCS / "api.md",
+]
 PLACEHOLDERS: Final = {
     "ADDRESS": re.compile(r"mbi1\w{38}"),
     "SETTLEMENT": re.compile(r"settlement ([0-9a-f]{64})"),
@@ -74,6 +77,31 @@ def test_commands_on_the_page_work_as_shown(page: Path) -> None:
             assert error_code in err, f"{line}\n{err}"
             block_output += out
             all_output += out + err
+
+
+def test_cosigner_sees_a_hidden_payment_with_balances_before_and_after() -> None:
+    mary = mbi_json("account new cosigner")
+    mbi(f"tx build anchor_record --reference hidden --document {'ab' * 32} --out draft.json")
+    payment = "--source cosigner --to bob --asset issuer/MYR --amount 60"
+    mbi(f"tx build transfer {payment} --add-to draft.json")
+    mbi("tx sign draft.json --from alice --cosigner cosigner --yes --out partial.json")
+    shown = " ".join(mbi("tx sign partial.json --from cosigner", 2).err.split())
+    assert f"{mary['address']} issuer/MYR amount 100.00 issuer/MYR -> 40.00 issuer/MYR" in shown
+
+
+def test_failed_payroll_names_the_operation_and_the_account() -> None:
+    stranger = mbi_json("keys new stranger --unencrypted")["address"]
+    pay = "tx build transfer --asset issuer/MYR --amount 1"
+    mbi(f"{pay} --to bob --out payroll.json")
+    mbi(f"{pay} --to stranger --add-to payroll.json")
+    signed = mbi_json("tx sign payroll.json --from alice --yes --out signed.json")
+    for line in ("tx submit signed.json --wait", f"tx wait {signed['id']}"):
+        detail = mbi_json(line, 1)["error"]["detail"]
+        assert f"account_unknown: receiver {stranger}" in detail
+        assert "operation 2 of 2 (transfer)" in detail
+    assert "1.00 issuer/MYR" in mbi(f"tx status {signed['id']}").out
+    register = "tx op register_account --from issuer --organisation issuer --keys 'stranger 1'"
+    assert f"account {stranger}" in mbi(f"{register} --wait").out
 
 
 def test_exported_genesis_carries_the_state_to_a_new_network(guide_network: Cluster) -> None:

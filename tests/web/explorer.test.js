@@ -234,7 +234,7 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   await page.getByRole("link", { name: "a court order" }).click();
   await waitForText(page, /Act-613/);
   const id = page.url().split("/").at(-1);
-  sendOperation(`affirm_settlement --from gov-2-admin --settlement ${id}`);
+  sendOperation(`affirm_settlement --from gov-2-admin --settlement ${id} --yes`);
   await page.getByRole("link", { name: "Orders" }).click();
   assert.match(await waitForText(page, /paid out/), /bob Hold of issuer\/MYR 50\.00 Act-613 paid out/);
   await page.close();
@@ -261,7 +261,7 @@ test("freezes and recoveries are shown on the account's page and in the log of o
 });
 
 test("a paused asset says so on its page", async () => {
-  const change = "set_asset --from issuer --asset issuer/MYR --issuer issuer --policy {}";
+  const change = "set_asset --from issuer --asset issuer/MYR --issuer issuer";
   sendOperation(`${change} --is-paused yes --terms package.json`);
   const page = await openPage(`${nodeUrl}/asset/issuer/MYR`);
   await waitForText(page, /Paused: it can only be returned.*updated and paused issuer\/MYR.*Terms/s);

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import asdict
 
+from ledger.errors import TooLarge
 from ledger.execution import simulate_changes
 from ledger.json_codec import record_to_json
 from ledger.transaction import decode_transaction
@@ -55,6 +56,10 @@ async def preview_transaction(node: Node, body: bytes) -> Preview:
         body: The transaction, either wrapped in JSON or as raw bytes.
     """
     transaction = decode_transaction(node.chain_id, body, validate_keys=False)
+    parameters = node.state.parameters
+    bytes_max = min(parameters.transaction_bytes_max, parameters.block_bytes_max)
+    if len(body) > bytes_max:
+        raise TooLarge(f"transaction: expected at most {bytes_max} bytes, got {len(body)}")
     await asyncio.sleep(0)  # Let other tasks run between the expensive steps.
     duplicate = duplicate_simulation(node, transaction)
     if duplicate is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
+import time
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,6 +16,7 @@ CHAIN_ID = "11" * 32
 ID = "ab" * 32
 SUBMIT = "/v1/transactions"
 SIMULATE = "/v1/transactions/simulate"
+PREVIEW = "/v1/transactions/preview"
 
 
 def http_response(status: int, content_type: str, body: bytes) -> bytes:
@@ -42,6 +44,7 @@ class FakeNode:
         self.url = self.last_query = ""
         self.posted: dict[str, list[bytes]] = defaultdict(list)
         self.status = {"chain_id": CHAIN_ID, "height": height, "ready": True, "reason": None}
+        self.status |= {"network": "test", "dev": False, "now_ms": time.time_ns() // 1_000_000}
         self.documents: dict[str, Any] = {
             "/readyz": {"ready": True},
             "/v1/status": self.status,
@@ -49,6 +52,7 @@ class FakeNode:
             SUBMIT: {"id": ID, "status": "pending"},
             f"{SUBMIT}/{ID}": {"id": ID, "status": "pending"},
             SIMULATE: {"would_succeed": True, "code": "ok", "detail": None},
+            PREVIEW: {"would_succeed": True, "code": "ok", "detail": None, "changes": []},
         }
         """Responses by path. A list is paginated, and bytes are sent as the raw HTTP response."""
 

@@ -1,0 +1,300 @@
+"""Describes operations, records and whole transactions for people (ADR 0040).
+
+Every description is derived from the types of the ledger's structures, so no operation or field can
+be left out. The values before and after a transaction come from a node, which executes it without
+its signatures.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, get_args, get_origin
+
+from msgspec.structs import replace
+
+from ledger.crypto import verify_many
+from ledger.instruments.accounts import RegisterAccount, account_address
+from ledger.instruments.freezes import FreezeAccount
+from ledger.instruments.orders import OrderHold
+from ledger.instruments.organisations import RegisterOrganisation
+from ledger.instruments.settlements import (
+    AffirmSettlement,
+    CancelSettlement,
+    ProposeSettlement,
+    Settlement,
+    settlement_id,
+)
+from ledger.json_codec import field_types, to_json, union_members
+from ledger.operation import Operation
+from ledger.records import EMPTY_HOLDING, Holding, Record
+from ledger.registry import RECORDS
+from ledger.transaction import NO_SIGNATURE, DecodedTransaction
+from ledger.values import Address, Amount, TimeMs, Wire, encode, format_address, name_of, time_text
+from mbi.cli.base import Session
+from mbi.cli.confirm import Preview, change_text, fingerprint
+from mbi.cli.node_view import NodeView
+from mbi.cli.units import (
+    PLAUSIBLE_TIMES_MS,
+    asset_of,
+    base_type,
+    is_structure,
+    relative_time_text,
+)
+from mbi.client import Json
+from mbi.errors import ApiProblem, Unreachable
+
+RECORD_TYPES: Final = {name_of(record_type): record_type for record_type in RECORDS.values()}
+NOTHING: Final = "none"
+"""The text for a null value or an empty list."""
+_SHORT_PHRASE: Final = re.compile(r"(?=.{,40}$)\S+( \S+)*")
+"""Matches words with single spaces that are too few to reach the next line of a terminal."""
+
+
+def describe_fields(view: NodeView, structure: type[Wire], values: Json) -> dict[str, str]:
+    """Describe every value in a structure, with amounts in asset units and times in UTC.
+
+    Args:
+        view: Provides the decimals of assets.
+        structure: The type of the structure.
+        values: The structure's JSON form.
+
+    Returns:
+        The text of each value by its path, such as ``legs[1].amount``. Lists count from 1.
+    """
+    return dict(_describe(view, structure, values, path="", asset=None))
+
+
+def _describe(
+    view: NodeView, annotation: Any, value: Any, path: str, asset: str | None
+) -> Iterator[tuple[str, str]]:
+    value_type = base_type(annotation)
+    if value is None or value == []:
+        yield path, NOTHING
+    elif get_origin(value_type) is tuple:
+        for number, item in enumerate(value, start=1):
+            yield from _describe(view, get_args(value_type)[0], item, f"{path}[{number}]", asset)
+    elif members := union_members(value_type):
+        (member,) = (member for member in members if name_of(member) == value["type"])
+        yield from _describe(view, member, value, path, asset)
+    elif is_structure(value_type):
+        asset = asset_of(value_type, value) or asset
+        for name, item in value.items():
+            item_type = field_types(value_type).get(name)
+            label = name.removesuffix("_ms") if base_type(item_type) is TimeMs else name
+            yield from _describe(view, item_type, item, f"{path}.{label}".lstrip("."), asset)
+    else:
+        yield path, _describe_scalar(view, value_type, value, asset)
+
+
+def _describe_scalar(view: NodeView, value_type: Any, value: Any, asset: str | None) -> str:
+    if value_type is Amount:
+        return view.amount_text(int(value), asset) if asset else f"{value} minor units"
+    if value_type is TimeMs:
+        return time_text(value) if value else "0"
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    # Quotes show where free text starts and ends, so that it cannot pass for other values.
+    if isinstance(value, str) and " " in value and not _SHORT_PHRASE.fullmatch(value):
+        return json.dumps(value, ensure_ascii=False)
+    if value in ("", NOTHING):
+        return json.dumps(value, ensure_ascii=False)
+    return str(value)
+
+
+# --- Operations -----------------------------------------------------------------------------------
+
+
+def describe_operation(
+    view: NodeView, operation: Operation, sender: Address | None
+) -> dict[str, str]:
+    """Describe every field of an operation, and the objects that it creates or agrees to.
+
+    Args:
+        view: Provides the decimals of assets and the terms of settlements.
+        operation: The operation.
+        sender: The sender of its transaction, or None if that is not decided yet.
+    """
+    values = describe_fields(view, type(operation), to_json(operation))
+    if operation.source is None:
+        values["source"] = f"{format_address(sender)} (the sender)" if sender else "the sender"
+    if isinstance(operation, FreezeAccount) and operation.until_ms == 0:
+        values["until"] = "0 (lifts the freeze)"
+    if isinstance(operation, AffirmSettlement | CancelSettlement):
+        response = view.get(f"/v1/settlements/{operation.settlement.hex()}")
+        if response is None:
+            values["terms"] = "unknown, because the settlement could not be read from a node"
+        else:
+            terms = describe_fields(view, Settlement, response["settlement"])
+            values |= {f"terms.{path}": text for path, text in terms.items() if path != "id"}
+    return values | {f"new {kind}": text for kind, text in created_ids(operation, sender).items()}
+
+
+def created_ids(operation: Operation, sender: Address | None) -> dict[str, str]:
+    """Return the id of the account or settlement that an operation creates, by its kind."""
+    actor = operation.source or sender
+    # An agency's order to hold assets is stored as a settlement too.
+    if isinstance(operation, ProposeSettlement | OrderHold) and actor is not None:
+        return {"settlement": settlement_id(actor, operation).hex()}
+    if isinstance(operation, RegisterAccount | RegisterOrganisation):
+        address = account_address(
+            operation.keys,
+            operation.transfer_threshold,
+            operation.admin_threshold,
+            operation.number,
+        )
+        return {"account": format_address(address)}
+    return {}
+
+
+def add_operations(
+    preview: Preview, view: NodeView, operations: Sequence[Operation], sender: Address | None
+) -> None:
+    """Add one section for each operation to a preview.
+
+    Args:
+        preview: The preview to extend.
+        view: Provides the decimals of assets and the terms of settlements.
+        operations: All operations of a transaction.
+        sender: The sender of the transaction, or None if that is not decided yet.
+    """
+    view.expect_assets(operations)
+    for number, operation in enumerate(operations, start=1):
+        heading = f"Operation {number} of {len(operations)}: {name_of(type(operation))}"
+        preview.add(heading, describe_operation(view, operation, sender))
+
+
+# --- Transactions ---------------------------------------------------------------------------------
+
+
+def describe_transaction(
+    session: Session, decoded: DecodedTransaction, *, with_changes: bool = True
+) -> Preview:
+    """Describe everything that a transaction's signatures cover, and what it would change.
+
+    Args:
+        session: The command's session.
+        decoded: The transaction, which may lack signatures.
+        with_changes: Whether to ask the node for the values before and after the transaction.
+    """
+    view = session.view
+    transaction = decoded.transaction
+    now_ms = view.now_ms()
+    preview = Preview(f"Transaction {decoded.id.hex()}", fingerprint(decoded.id))
+    network = f" ({view.status['network']})" if view.status else ""
+    general = {
+        "chain": view.chain_id.hex() + network,
+        "sender": format_address(transaction.sender),
+        "memo": json.dumps(transaction.memo, ensure_ascii=False) if transaction.memo else NOTHING,
+        "valid from": relative_time_text(transaction.until_ms - view.window_ms, now_ms),
+        "valid until": relative_time_text(transaction.until_ms, now_ms),
+        "nonce": transaction.nonce,
+    }
+    preview.add("General", general)
+    preview.add("Signers", signature_states(decoded))
+    add_operations(preview, view, transaction.operations, transaction.sender)
+    if with_changes:
+        _add_changes(preview, session, decoded)
+    preview.warnings += _time_warnings(decoded, now_ms)
+    return preview
+
+
+def signature_states(decoded: DecodedTransaction) -> dict[str, str]:
+    """Return ``signed``, ``not signed`` or ``invalid signature`` for each signer's key in hex."""
+    items = decoded.signature_items()
+    states = {}
+    for (signer, _, signature), is_valid in zip(items, verify_many(items), strict=True):
+        if signature == NO_SIGNATURE:
+            states[signer.hex()] = "not signed"
+        else:
+            states[signer.hex()] = "signed" if is_valid else "invalid signature"
+    return states
+
+
+def request_preview(session: Session, decoded: DecodedTransaction) -> Json:
+    """Ask the node what a transaction would do. No signature is sent, so it cannot be submitted."""
+    blanks = (NO_SIGNATURE,) * len(decoded.transaction.signers)
+    unsigned = encode(replace(decoded.transaction, signatures=blanks))
+    return dict(session.client().post("/v1/transactions/preview", {"tx": unsigned.hex()}))
+
+
+def failure_text(simulation: Json, operations: Sequence[Operation]) -> str:
+    """Describe a failed simulation: the operation, the error code and the explanation."""
+    reason = f"{simulation['code']}: {simulation['detail']}"
+    index = simulation.get("operation_index")
+    if index is None:
+        return reason
+    name = name_of(type(operations[index]))
+    return f"operation {index + 1} of {len(operations)} ({name}): {reason}"
+
+
+def _add_changes(preview: Preview, session: Session, decoded: DecodedTransaction) -> None:
+    """Add the values before and after the transaction, or a warning that they are unknown."""
+    view = session.view
+    if view.status is None:
+        preview.warnings.append(
+            f"offline, because {view.offline_reason}: the decimals of assets, current balances "
+            "and other current values are unknown, and the transaction was not simulated"
+        )
+        return
+    if not view.status["ready"]:
+        preview.warnings.append(f"the node may be out of date: {view.status['reason']}")
+    try:
+        simulation = request_preview(session, decoded)
+    except (ApiProblem, Unreachable) as error:
+        preview.warnings.append(f"the values before and after are unknown: {error}")
+        return
+    if not simulation["would_succeed"]:
+        reason = failure_text(simulation, decoded.transaction.operations)
+        preview.warnings.append(
+            f"the transaction would not succeed now, so no changes are shown: {reason}"
+        )
+    for change in simulation["changes"]:
+        preview.add(*_describe_change(view, change))
+
+
+def _describe_change(view: NodeView, change: Json) -> tuple[str, dict[str, str]]:
+    """Return a heading that identifies a record, and the values in it that change."""
+    record_type = RECORD_TYPES[change["type"]]
+    key_names = _key_names(record_type)
+    key = {name: change["after"][name] for name in key_names}
+    subject = " ".join([change["type"], *map(str, key.values())])
+    previous = change["before"]
+    if previous is None and record_type is Holding:
+        previous = key | to_json(EMPTY_HOLDING)
+    after = describe_fields(view, record_type, change["after"])
+    if previous is None:
+        values = {path: text for path, text in after.items() if path not in key_names}
+        return f"If executed now, it creates {subject}", values
+    before = describe_fields(view, record_type, previous)
+    return f"If executed now, it changes {subject}", _differences(before, after)
+
+
+def _key_names(record_type: type[Record]) -> list[str]:
+    return [*dict(record_type.key_only_fields), *record_type.key_fields]
+
+
+def _differences(before: Mapping[str, str], after: Mapping[str, str]) -> dict[str, str]:
+    pairs = {
+        path: (before.get(path, NOTHING), after.get(path, NOTHING)) for path in {**before, **after}
+    }
+    return {path: change_text(old, new) for path, (old, new) in pairs.items() if old != new}
+
+
+def _time_warnings(decoded: DecodedTransaction, now_ms: int) -> Iterator[str]:
+    transaction = decoded.transaction
+    if transaction.until_ms < now_ms:
+        yield (
+            f"the transaction expired at {relative_time_text(transaction.until_ms, now_ms)}, so it "
+            "can no longer be submitted; to allow more time, sign the draft with --at TIME"
+        )
+    for number, operation in enumerate(transaction.operations, start=1):
+        for name, annotation in field_types(type(operation)).items():
+            time_ms = getattr(operation, name)
+            if base_type(annotation) is not TimeMs or time_ms is None:
+                continue
+            lifts_freeze = isinstance(operation, FreezeAccount) and time_ms == 0
+            if not lifts_freeze and not now_ms <= time_ms < PLAUSIBLE_TIMES_MS.stop:
+                when = relative_time_text(time_ms, now_ms)
+                yield f"operation {number} has an implausible time: {when}"

@@ -1,0 +1,164 @@
+"""Facts about the network that a command uses if a node is reachable, and can do without offline.
+
+Building and signing must work on a machine without a network. There, the user supplies the chain
+id and the decimals of assets, and every other fact is reported as unknown.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping
+from functools import cached_property
+from http import HTTPStatus
+
+from ledger.instruments.assets import CreateAsset
+from ledger.json_codec import parse_hex
+from ledger.operation import Operation
+from ledger.records import VALIDITY_WINDOW_MS_MAX
+from ledger.values import DIGEST_BYTES, TITLE_SEPARATOR, Digest, units_text
+from mbi.client import Client, Json
+from mbi.errors import ApiProblem, Unreachable, UsageError
+
+
+class NodeView:
+    """Reads the chain id, the clock and records from a node, and remembers them for one command.
+
+    Args:
+        client: The client of the selected node.
+        chain_id: The value of ``--chain-id``, or None. A node of another chain is not consulted.
+        stated_decimals: The values of ``--asset-decimals``, by asset id.
+    """
+
+    def __init__(
+        self, client: Client, chain_id: str | None, stated_decimals: Mapping[str, int]
+    ) -> None:
+        self._client = client
+        self._stated_chain_id = chain_id
+        self._stated_decimals = dict(stated_decimals)
+        self._responses: dict[str, Json | None] = {}
+
+    @cached_property
+    def _status(self) -> Json | Unreachable | UsageError:
+        """The node's status, or the error that explains why the node cannot be used."""
+        try:
+            status = self._client.status()
+        except Unreachable as error:
+            return error
+        if self._stated_chain_id not in (None, status["chain_id"]):
+            return UsageError(
+                f"node {self._client.url} belongs to chain {status['chain_id']}, "
+                f"not to --chain-id {self._stated_chain_id}"
+            )
+        return status
+
+    @property
+    def status(self) -> Json | None:
+        """The node's status, or None if the command is offline."""
+        return None if isinstance(self._status, Exception) else self._status
+
+    @property
+    def offline_reason(self) -> str:
+        """The reason why ``status`` is None."""
+        if isinstance(self._status, UsageError):
+            return str(self._status)
+        return f"node {self._client.url} cannot be reached"
+
+    def require_node(self) -> Json:
+        """Return the node's status. Raise if the node is unreachable or on another chain."""
+        if isinstance(self._status, Exception):
+            raise self._status
+        return self._status
+
+    @cached_property
+    def chain_id(self) -> Digest:
+        """The chain id from ``--chain-id``, or else from the node."""
+        if self._stated_chain_id is not None:
+            return Digest(parse_hex(self._stated_chain_id, "--chain-id", DIGEST_BYTES))
+        if isinstance(self._status, Exception):
+            raise Unreachable(f"{self._status}; to work offline, add --chain-id HEX")
+        return Digest(parse_hex(self._status["chain_id"], "the node's chain id", DIGEST_BYTES))
+
+    def now_ms(self) -> int:
+        """Return the local time, or the time of a development network, whose clock can be moved."""
+        return self._clock_offset_ms + time.time_ns() // 1_000_000
+
+    @cached_property
+    def _clock_offset_ms(self) -> int:
+        if self.status is None or not self.status["dev"]:
+            return 0
+        # Ask again, because the user may have spent time at a prompt since the status was read.
+        return int(self._client.status()["now_ms"]) - time.time_ns() // 1_000_000
+
+    def get(self, path: str) -> Json | None:
+        """Return the node's response, or None if the command is offline or nothing is found."""
+        if self.status is not None and path not in self._responses:
+            try:
+                self._responses[path] = self._client.get(path)
+            except ApiProblem as problem:
+                if problem.status != HTTPStatus.NOT_FOUND:
+                    raise
+                self._responses[path] = None
+        return self._responses.get(path)
+
+    @property
+    def window_ms(self) -> int:
+        """How long before its expiry a transaction becomes valid. Offline, this is the maximum."""
+        parameters = self.get("/v1/parameters")
+        return int(parameters["validity_window_ms"]) if parameters else VALIDITY_WINDOW_MS_MAX
+
+    # --- Amounts ----------------------------------------------------------------------------------
+
+    def expect_assets(self, operations: Iterable[Operation]) -> None:
+        """Remember the decimals of the assets that these operations will create."""
+        for operation in operations:
+            # An operation that "creates" an existing asset fails, so it must not affect the units.
+            if isinstance(operation, CreateAsset) and self._chain_decimals(operation.asset) is None:
+                self._stated_decimals.setdefault(operation.asset, operation.decimals)
+
+    def decimals(self, asset: str) -> int | None:
+        """Return an asset's decimals from the node, or else as stated, or None if unknown."""
+        on_chain = self._chain_decimals(asset)
+        stated = self._stated_decimals.get(asset, self._stated_decimals.get(_register_of(asset)))
+        if on_chain is not None and stated not in (None, on_chain):
+            raise UsageError(f"{asset} has {on_chain} decimals, but --asset-decimals says {stated}")
+        return stated if on_chain is None else on_chain
+
+    def require_decimals(self, asset: str) -> int:
+        """Return an asset's decimals, or raise an error that says how to supply them."""
+        decimals = self.decimals(asset)
+        if decimals is not None:
+            return decimals
+        remedy = f"state them with --asset-decimals {_register_of(asset)}=N"
+        if self.status is None:
+            raise Unreachable(
+                f"the decimals of {asset} are unknown, because {self.offline_reason}; "
+                f"choose another node with --node URL, or {remedy}"
+            )
+        raise UsageError(
+            f"there is no asset {asset}, so its decimals are unknown; check the id with "
+            f"`mbi asset list`, or if the asset will be created later, {remedy}"
+        )
+
+    def amount_text(self, amount: int, asset: str) -> str:
+        """Format minor units as an amount of an asset, and mark decimals that are not verified."""
+        decimals = self.decimals(asset)
+        if decimals is None:
+            return f"{amount} minor units of {asset} (its decimals are unknown)"
+        text = f"{units_text(amount, decimals)} {asset}"
+        if self._chain_decimals(asset) is None:
+            return f"{text} ({amount} minor units, assuming {decimals} decimals)"
+        return text
+
+    def _chain_decimals(self, asset: str) -> int | None:
+        # A title that is not registered yet will have the decimals of its register.
+        response = self.get(f"/v1/assets/{asset}") or self.get(f"/v1/assets/{_register_of(asset)}")
+        # An id from a file may resolve to another route, or to another asset through "..".
+        record = (response or {}).get("asset")
+        if isinstance(record, dict) and record["id"] in (asset, _register_of(asset)):
+            return int(record["decimals"])
+        return None
+
+
+def _register_of(asset: str) -> str:
+    """Return the id of a title's register. Any other asset id is returned unchanged."""
+    return asset.partition(TITLE_SEPARATOR)[0]

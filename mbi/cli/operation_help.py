@@ -1,0 +1,201 @@
+"""Builds the help of ``mbi tx op NAME`` from the docstrings of the operation's fields."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import shlex
+from enum import IntEnum
+from functools import cache
+from itertools import pairwise
+from typing import Any, Final, get_args, get_origin
+
+import click
+
+from ledger.instruments.assets import SetAsset
+from ledger.json_codec import codec_for, field_types
+from ledger.operation import Operation
+from ledger.records import AssetPolicy
+from ledger.values import Address, Amount, Digest, PublicKey, TimeMs, Wire, name_of
+from mbi.cli.operation_options import THRESHOLD_FIELDS, OptionField, option_fields
+from mbi.cli.units import TIME_FORMATS, base_type, is_structure
+
+EXAMPLE_WIDTH: Final = 72
+"""Width at which an example command continues on the next line."""
+
+EXAMPLE_VALUES: Final = {
+    "account": "bob",
+    "admin_threshold": "1",
+    "amount": "100.50",
+    "asset": "issuer/MYR",
+    "asset_class": "e_money",
+    "basis": "Act 613, file 12",
+    "beneficiary": "gov-1-admin",
+    "change": '{"type": "set_organisation", ...}',
+    "day_max": "20000",
+    "decimals": "2",
+    "document": "document.pdf",
+    "holder": "bob",
+    "holder_authorisation": "yes",
+    "is_authorised": "yes",
+    "is_paused": "no",
+    "issuer": "issuer",
+    "keys": "mary 1",
+    "kind": "commercial",
+    "legs": "alice bob issuer/MYR 100, bob alice gov-2/LAND:GRN-1024 1",
+    "licence_class": "e_money",
+    "lock": "secret.bin",
+    "memo_required": "no",
+    "name": "Bank Three",
+    "number": "1",
+    "organisation": "issuer",
+    "owner": "bob",
+    "owners": "alice 1, bob 1",
+    "reference": "GRN-2048",
+    "register": "gov-2/LAND",
+    "salt": "1",
+    "sandbox_asset": "company/POINTS",
+    "sandbox_holders_max": "100",
+    "sandbox_supply_max": "50000",
+    "scope": "Prepaid cards",
+    "second": "gov-2-admin",
+    "secret": "secret.bin",
+    "settlement": "5f0c...",
+    "signatures": "[...]",
+    "source": "bob",
+    "status": "suspended",
+    "terms": "prospectus.pdf",
+    "title": "gov-2/LAND:GRN-1024",
+    "to": "bob",
+    "transfer_max": "5000",
+    "transfer_threshold": "1",
+    "until_ms": "3d",
+    "witnesses": "carol",
+}
+"""An example value for each option, by the name of its parameter."""
+
+OPERATION_EXAMPLE_VALUES: Final = {
+    "anchor_record": {"reference": "invoice-17"},
+    "charge_title": {"owners": "alice"},
+    "create_asset": {"asset": "issuer/GIFT", "name": "Gift money"},
+    "grant_licence": {"holder": "com-1", "until_ms": "2035-12-31"},
+    "register_organisation": {"organisation": "bank-three"},
+    "revoke_licence": {"holder": "com-1"},
+    "set_asset": {"transfer_max": "5000"},
+}
+"""Values that replace those in ``EXAMPLE_VALUES``, and that appear in the example command."""
+
+_FORMATS: Final[dict[Any, tuple[str, str]]] = {
+    Address: ("ACCOUNT", "An address or the name of one of your keys."),
+    Amount: ("AMOUNT", "A decimal number in the units of the asset."),
+    Digest: ("HASH", "64 hex digits."),
+    PublicKey: ("KEY", "64 hex digits or the name of one of your keys."),
+    TimeMs: ("TIME", f"Use {TIME_FORMATS}."),
+    bool: ("yes|no", ""),
+    bytes: ("SECRET", "64 hex digits, or a file with the 32 bytes."),
+    int: ("NUMBER", ""),
+    str: ("TEXT", ""),
+}
+"""The placeholder and the description of each type's values."""
+
+
+class FieldOption(click.Option):
+    """The command-line option for one field of an operation."""
+
+    def __init__(self, operation_type: type[Operation], option: OptionField) -> None:
+        field_flag = f"--{option.name.replace('_', '-')}"  # For example, --until-ms beside --until.
+        flags = dict.fromkeys([option.flag, field_flag])
+        placeholder, _ = _describe_format(option.field.type)
+        super().__init__([option.name, *flags], required=option.is_required, metavar=placeholder)
+        self._operation_type = operation_type
+        self._option = option
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        """Build the help text on demand, because building it parses the ledger's source code."""
+        self.help = _describe_option(self._operation_type, self._option)
+        return super().get_help_record(ctx)
+
+
+def example_options(operation_type: type[Operation]) -> list[str]:
+    """Return the options of an operation's example command, each with its quoted value."""
+    own_values = OPERATION_EXAMPLE_VALUES.get(name_of(operation_type), {})
+    return [
+        f"{option.flag} {_example_value(operation_type, option)}"
+        for option in option_fields(operation_type)
+        if option.is_required or option.name in own_values
+    ]
+
+
+def example_paragraph(command: str, operation_type: type[Operation], last_options: str) -> str:
+    """Return the paragraph of a help text with a complete example command.
+
+    Args:
+        command: The start of the command, such as ``mbi tx op transfer``.
+        operation_type: The operation that the command builds.
+        last_options: Options that follow those of the operation.
+    """
+    lines = [f"  {command}"]
+    for option in [*example_options(operation_type), last_options]:
+        if len(lines[-1]) + len(option) > EXAMPLE_WIDTH:
+            lines[-1] += " \\"
+            lines.append("     ")
+        lines[-1] += f" {option}"
+    # click does not rewrap a paragraph that starts with a backspace character.
+    return "\n".join(["\b", "Example:", *lines])
+
+
+def _example_value(operation_type: type[Operation], option: OptionField) -> str:
+    values = EXAMPLE_VALUES | OPERATION_EXAMPLE_VALUES.get(name_of(operation_type), {})
+    return shlex.quote(values[option.name])
+
+
+def _describe_option(operation_type: type[Operation], option: OptionField) -> str:
+    """Return an option's help text: the field's docstring, the accepted format and an example."""
+    meaning = _field_docstrings(option.owner)[option.field.name].replace("``", "`")
+    # The docstrings describe the JSON form, which uses null and minor units.
+    meaning = meaning.replace(", in minor units", "").replace("True to", "Yes to")
+    meaning = meaning.replace("False to", "No to").replace("Otherwise null", "Otherwise omit it")
+    if option.owner is AssetPolicy:
+        meaning = meaning.replace("Null means", "`none` means")
+        keeps = operation_type is SetAsset
+        meaning += " Omit it to keep the current value." if keeps else " It is off by default."
+    meaning = meaning.replace("Null means", "Omitting it means")
+    meaning = meaning.replace("Null keeps", "Omitting it keeps").replace("Null ", "Omit it ")
+    if option.name in THRESHOLD_FIELDS:
+        meaning += " Required with several keys, and otherwise 1 by default."
+    _, value_format = _describe_format(option.field.type)
+    if base_type(option.field.type) is Digest and option.name != "settlement":
+        value_format = "Give the path of the file, or its hash as 64 hex digits."
+    example = f"Example: {_example_value(operation_type, option)}"
+    return " ".join(filter(None, [meaning, value_format, example]))
+
+
+def _describe_format(annotation: Any) -> tuple[str, str]:
+    """Return the placeholder and the description of a field's values."""
+    value_type = base_type(annotation)
+    if value_type in _FORMATS:
+        return _FORMATS[value_type]
+    if get_origin(value_type) is tuple:
+        item_type = get_args(value_type)[0]
+        if is_structure(item_type):
+            template = " ".join(field_types(item_type)).upper()
+            return "LIST", f"A comma-separated list of '{template}'."
+        return "LIST", f"A comma-separated list. Each item: {_describe_format(item_type)[1]}"
+    if isinstance(value_type, type) and issubclass(value_type, IntEnum):
+        return "CHOICE", f"{codec_for(value_type).description.capitalize()}."
+    return "JSON", "`mbi network` prepares this value."
+
+
+@cache
+def _field_docstrings(structure: type[Wire]) -> dict[str, str]:
+    """Return the docstring of each field by name. Python keeps these only in the source code."""
+    docstrings = {}
+    for owner in (Operation, structure):
+        (class_node,) = ast.parse(inspect.getsource(owner)).body
+        assert isinstance(class_node, ast.ClassDef)
+        # A field's docstring is a string literal that directly follows the field's annotation.
+        for statement, following in pairwise(class_node.body):
+            match statement, following:
+                case ast.AnnAssign(target=ast.Name(id=name)), ast.Expr(ast.Constant(str(text))):
+                    docstrings[name] = " ".join(text.split())
+    return docstrings

@@ -1,0 +1,376 @@
+"""Signs and submits transactions, waits for them, and explains their outcome.
+
+A transaction is valid during a *window* that ends at its expiry and has a length set by the
+network, at most ten minutes. By default the window has already opened and half of it remains, which
+allows for clocks that differ. With ``--at``, the window opens at the given time.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+import click
+from msgspec.structs import replace
+
+from ledger.crypto import SigningKey
+from ledger.instruments.accounts import address_of
+from ledger.instruments.settlements import AffirmSettlement
+from ledger.transaction import DecodedTransaction, decode_transaction, sign_transaction
+from ledger.values import DAY_MS, Address, Nonce, PublicKey, encode, parse_address, time_text
+from mbi.cli.base import KEY_OPTIONS, OFFLINE_OPTIONS, Session
+from mbi.cli.confirm import YES_OPTION, Preview, confirm
+from mbi.cli.effects import (
+    add_operations,
+    created_ids,
+    describe_transaction,
+    failure_text,
+    request_preview,
+    signature_states,
+)
+from mbi.cli.tx_files import UnsignedTransaction
+from mbi.cli.units import parse_time, relative_time_text
+from mbi.client import Json, SubmitAnswer
+from mbi.errors import MbiError, OperationFailed, Unreachable, UsageError
+from mbi.wallet import add_signatures
+
+WAIT_TIMEOUT_S: Final = 30.0
+"""Default time to wait for a transaction to be finalized."""
+AT_MS_MAX: Final = 366 * DAY_MS
+"""How far ahead ``--at`` may be. A later time is almost certainly a typing error."""
+WINDOW_MARGIN_MS: Final = 500
+"""Delay between the opening of a window and the submission, so that the window is also open on
+nodes whose clocks are slightly behind. It is half of the shortest possible window."""
+CLOCK_POLL_INTERVAL_S: Final = 5.0
+"""Interval at which the node's clock is read while the command waits for a window to open."""
+
+SENDER_OPTION: Final = click.Option(
+    ["--sender"],
+    metavar="ADDRESS",
+    help="The sending account.  [default: the account of the first signing key]",
+)
+MEMO_OPTION: Final = click.Option(["--memo"], help="Public note of up to 256 bytes.")
+AT_OPTION: Final = click.Option(
+    ["--at"],
+    metavar="TIME",
+    help="Sign for a window of up to ten minutes that opens at this time, such as "
+    "2030-01-31T09:00+08:00, or 2h from now.  [default: valid for up to five minutes from now]",
+)
+
+
+def signers_option(*, required: bool) -> click.Option:
+    """Return the option ``--from``."""
+    return click.Option(
+        ["--from", "signers"],
+        multiple=True,
+        required=required,
+        metavar="KEY",
+        help="Name or path of a key that signs the transaction. Repeatable.",
+    )
+
+
+def sending_options(*, require_signers: bool = True) -> list[click.Parameter]:
+    """Return the options that correspond to the keyword arguments of :func:`send`."""
+    return [
+        signers_option(required=require_signers),
+        MEMO_OPTION,
+        SENDER_OPTION,
+        AT_OPTION,
+        click.Option(
+            ["--wait"],
+            is_flag=True,
+            help="Wait until the transaction's window opens, and then until it is final, "
+            f"for {WAIT_TIMEOUT_S:g} s or --timeout.",
+        ),
+        click.Option(
+            ["--dry-run"], is_flag=True, help="Show what would happen, without submitting."
+        ),
+        YES_OPTION,
+        *OFFLINE_OPTIONS,
+        *KEY_OPTIONS,
+    ]
+
+
+def resolve_sender(session: Session, sender: str | None) -> Address | None:
+    """Return the address for the value of ``--sender``, or None if the option was omitted."""
+    return None if sender is None else parse_address(session.resolve_address(sender))
+
+
+def prepare(
+    session: Session, draft: UnsignedTransaction, signers: Sequence[PublicKey], at: str | None
+) -> DecodedTransaction:
+    """Complete a draft with its nonce, expiry and signers, without signing it.
+
+    Args:
+        session: The command's session.
+        draft: The draft. Its default sender is the account of the first signer.
+        signers: The public keys of all signers.
+        at: The value of ``--at``, or None.
+
+    Returns:
+        The transaction, which has its final id.
+
+    Raises:
+        UsageError: ``at`` is malformed, has passed, or is too far ahead.
+        LedgerError: Every node would reject the transaction.
+    """
+    view = session.view
+    chain_id = view.chain_id
+    now_ms = view.now_ms()
+    if at is None:
+        until_ms = now_ms + view.window_ms // 2
+    else:
+        opens_ms = parse_time(at, "--at", now_ms, is_start=True)
+        until_ms = opens_ms + view.window_ms
+        if until_ms <= now_ms or opens_ms > now_ms + AT_MS_MAX:
+            when = relative_time_text(opens_ms, now_ms)
+            raise UsageError(f"--at must be within the next 366 days, got {when}")
+    wire = sign_transaction(
+        chain_id,
+        sender=draft.sender or address_of(signers[0]),
+        nonce=secrets.randbits(64),
+        until_ms=until_ms,
+        operations=draft.operations,
+        memo=draft.memo or "",
+        keys=(),
+        cosigners=signers,
+    )
+    return decode_transaction(chain_id, wire)
+
+
+def signed_by(
+    session: Session, decoded: DecodedTransaction, keys: Iterable[SigningKey]
+) -> DecodedTransaction:
+    """Return the transaction with the signatures of these keys added.
+
+    Args:
+        session: The command's session.
+        decoded: The transaction. It must list the keys as signers.
+        keys: The keys that sign.
+    """
+    chain_id = session.view.chain_id
+    return decode_transaction(chain_id, add_signatures(chain_id, decoded.wire, keys))
+
+
+def missing_signers(decoded: DecodedTransaction) -> list[str]:
+    """Return the keys in hex that have not signed. An invalid signature is a ``UsageError``."""
+    states = signature_states(decoded)
+    if invalid := [key for key, state in states.items() if state == "invalid signature"]:
+        raise UsageError(
+            f"the signature of {invalid[0]} is not valid: the transaction was changed after it was "
+            "signed, or it was signed for another chain; check --node and --chain-id"
+        )
+    return [key for key, state in states.items() if state == "not signed"]
+
+
+def send(
+    session: Session,
+    draft: UnsignedTransaction,
+    *,
+    signers: tuple[str, ...],
+    memo: str | None,
+    sender: str | None,
+    at: str | None,
+    wait: bool,
+    dry_run: bool,
+    yes: bool,
+    must_confirm: bool = False,
+    simulate_first: bool = False,
+) -> None:
+    """Show a draft, sign and submit it, and print the outcome.
+
+    Args:
+        session: The command's session.
+        draft: The transaction to sign.
+        signers: Names or paths of the signing keys.
+        memo: Text that replaces the draft's memo.
+        sender: Address or key name that replaces the draft's sender.
+        at: The time at which the transaction's window opens, or None.
+        wait: Whether to wait until the transaction is final.
+        dry_run: Whether to simulate the transaction instead of signing and submitting it.
+        yes: Whether the user has confirmed in advance.
+        must_confirm: Whether the draft was prepared elsewhere. The user then sees its whole effect
+            and must confirm it. That is always so for an affirmation of a settlement, whose terms
+            were written by its proposer.
+        simulate_first: Whether to sign the transaction only if a simulation succeeds.
+
+    Raises:
+        UsageError: No signing key was given, options conflict, or confirmation is impossible.
+        OperationFailed: The simulation failed, or the transaction failed, was rejected or expired.
+        OutcomeUnknown: The response was lost, or the wait timed out.
+    """
+    if not signers:
+        raise UsageError("specify the signing key with --from KEY")
+    require_compatible_options(wait=wait, dry_run=dry_run)
+    if at is not None and not wait and not dry_run:
+        raise UsageError("--at needs --wait; to submit later, use `mbi tx sign --at`")
+    draft = replace(
+        draft,
+        memo=draft.memo if memo is None else memo,
+        sender=resolve_sender(session, sender) or draft.sender,
+    )
+    keys = [session.keys.open(name) for name in signers]
+    session.view.require_node()
+    unsigned = prepare(session, draft, [key.public_key for key in keys], at)
+    if dry_run or simulate_first:
+        simulation = request_preview(session, unsigned)
+        _require_success(simulation, unsigned)
+        if dry_run:
+            _print_dry_run(session, simulation, unsigned)
+            return
+    affirms = any(isinstance(operation, AffirmSettlement) for operation in draft.operations)
+    if must_confirm or affirms:
+        describe_transaction(session, unsigned).show(session.output)
+        confirm("Sign and submit this transaction?", yes=yes)
+    else:
+        # The user typed the operation, and needs to see only how the options were understood.
+        summary = Preview()
+        add_operations(summary, session.view, draft.operations, unsigned.transaction.sender)
+        summary.show(session.output)
+    submit_signed(session, signed_by(session, unsigned, keys), wait=wait)
+
+
+def require_compatible_options(*, wait: bool, dry_run: bool) -> None:
+    """Raise :class:`UsageError` if ``--wait`` would be ignored."""
+    if wait and dry_run:
+        raise UsageError("--dry-run submits nothing, so it cannot be combined with --wait")
+
+
+def simulate_signed(session: Session, decoded: DecodedTransaction) -> None:
+    """Print what a signed transaction would do now. Raise ``OperationFailed`` if it would fail."""
+    missing = missing_signers(decoded)
+    # The node's preview checks neither signatures nor times, so they are checked here.
+    simulation = request_preview(session, decoded)
+    until_ms = decoded.transaction.until_ms
+    has_expired = until_ms < session.view.require_node()["now_ms"]
+    if has_expired and simulation["code"] != "already_final":
+        detail = f"it was valid until {time_text(until_ms)}"
+        simulation = {"would_succeed": False, "code": "expired", "detail": detail}
+    _require_success(simulation, decoded)
+    if missing:
+        raise OperationFailed(f"the transaction would succeed only after {_have_signed(missing)}")
+    _print_dry_run(session, simulation, decoded)
+
+
+def _have_signed(keys: list[str]) -> str:
+    return f"these keys have signed it with `mbi tx sign`: {', '.join(keys)}"
+
+
+def _require_success(simulation: Json, decoded: DecodedTransaction) -> None:
+    if not simulation["would_succeed"]:
+        reason = failure_text(simulation, decoded.transaction.operations)
+        raise OperationFailed(f"submitting the transaction would not succeed: {reason}")
+
+
+def _print_dry_run(session: Session, simulation: Json, decoded: DecodedTransaction) -> None:
+    describe_transaction(session, decoded).show(session.output)
+    opens_ms = decoded.transaction.until_ms - session.view.window_ms
+    when = f" from {time_text(opens_ms)}" if opens_ms > session.view.now_ms() else ""
+    session.output.result(simulation, f"the transaction would succeed{when}; it was not submitted")
+
+
+# --- Submitting and waiting -----------------------------------------------------------------------
+
+
+def submit_signed(session: Session, decoded: DecodedTransaction, *, wait: bool) -> None:
+    """Submit a transaction once its window is open, and print the outcome.
+
+    Args:
+        session: The command's session.
+        decoded: The signed transaction.
+        wait: Whether to wait for the window, and then until the transaction is final.
+
+    Raises:
+        UsageError: A signature is missing or invalid, or the window is not open in time.
+        OperationFailed: The transaction failed, was rejected or expired.
+        OutcomeUnknown: The response was lost, or the wait timed out.
+    """
+    if missing := missing_signers(decoded):
+        raise UsageError(f"the transaction can be submitted only after {_have_signed(missing)}")
+    _wait_for_window(session, decoded, may_wait=wait)
+    created = []
+    for operation in decoded.transaction.operations:
+        ids = created_ids(operation, decoded.transaction.sender)
+        created += [{"kind": kind, "id": text} for kind, text in ids.items()]
+    session.output.note(f"submitting {decoded.id.hex()}")
+    client = session.client()
+    if wait:
+        timeout_s = session.wait_timeout_s(WAIT_TIMEOUT_S)
+        outcome = client.submit_and_wait(decoded.wire, timeout_s, delay_printer(session))
+    else:
+        outcome = client.submit(decoded.wire)
+    print_outcome(session, outcome, created)
+
+
+def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait: bool) -> None:
+    opens_ms = decoded.transaction.until_ms - session.view.window_ms
+    if session.view.require_node()["now_ms"] >= opens_ms:
+        return
+    now_ms = session.client().status()["now_ms"]  # The first status may be older than a prompt.
+    if now_ms >= opens_ms:
+        return
+    opening = f"the transaction's window opens at {relative_time_text(opens_ms, now_ms)}"
+    if not may_wait:
+        raise UsageError(
+            f"{opening}; submit it then, or add --wait; if it was signed without --at, check the "
+            "clock of the machine that signed it"
+        )
+    if opens_ms - now_ms > 1000 * session.wait_timeout_s(float("inf")):
+        raise UsageError(f"{opening}, which is after --timeout, so it was not submitted")
+    session.output.note(f"{opening}; waiting until then", "yellow")
+    while (remaining_ms := opens_ms + WINDOW_MARGIN_MS - now_ms) > 0:
+        pause_s = min(remaining_ms / 1000, CLOCK_POLL_INTERVAL_S)
+        time.sleep(pause_s)
+        # The node may be restarted during a long wait, and then only the estimate is available.
+        now_ms += round(1000 * pause_s)
+        with contextlib.suppress(Unreachable):
+            now_ms = session.client().status()["now_ms"]
+
+
+def delay_printer(session: Session) -> Callable[[str], None]:
+    """Return a callback that tells the user why a transaction is delayed."""
+    return lambda reason: session.output.note(f"not final yet: {reason}", "yellow")
+
+
+def print_outcome(session: Session, outcome: SubmitAnswer, created: Sequence[Json] = ()) -> None:
+    """Print a transaction's status, or raise :class:`OperationFailed` if it did not succeed.
+
+    Args:
+        session: The command's session.
+        outcome: The node's report.
+        created: The ``kind`` and ``id`` of each account or settlement that the transaction creates.
+    """
+    document = outcome.document
+    summary = f"transaction {outcome.id} {outcome.status}"
+    if outcome.status == "failed":
+        raise OperationFailed(f"{summary}: {_explain_failure(session, outcome)}")
+    if outcome.status in ("rejected", "expired"):
+        raise OperationFailed(f"{summary}: {document.get('code')}: {document.get('detail')}")
+    if document.get("height") is not None:
+        summary += f" in block {document['height']}"
+    session.output.result({**document, "created": list(created)}, summary)
+    for item in created:
+        session.output.text(f"{item['kind']} {item['id']}")
+
+
+def _explain_failure(session: Session, outcome: SubmitAnswer) -> str:
+    """Name the failed operation and its accounts, and the reason if it can be reproduced."""
+    code = outcome.document.get("code")
+    explanation = f"{code}: see the receipt with: mbi tx status {outcome.id}"
+    with contextlib.suppress(MbiError):
+        final = session.client().transaction(outcome.id).document
+        if final["status"] != "failed":  # A proxy may have chosen a node that is behind.
+            return explanation
+        explanation = f"{code}: {final['detail']}"
+        # A receipt contains only an error code. Simulating the same operations with a fresh nonce
+        # usually fails in the same way and also returns an explanation.
+        chain_id = session.view.chain_id
+        transaction = decode_transaction(chain_id, bytes.fromhex(final["wire"])).transaction
+        repetition = encode(replace(transaction, nonce=Nonce(secrets.randbits(64))))
+        simulation = request_preview(session, decode_transaction(chain_id, repetition))
+        if (simulation["code"], simulation["operation_index"]) == (code, final["operation_index"]):
+            explanation = f"{code}: {simulation['detail']}; {final['detail']}"
+    return explanation

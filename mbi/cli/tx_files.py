@@ -1,0 +1,79 @@
+"""Reads and writes the two kinds of JSON file that the ``mbi tx`` commands exchange.
+
+* A *draft* is an unsigned transaction: ``{"operations": [...], "memo": "...", "sender": "..."}``.
+* A signed transaction is ``{"tx": "<hex>"}``, which can be posted to the HTTP API unchanged.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, BinaryIO, Final
+
+from msgspec import Meta
+
+from ledger.block import TRANSACTION_BYTES_MAX
+from ledger.errors import LedgerError
+from ledger.json_codec import from_json, load_json
+from ledger.registry import AnyOperation
+from ledger.transaction import OPERATIONS_MAX
+from ledger.values import Address, Wire
+from mbi.cli.base import Session
+from mbi.cli.output import json_text, print_line
+from mbi.client import Json
+from mbi.errors import OperationFailed, UsageError, command_line
+from node.files import create_file
+
+FILE_BYTES_MAX: Final = 4 * TRANSACTION_BYTES_MAX
+"""Maximum size of a transaction file. JSON and hex are larger than the binary encoding."""
+
+
+class UnsignedTransaction(Wire, frozen=True):
+    """The content of a draft file."""
+
+    operations: Annotated[tuple[AnyOperation, ...], Meta(min_length=1, max_length=OPERATIONS_MAX)]
+    memo: str | None = None
+    sender: Address | None = None
+    """The sending account. If None, the address is derived from the first signing key, assuming
+    that it is the account's only key."""
+
+
+def load_file(file: BinaryIO) -> UnsignedTransaction | bytes:
+    """Return the draft in a file, or the bytes of its signed transaction."""
+    try:
+        # Read one byte more than the limit, so that load_json detects a file that is too large.
+        document = load_json(file.read(FILE_BYTES_MAX + 1), FILE_BYTES_MAX)
+        if isinstance(document, dict) and document.keys() == {"tx"}:
+            return bytes.fromhex(document["tx"])
+        return from_json(UnsignedTransaction, document)
+    except (LedgerError, TypeError, ValueError) as error:
+        raise UsageError(f"{file.name}: {error}") from error
+
+
+def load_signed_file(file: BinaryIO) -> bytes:
+    """Return the bytes of the signed transaction in a file. A draft is a :class:`UsageError`."""
+    content = load_file(file)
+    if isinstance(content, UnsignedTransaction):
+        sign_command = command_line("tx", "sign", file.name, "--from", "KEY")
+        raise UsageError(f"{file.name} is an unsigned draft; sign it first with: {sign_command}")
+    return content
+
+
+def encode_file(document: Json) -> bytes:
+    """Return the content of a transaction file."""
+    return f"{json_text(document)}\n".encode()
+
+
+def write_file(session: Session, document: Json, out: Path | None, summary: Json) -> None:
+    """Write a transaction file. The output is JSON even without ``--json``.
+
+    Args:
+        session: The command's session.
+        document: The content of the file.
+        out: The new file, or None for stdout.
+        summary: More fields for the command's JSON result, which exists only if ``out`` is given.
+    """
+    if out is not None:
+        create_file(out, encode_file(document))
+        session.output.result({"file": str(out), **summary}, f"wrote {out}")
+    elif not print_line(json_text(document)):
+        raise OperationFailed("the transaction was not written, because stdout is a closed pipe")

@@ -1,0 +1,111 @@
+"""Converts times and amounts between the forms that people use and the ledger's numbers.
+
+The ledger counts milliseconds since 1970 and *minor units*, the smallest units of an asset. People
+type and see ISO 8601 times, and decimal amounts such as ``12.50``.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from datetime import date, datetime, timedelta
+from types import NoneType
+from typing import Annotated, Any, Final, get_args, get_origin
+
+from ledger.json_codec import field_types
+from ledger.values import DAY_MS, UNIX_EPOCH, AssetField, TimeMs, Wire, time_text
+from mbi.errors import UsageError
+
+PLAUSIBLE_TIMES_MS: Final = range(946_684_800_000, 7_258_118_400_000)
+"""The years 2000 to 2199. A time outside them is a mistake, such as seconds for milliseconds."""
+TIME_FORMATS: Final = (
+    "a date (2030-12-31, which ends at midnight UTC), a time with its offset "
+    "(2030-12-31T17:00+08:00), or a duration from now (30d, 12h, 10m)"
+)
+
+_DURATION: Final = re.compile(r"(\d{1,6}) ?(s|m|h|d|days?)", re.ASCII)
+_UNIT_MS: Final = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": DAY_MS}
+_MILLISECONDS: Final = re.compile(r"\d{1,20}", re.ASCII)
+_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
+
+
+def parse_time(text: str, option: str, now_ms: int, *, is_start: bool = False) -> TimeMs:
+    """Parse a time in one of the ``TIME_FORMATS``, or in milliseconds since 1970.
+
+    Args:
+        text: The user's input.
+        option: The name of the option, for error messages.
+        now_ms: The current time, from which a duration counts.
+        is_start: Whether the time starts a period instead of ending one. A date alone is then
+            rejected, because it would mean the end of that day.
+
+    Returns:
+        Milliseconds since 1970. The time may be in the past.
+
+    Raises:
+        UsageError: The text is malformed, has no time zone, or is not a plausible time.
+    """
+    if duration := _DURATION.fullmatch(text):
+        time_ms = now_ms + int(duration[1]) * _UNIT_MS[duration[2][0]]
+    elif _MILLISECONDS.fullmatch(text):
+        time_ms = int(text)
+    else:
+        time_ms = _parse_iso_time(text, option, is_start=is_start)
+    if time_ms not in PLAUSIBLE_TIMES_MS:
+        hint = "; a plain number counts milliseconds, not seconds" if text.isdecimal() else ""
+        raise UsageError(
+            f"{option}: {text!r} is not between the years 2000 and 2199{hint}; use {TIME_FORMATS}"
+        )
+    return TimeMs(time_ms)
+
+
+def _parse_iso_time(text: str, option: str, *, is_start: bool) -> int:
+    try:
+        if _DATE.fullmatch(text) and not is_start:
+            days = (date.fromisoformat(text) - UNIX_EPOCH.date()).days
+            return (days + 1) * DAY_MS - 1
+        moment = datetime.fromisoformat(text)
+    except ValueError as error:
+        raise UsageError(f"{option}: {text[:80]!r} is not a time; use {TIME_FORMATS}") from error
+    if moment.tzinfo is None:
+        example = moment.isoformat(timespec="seconds")
+        raise UsageError(
+            f"{option}: {text!r} needs a time of day and a time zone, as in {example}+08:00, "
+            f"or {example}Z for UTC"
+        )
+    return (moment - UNIX_EPOCH) // timedelta(milliseconds=1)
+
+
+def relative_time_text(time_ms: int, now_ms: int) -> str:
+    """Format a time in UTC with its distance from now, such as ``2030-... (in 3 days)``."""
+    distance_ms = abs(time_ms - now_ms)
+    distance = f"{distance_ms // 1000} seconds"
+    for name, unit_ms in (("minutes", _UNIT_MS["m"]), ("hours", _UNIT_MS["h"]), ("days", DAY_MS)):
+        if distance_ms >= 2 * unit_ms:
+            distance = f"{round(distance_ms / unit_ms)} {name}"
+    relation = f"in {distance}" if time_ms >= now_ms else f"{distance} ago"
+    return f"{time_text(time_ms)} ({relation})"
+
+
+def base_type(annotation: Any) -> Any:
+    """Strip ``Annotated[...]`` and ``| None`` from a type annotation."""
+    is_wrapped = get_origin(annotation) is Annotated or NoneType in get_args(annotation)
+    return base_type(get_args(annotation)[0]) if is_wrapped else annotation
+
+
+def is_structure(value_type: Any) -> bool:
+    """Return whether a type is one of the ledger's structures."""
+    return isinstance(value_type, type) and issubclass(value_type, Wire)
+
+
+def asset_of(structure: type[Wire], values: Mapping[str, Any]) -> str | None:
+    """Return the asset in whose units a structure's amounts are counted, if it names one.
+
+    A structure that names no asset, such as a policy, uses the asset of the enclosing structure.
+    """
+    types = {**dict(getattr(structure, "key_only_fields", ())), **field_types(structure)}
+    for name, annotation in types.items():
+        # A holding has its asset in its state key, where every text is declared as `str`.
+        if annotation == AssetField or (name, annotation) == ("asset", str):
+            return values.get(name)
+    return None
