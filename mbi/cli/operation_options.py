@@ -68,7 +68,8 @@ default of 1 would let each key take over the account."""
 
 _BOOLEAN_WORDS: Final = {"yes": "true", "no": "false"}
 _HEX_32_BYTES: Final = re.compile(r"[0-9a-fA-F]{64}")
-_SECRET_BYTES: Final = 32
+_PREIMAGE_BYTES: Final = 32
+"""Length of the secret that opens a hash lock."""
 
 Structure = TypeVar("Structure", bound=Wire)
 
@@ -328,7 +329,8 @@ def resolve_hash(text: str) -> str:
 def _resolve_secret(text: str) -> str:
     if _HEX_32_BYTES.fullmatch(text):
         return text.lower()
+    path = Path(text)
     # The message omits the text and the file's content, which may be a mistyped secret.
-    if not Path(text).is_file() or Path(text).stat().st_size != _SECRET_BYTES:
+    if not path.is_file() or path.stat().st_size != _PREIMAGE_BYTES:
         raise UsageError("a secret must be 64 hex digits, or a file of exactly 32 bytes")
-    return Path(text).read_bytes().hex()
+    return path.read_bytes().hex()
