@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from ledger.crypto import verify_many
 from ledger.instruments.accounts import RegisterAccount, account_address
+from ledger.instruments.assets import SetAsset
 from ledger.instruments.freezes import FreezeAccount
 from ledger.instruments.orders import OrderHold
 from ledger.instruments.organisations import RegisterOrganisation
@@ -121,6 +122,8 @@ def describe_operation(
         values["source"] = f"{format_address(sender)} (the sender)" if sender else "the sender"
     if isinstance(operation, FreezeAccount) and operation.until_ms == 0:
         values["until"] = "0 (lifts the freeze)"
+    if isinstance(operation, SetAsset) and operation.terms is None:
+        values["terms"] = "unchanged"
     if isinstance(operation, AffirmSettlement | CancelSettlement):
         response = view.get(f"/v1/settlements/{operation.settlement.hex()}")
         if response is None:
@@ -168,16 +171,8 @@ def add_operations(
 # --- Transactions ---------------------------------------------------------------------------------
 
 
-def describe_transaction(
-    session: Session, decoded: DecodedTransaction, *, with_changes: bool = True
-) -> Preview:
-    """Describe everything that a transaction's signatures cover, and what it would change.
-
-    Args:
-        session: The command's session.
-        decoded: The transaction, which may lack signatures.
-        with_changes: Whether to ask the node for the values before and after the transaction.
-    """
+def describe_transaction(session: Session, decoded: DecodedTransaction) -> Preview:
+    """Describe everything that a transaction's signatures cover, and what it would change."""
     view = session.view
     transaction = decoded.transaction
     now_ms = view.now_ms()
@@ -194,8 +189,7 @@ def describe_transaction(
     preview.add("General", general)
     preview.add("Signers", signature_states(decoded))
     add_operations(preview, view, transaction.operations, transaction.sender)
-    if with_changes:
-        _add_changes(preview, session, decoded)
+    _add_changes(preview, session, decoded)
     preview.warnings += _time_warnings(decoded, now_ms)
     return preview
 
@@ -210,6 +204,12 @@ def signature_states(decoded: DecodedTransaction) -> dict[str, str]:
         else:
             states[signer.hex()] = "signed" if is_valid else "invalid signature"
     return states
+
+
+def reveals_secret(decoded: DecodedTransaction) -> bool:
+    """Return whether a transaction contains a hash lock's secret, which anyone could then use."""
+    operations = decoded.transaction.operations
+    return any(isinstance(item, AffirmSettlement) and item.secret for item in operations)
 
 
 def request_preview(session: Session, decoded: DecodedTransaction) -> Json:
@@ -236,6 +236,11 @@ def _add_changes(preview: Preview, session: Session, decoded: DecodedTransaction
         preview.warnings.append(
             f"offline, because {view.offline_reason}: the decimals of assets, current balances "
             "and other current values are unknown, and the transaction was not simulated"
+        )
+        return
+    if reveals_secret(decoded):
+        preview.warnings.append(
+            "no changes are shown, because a simulation would reveal the secret to the node"
         )
         return
     if not view.status["ready"]:

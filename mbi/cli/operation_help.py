@@ -155,6 +155,7 @@ def _describe_option(operation_type: type[Operation], option: OptionField) -> st
     # The docstrings describe the JSON form, which uses null and minor units.
     meaning = meaning.replace(", in minor units", "").replace("True to", "Yes to")
     meaning = meaning.replace("False to", "No to").replace("Otherwise null", "Otherwise omit it")
+    meaning = meaning.replace("an amount of 1250 means 12.50", "the smallest amount is 0.01")
     if option.owner is AssetPolicy:
         meaning = meaning.replace("Null means", "`none` means")
         keeps = operation_type is SetAsset

@@ -105,6 +105,7 @@ def block_list(session: Session, limit: int | None) -> None:
     """List the latest blocks, newest first."""
     blocks = session.client().items("/v1/blocks", order="desc")
     _print_list(session, blocks, BLOCK_COLUMNS, limit)
+    _warn_if_pruned(session)
 
 
 @click.command(cls=MbiCommand)
@@ -169,6 +170,14 @@ def account_history(session: Session, address: str, limit: int | None) -> None:
     """
     path = f"/v1/accounts/{session.resolve_address(address)}/transactions"
     _print_list(session, session.client().items(path), TRANSACTION_COLUMNS, limit)
+    _warn_if_pruned(session)
+
+
+def _warn_if_pruned(session: Session) -> None:
+    if first_height := session.view.require_node().get("first_height"):
+        session.output.warn(
+            f"this node has no history before block {first_height}; ask an archive node for that"
+        )
 
 
 def make_record_group(kind: str) -> click.Group:
@@ -190,6 +199,8 @@ def make_record_group(kind: str) -> click.Group:
     def print_record(session: Session, record: Json) -> None:
         if not session.output.is_json:
             fields = describe_fields(session.view, COLLECTIONS[collection.name], record)
+            if record.get("frozen_until_ms") == 0:
+                fields["frozen_until"] = "never frozen"
             session.output.fields(fields, kind.capitalize())
 
     if is_account:

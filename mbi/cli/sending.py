@@ -29,6 +29,7 @@ from mbi.cli.effects import (
     describe_transaction,
     failure_text,
     request_preview,
+    reveals_secret,
     signature_states,
 )
 from mbi.cli.tx_files import UnsignedTransaction
@@ -216,6 +217,7 @@ def send(
     session.view.require_node()
     unsigned = prepare(session, draft, [key.public_key for key in keys], at)
     if dry_run or simulate_first:
+        _require_no_secret(unsigned)
         simulation = request_preview(session, unsigned)
         _require_success(simulation, unsigned)
         if dry_run:
@@ -242,6 +244,7 @@ def require_compatible_options(*, wait: bool, dry_run: bool) -> None:
 def simulate_signed(session: Session, decoded: DecodedTransaction) -> None:
     """Print what a signed transaction would do now. Raise ``OperationFailed`` if it would fail."""
     missing = missing_signers(decoded)
+    _require_no_secret(decoded)
     # The node's preview checks neither signatures nor times, so they are checked here.
     simulation = request_preview(session, decoded)
     until_ms = decoded.transaction.until_ms
@@ -253,6 +256,11 @@ def simulate_signed(session: Session, decoded: DecodedTransaction) -> None:
     if missing:
         raise OperationFailed(f"the transaction would succeed only after {_have_signed(missing)}")
     _print_dry_run(session, simulation, decoded)
+
+
+def _require_no_secret(decoded: DecodedTransaction) -> None:
+    if reveals_secret(decoded):
+        raise UsageError("a dry run would reveal the secret of the hash lock to the node")
 
 
 def _have_signed(keys: list[str]) -> str:
