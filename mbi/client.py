@@ -23,6 +23,7 @@ from urllib.parse import quote, urlencode, urlsplit
 import msgspec
 
 from mbi.errors import ApiProblem, OutcomeUnknown, Unreachable, UsageError
+from mbi.errors import NotReady as NotReady
 
 Tell = Callable[[str], None]
 
@@ -53,12 +54,6 @@ ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024
 
 Json = dict[str, Any]
 """A JSON object: its shape is the API's, described in ``/openapi.json``."""
-
-
-class NotReady(Unreachable):
-    """The node answers but says that it cannot serve now (HTTP 503)."""
-
-    code = "not_ready"
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,10 @@
     ├── IntegrityViolation   5  a node's data fails verification
     └── OperationFailed      1  the node rejected the request, or the transaction failed
         ├── ApiProblem          the HTTP API returned a problem document (RFC 9457)
+        ├── TransactionError    the request certainly had no effect
+        │   ├── TransactionRejected    no node accepted the transaction
+        │   ├── TransactionFailed      the transaction is in a final block, but broke a rule
+        │   └── IdempotencyConflict    the idempotency key belongs to a different request
         └── ProcessFailed       a node process exited or could not be started
 
 An error message says what went wrong, with the offending value, and what to do next. Use
@@ -22,8 +26,12 @@ import os
 import shlex
 import shutil
 import sys
+from collections.abc import Sequence
 from enum import IntEnum
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
+
+if TYPE_CHECKING:
+    from mbi.results import Receipt
 
 
 class ExitCode(IntEnum):
@@ -71,11 +79,31 @@ class Unreachable(MbiError):
         """Whether the node may have processed the request although no response arrived."""
 
 
+class NotReady(Unreachable):
+    """The node responded that it cannot serve the request now."""
+
+    code = "not_ready"
+
+
 class OutcomeUnknown(MbiError):
     """The request timed out or its response was lost. It may still take effect."""
 
     code = "outcome_unknown"
     exit_code = ExitCode.UNKNOWN
+
+    def __init__(
+        self,
+        message: str,
+        *,
+        transaction_ids: Sequence[str] = (),
+        results: Sequence[Receipt | TransactionError | None] = (),
+    ) -> None:
+        super().__init__(message)
+        self.transaction_ids = tuple(transaction_ids)
+        """The transactions that may have taken effect, or may still do so."""
+        self.results = tuple(results)
+        """The result of each request of the call, in order. It is None for a request whose outcome
+        is unknown, and for a request that was not sent."""
 
 
 class IntegrityViolation(MbiError):
@@ -110,6 +138,37 @@ class ApiProblem(OperationFailed):
         self.problem_code = problem_code
         self.detail = detail
         self.request_id = request_id
+
+
+class TransactionError(OperationFailed):
+    """A request certainly had no effect."""
+
+    code = "transaction_error"
+
+    def __init__(self, message: str, reason: str = "", transaction_id: str | None = None) -> None:
+        super().__init__(message)
+        self.reason = reason
+        """The stable code of the cause, such as ``insufficient_balance`` (protocol section 6.7)."""
+        self.transaction_id = transaction_id
+        """The transaction id in hex, or None if it is not known."""
+
+
+class TransactionRejected(TransactionError):
+    """The node did not accept the transaction, or the transaction expired outside a block."""
+
+    code = "transaction_rejected"
+
+
+class TransactionFailed(TransactionError):
+    """The transaction is in a final block, but broke a rule. Its idempotency key stays unused."""
+
+    code = "transaction_failed"
+
+
+class IdempotencyConflict(TransactionError):
+    """The key was used for a different request, whose transaction is ``transaction_id``."""
+
+    code = "idempotency_conflict"
 
 
 class ProcessFailed(OperationFailed):

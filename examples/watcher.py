@@ -1,0 +1,18 @@
+"""Book every deposit of an account once in SQLite. It is safe to run this again after any crash.
+
+Usage: watcher.py DATABASE ADDRESS URL...
+"""
+
+import sqlite3
+import sys
+
+import mbi
+
+file, address, *urls = sys.argv[1:]
+database = sqlite3.connect(file, isolation_level=None)
+database.execute("create table if not exists deposits (cursor unique, asset, amount, memo)")
+(last,) = database.execute("select cursor from deposits order by rowid desc").fetchone() or [None]
+for deposit in mbi.Client(*urls).deposits(address, after=last):
+    # One statement stores the booking and the cursor, so a crash cannot separate them.
+    row = (deposit.cursor, deposit.asset, str(deposit.amount), deposit.memo)
+    database.execute("insert into deposits values (?, ?, ?, ?)", row)

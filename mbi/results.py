@@ -1,0 +1,59 @@
+"""The values that the SDK returns: receipts, events and deposits."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any
+
+Json = dict[str, Any]
+"""A JSON object of the HTTP API. ``/openapi.json`` on any node describes its fields."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Event:
+    """An effect of a final transaction, or another message of the event stream."""
+
+    cursor: str | None
+    """The value to pass as ``after`` to resume a stream after this event, on any node. It is None
+    for the events of a receipt, and for the message ``consensus``."""
+    type: str
+    """The type of a ledger event, such as ``transferred``, or else ``block``, ``transaction`` or
+    ``consensus``."""
+    transaction_id: str | None
+    """The id of the transaction, or None for the messages ``block`` and ``consensus``."""
+    data: Json
+    """The fields as the HTTP API gives them. Amounts are strings of minor units."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Receipt:
+    """The record of a request that has taken effect and is final."""
+
+    id: str | None
+    """The transaction id in hex. It is None only for a replay whose transaction the node does not
+    have, because its block was pruned or the idempotency key came with the genesis."""
+    height: int | None
+    """The height of the transaction's block. It is None if ``id`` is None."""
+    replayed: bool = False
+    """Whether an earlier request with the same idempotency key had already taken effect. The other
+    fields then describe that earlier transaction."""
+    events: tuple[Event, ...] = ()
+    """The effects of the operations, in order. They are missing if ``id`` is None."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Deposit:
+    """An amount that an account received by a transfer, a mint or a settlement."""
+
+    cursor: str
+    """The unique position of this deposit. Store it with the booking, and pass it as ``after``."""
+    transaction_id: str
+    """The transaction id in hex. One transaction can make several deposits."""
+    asset: str
+    amount: Decimal
+    """The amount in whole units, such as ``Decimal("12.50")``."""
+    sender: str | None
+    """The address of the account that gave the amount, or None if it was minted."""
+    memo: str
+    """The memo of the transaction, which may be empty."""

@@ -1,0 +1,15 @@
+"""The implementation of the SDK. Applications use the names in :mod:`mbi` instead.
+
+Failover, retries and signing are written once, as generators that do no I/O (ADR 0042). The
+synchronous and the asynchronous client only carry out the steps that these generators yield.
+
+Each module imports only from the lines below it::
+
+    client, async_client    the public classes
+    sending, streams        sending a request exactly once; following events and deposits
+    queries                 reading the clock, balances, receipts and lists
+    transactions            building and signing transactions, without a network
+    requests, keys          converting operations to the ledger's types; private keys
+    pool, connections       choosing a node for each HTTP request; blocking HTTP connections
+    steps, urls             the steps that the generators yield; node URLs and credentials
+"""

@@ -1,0 +1,292 @@
+"""The client for asyncio. :mod:`mbi.sdk.client` documents its methods."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
+from contextlib import closing
+from datetime import datetime
+from decimal import Decimal
+from http import HTTPStatus
+from typing import Any, Final, Self, TypeVar
+
+import aiohttp
+
+from mbi import ops
+from mbi.errors import TransactionError
+from mbi.results import Deposit, Event, Json, Receipt
+from mbi.sdk import queries, sending, streams
+from mbi.sdk.keys import Signer
+from mbi.sdk.pool import TIMEOUT_S, NodePool
+from mbi.sdk.requests import Request
+from mbi.sdk.steps import (
+    EVENT_STREAM,
+    RESPONSE_BYTES_MAX,
+    Emit,
+    Exchange,
+    NoResponse,
+    Read,
+    Response,
+    Sleep,
+    Step,
+    Steps,
+)
+from mbi.sdk.transactions import Transaction
+
+T = TypeVar("T")
+
+REQUESTS_MAX: Final = 32
+"""Limit on the requests in progress, besides open streams. A node allows a client 64 in total."""
+KEEP_ALIVE_S: Final = 10.0
+"""Time for which an unused connection is kept. A node closes it after 15 seconds."""
+
+
+class AsyncClient:
+    """The same as :class:`mbi.Client`, with coroutines and asynchronous iterators.
+
+    The tasks of one event loop can share it. Use it in ``async with``, or call :meth:`close`.
+    """
+
+    def __init__(
+        self,
+        *urls: str,
+        chain_id: str | None = None,
+        timeout: float = TIMEOUT_S,
+        retry: bool = True,
+        headers: Mapping[str, str] | None = None,
+        ssl_context: ssl.SSLContext | None = None,
+    ) -> None:
+        self._pool = NodePool(
+            urls, chain_id=chain_id, timeout_s=timeout, retry=retry, headers=headers
+        )
+        self._connections = _Connections(ssl_context)
+
+    def __repr__(self) -> str:
+        return f"AsyncClient({', '.join(repr(node.base) for node in self._pool.nodes)})"
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close all connections."""
+        await self._connections.close()
+
+    @property
+    def url(self) -> str:
+        """The URL of the node that the client will try first, without credentials."""
+        return self._pool.nodes[0].base
+
+    def account(
+        self, signer: Signer, *more_signers: Signer, address: str | None = None
+    ) -> AsyncAccount:
+        """Return an object that sends transactions. See :meth:`mbi.Client.account`."""
+        return AsyncAccount(sending.Sender(self._pool, (signer, *more_signers), address), self._run)
+
+    async def submit(self, transaction: Transaction) -> Receipt:
+        """Submit a signed transaction and wait until it is final. See :meth:`mbi.Client.submit`."""
+        return await self._run(sending.submit(self._pool, transaction))
+
+    async def simulate(self, transaction: Transaction) -> Json:
+        """Execute a transaction without any effect. See :meth:`mbi.Client.simulate`."""
+        return await self._run(sending.simulate(self._pool, transaction))
+
+    async def chain_id(self) -> str:
+        """Return the chain id in hex."""
+        return await self._run(queries.chain_id(self._pool))
+
+    async def now(self) -> datetime:
+        """Return the time in UTC. See :meth:`mbi.Client.now`."""
+        return await self._run(queries.now(self._pool))
+
+    async def balance(self, address: str, asset: str) -> Decimal:
+        """Return an account's available balance. See :meth:`mbi.Client.balance`."""
+        return await self._run(queries.balance(self._pool, address, asset))
+
+    async def receipt(self, transaction_id: str) -> Receipt | None:
+        """Return the receipt of a transaction. See :meth:`mbi.Client.receipt`."""
+        return await self._run(queries.receipt(self._pool, transaction_id))
+
+    def deposits(self, address: str, *, after: str | None) -> AsyncGenerator[Deposit, None]:
+        """Yield every amount that an account receives. See :meth:`mbi.Client.deposits`."""
+        return self._iterate(streams.deposits(self._pool, address, after))
+
+    def events(self, *topics: str, after: str | None) -> AsyncGenerator[Event, None]:
+        """Yield the events of some topics. See :meth:`mbi.Client.events`."""
+        return self._iterate(streams.events(self._pool, topics, after))
+
+    async def latest_cursor(self) -> str:
+        """Return the cursor at the end of the latest block."""
+        return await self._run(streams.latest_cursor(self._pool))
+
+    async def get(self, path: str, **query: str | int | None) -> Any:
+        """Return the JSON document at a path. See :meth:`mbi.Client.get`."""
+        return await self._run(self._pool.get(path, **query))
+
+    async def post(self, path: str, document: Any) -> Any:
+        """Post a JSON document and return the response. See :meth:`mbi.Client.post`."""
+        return await self._run(queries.post(self._pool, path, document))
+
+    def items(
+        self, path: str, *, limit: int | None = None, **query: str | int | None
+    ) -> AsyncGenerator[Json, None]:
+        """Yield the items of all pages of a list, or only the first ``limit`` items."""
+        return self._iterate(queries.items(self._pool, path, limit, query))
+
+    async def download(self, path: str, **query: str | int | None) -> bytes:
+        """Return a block or a proof in its binary form."""
+        return await self._run(queries.download(self._pool, path, query))
+
+    async def _run(self, steps: Steps[T]) -> T:
+        with closing(steps):
+            result = None
+            while True:
+                try:
+                    step = steps.send(result)
+                except StopIteration as stop:
+                    value: T = stop.value
+                    return value
+                result = await self._perform(step)
+
+    async def _iterate(self, steps: Steps[None]) -> AsyncGenerator[Any, None]:
+        with closing(steps):
+            result = None
+            while True:
+                try:
+                    step = steps.send(result)
+                except StopIteration:
+                    return
+                if isinstance(step, Emit):
+                    yield step.item
+                result = await self._perform(step)
+
+    async def _perform(self, step: Step) -> Any:
+        match step:
+            case Exchange():
+                return await self._connections.exchange(step)
+            case Read(stream):
+                return await stream.read()
+            case Sleep(seconds):
+                await asyncio.sleep(seconds)
+        return None
+
+
+class AsyncAccount:
+    """The same as :class:`mbi.Account`, with coroutines.
+
+    Cancelling a call does not withdraw its transaction, which may still take effect.
+    """
+
+    def __init__(self, sender: sending.Sender, run: Callable[[Steps[Any]], Awaitable[Any]]) -> None:
+        self.address = sender.address
+        """The account's address, ``mbi1...``."""
+        self._sender = sender
+        self._run = run
+
+    def __repr__(self) -> str:
+        return f"AsyncAccount({self.address!r})"
+
+    async def send(
+        self, *operations: ops.Operation, memo: str = "", idempotency_key: str | None = None
+    ) -> Receipt:
+        """Sign and submit one transaction. See :meth:`mbi.Account.send`."""
+        request = Request(*operations, memo=memo, idempotency_key=idempotency_key)
+        receipt: Receipt = await self._run(self._sender.send(request))
+        return receipt
+
+    async def pay(
+        self,
+        to: str,
+        amount: ops.Amount,
+        asset: str,
+        *,
+        memo: str = "",
+        idempotency_key: str | None = None,
+    ) -> Receipt:
+        """Send a single transfer. See :meth:`mbi.Account.pay`."""
+        transfer = ops.Transfer(to=to, asset=asset, amount=amount)
+        return await self.send(transfer, memo=memo, idempotency_key=idempotency_key)
+
+    async def send_many(self, requests: Iterable[Request]) -> list[Receipt | TransactionError]:
+        """Send each request in its own transaction. See :meth:`mbi.Account.send_many`."""
+        steps = self._sender.send_many(requests)
+        results: list[Receipt | TransactionError] = await self._run(steps)
+        return results
+
+
+# --- HTTP connections -----------------------------------------------------------------------------
+
+
+class _Connections:
+    """The counterpart of :class:`mbi.sdk.connections.Connections`, built on aiohttp."""
+
+    def __init__(self, ssl_context: ssl.SSLContext | None) -> None:
+        self._ssl_context = ssl_context
+        self._session: aiohttp.ClientSession | None = None
+        self._slots = asyncio.Semaphore(REQUESTS_MAX)
+
+    async def close(self) -> None:
+        if self._session is not None:
+            await self._session.close()
+            self._session = None
+
+    async def exchange(self, request: Exchange) -> Response | NoResponse:
+        try:
+            async with self._slots:
+                return await self._exchange(request)
+        except aiohttp.ClientConnectorCertificateError as error:
+            return NoResponse(error=error.certificate_error, was_connected=False)
+        except aiohttp.ClientConnectorError as error:
+            return NoResponse(error=error.os_error, was_connected=False)
+        except aiohttp.ConnectionTimeoutError:
+            return NoResponse(error=TimeoutError("timed out"), was_connected=False)
+        except (aiohttp.ClientError, OSError) as error:
+            return NoResponse(error=error, was_connected=True)
+
+    async def _exchange(self, request: Exchange) -> Response:
+        if self._session is None:  # A session can be created only in a running event loop.
+            connector = aiohttp.TCPConnector(
+                limit=0, keepalive_timeout=KEEP_ALIVE_S, ssl=self._ssl_context or True
+            )
+            self._session = aiohttp.ClientSession(connector=connector)
+        timeout_s = request.timeout_s
+        # This timeout also covers a node that does not read the request.
+        response = await asyncio.wait_for(
+            self._session.request(
+                request.method,
+                request.url,
+                data=request.body,
+                headers=request.headers,
+                allow_redirects=False,
+                timeout=aiohttp.ClientTimeout(connect=timeout_s, sock_read=timeout_s),
+            ),
+            timeout=2 * timeout_s,
+        )
+        headers = {name.lower(): value for name, value in response.headers.items()}
+        has_events = response.content_type == EVENT_STREAM
+        if request.is_stream and has_events and response.status == HTTPStatus.OK:
+            return Response(status=response.status, headers=headers, stream=_Stream(response))
+        body = bytearray()
+        async with response:
+            async for piece in response.content.iter_any():
+                body += piece
+                if len(body) > RESPONSE_BYTES_MAX:
+                    raise aiohttp.ClientPayloadError("the response is too large")
+        return Response(status=response.status, headers=headers, body=bytes(body))
+
+
+class _Stream:
+    def __init__(self, response: aiohttp.ClientResponse) -> None:
+        self._response = response
+
+    async def read(self) -> bytes:
+        try:
+            return await self._response.content.readany()
+        except (aiohttp.ClientError, OSError):
+            return b""
+
+    def close(self) -> None:
+        self._response.close()

@@ -1,0 +1,305 @@
+"""The synchronous client. :mod:`mbi.sdk.async_client` has the same methods for asyncio."""
+
+from __future__ import annotations
+
+import ssl
+import time
+from collections.abc import Callable, Generator, Iterable, Mapping
+from contextlib import closing
+from datetime import datetime
+from decimal import Decimal
+from typing import Any, Self, TypeVar
+
+from mbi import ops
+from mbi.errors import TransactionError
+from mbi.results import Deposit, Event, Json, Receipt
+from mbi.sdk import queries, sending, streams
+from mbi.sdk.connections import Connections
+from mbi.sdk.keys import Signer
+from mbi.sdk.pool import TIMEOUT_S, NodePool
+from mbi.sdk.requests import Request
+from mbi.sdk.steps import Emit, Exchange, Read, Sleep, Step, Steps
+from mbi.sdk.transactions import Transaction
+
+T = TypeVar("T")
+
+
+class Client:
+    """A connection to one or more nodes of the same network. Threads can share it.
+
+    Every method that asks a node can raise :class:`mbi.Unreachable` if no node responds in time,
+    and :class:`mbi.ApiProblem` if a node rejects the request.
+
+    Args:
+        *urls: The nodes, such as ``http://127.0.0.1:26101``. The client uses one until it fails,
+            and then the next. A URL may use HTTPS, and may have a path and ``user:password@``.
+        chain_id: The expected chain id in hex. Pass it in production. Without it, the client
+            believes the first node that responds.
+        timeout: The seconds for which a call keeps trying without making progress.
+        retry: If False, each request goes to each node at most once, whether or not the node is
+            ready. Only a request that was rate limited is repeated. This suits interactive tools.
+        headers: Additional headers for every request, such as a proxy's token.
+        ssl_context: The TLS settings, for a private certificate authority or a client certificate.
+
+    Raises:
+        UsageError: An argument is malformed. No node is contacted until the first call.
+    """
+
+    def __init__(
+        self,
+        *urls: str,
+        chain_id: str | None = None,
+        timeout: float = TIMEOUT_S,
+        retry: bool = True,
+        headers: Mapping[str, str] | None = None,
+        ssl_context: ssl.SSLContext | None = None,
+    ) -> None:
+        self._pool = NodePool(
+            urls, chain_id=chain_id, timeout_s=timeout, retry=retry, headers=headers
+        )
+        self._connections = Connections(ssl_context)
+
+    def __repr__(self) -> str:
+        return f"Client({', '.join(repr(node.base) for node in self._pool.nodes)})"
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the connections that are kept between requests."""
+        self._connections.close()
+
+    @property
+    def url(self) -> str:
+        """The URL of the node that the client will try first, without credentials."""
+        return self._pool.nodes[0].base
+
+    # --- Sending ----------------------------------------------------------------------------------
+
+    def account(self, signer: Signer, *more_signers: Signer, address: str | None = None) -> Account:
+        """Return an object that sends transactions from an account.
+
+        Args:
+            signer: A :class:`mbi.Key`, or another key that implements :class:`mbi.Signer`.
+            *more_signers: Further keys that sign every transaction. They belong to the same
+                account, or to the accounts that operations name as their ``source``.
+            address: The sending account. The default is the account that was registered with
+                ``signer`` alone.
+        """
+        return Account(sending.Sender(self._pool, (signer, *more_signers), address), self._run)
+
+    def submit(self, transaction: Transaction) -> Receipt:
+        """Submit a completely signed transaction, and wait until it is final.
+
+        Submitting the same transaction again is always safe. The errors are those of
+        :meth:`Account.send`, and an expired transaction is rejected with the reason ``expired``.
+        """
+        return self._run(sending.submit(self._pool, transaction))
+
+    def simulate(self, transaction: Transaction) -> Json:
+        """Return the ``would_succeed``, ``code`` and ``events`` of a transaction if it ran now."""
+        return self._run(sending.simulate(self._pool, transaction))
+
+    # --- Reading ----------------------------------------------------------------------------------
+
+    def chain_id(self) -> str:
+        """Return the chain id in hex."""
+        return self._run(queries.chain_id(self._pool))
+
+    def now(self) -> datetime:
+        """Return the time in UTC: the nodes' on a development network, and else this machine's."""
+        return self._run(queries.now(self._pool))
+
+    def balance(self, address: str, asset: str) -> Decimal:
+        """Return an account's available balance in whole units, without any locked amounts.
+
+        Raises:
+            ApiProblem: The account is not registered.
+            UsageError: The asset does not exist.
+        """
+        return self._run(queries.balance(self._pool, address, asset))
+
+    def receipt(self, transaction_id: str) -> Receipt | None:
+        """Return the receipt of a transaction, or None if it is not in a final block so far.
+
+        None does not mean that the transaction can no longer take effect.
+
+        Raises:
+            TransactionFailed: The transaction is in a final block, but had no effect.
+            OutcomeUnknown: The transaction may be in a block that the nodes have pruned.
+        """
+        return self._run(queries.receipt(self._pool, transaction_id))
+
+    def deposits(self, address: str, *, after: str | None) -> Generator[Deposit, None, None]:
+        """Yield every amount that an account receives, once and in order, and wait for more.
+
+        Deposits are transfers, mints and the deliveries of settlements. The account's own funds are
+        left out, for example when a cancelled settlement returns them.
+
+        Args:
+            address: The receiving account.
+            after: The cursor of the last deposit that was processed, or None to start at the first
+                block.
+
+        Raises:
+            UsageError: The address is malformed, or the cursor does not belong to this chain.
+            ApiProblem: All nodes have pruned the blocks after the cursor (``pruned``).
+        """
+        return self._iterate(streams.deposits(self._pool, address, after))
+
+    def events(self, *topics: str, after: str | None) -> Generator[Event, None, None]:
+        """Yield the events of some topics, once and in order, and wait for more.
+
+        The topics are those of ``GET /v1/events``, such as ``asset:issuer/MYR``, and the default is
+        all ledger events. ``after`` and the errors are the same as for :meth:`deposits`.
+        """
+        return self._iterate(streams.events(self._pool, topics, after))
+
+    def latest_cursor(self) -> str:
+        """Return the cursor after which :meth:`events` and :meth:`deposits` yield only news."""
+        return self._run(streams.latest_cursor(self._pool))
+
+    # --- Any route of the HTTP API ----------------------------------------------------------------
+
+    def get(self, path: str, **query: str | int | None) -> Any:
+        """Return the JSON document at a path. Query parameters that are None are left out."""
+        return self._run(self._pool.get(path, **query))
+
+    def post(self, path: str, document: Any) -> Any:
+        """Post a JSON document and return the response.
+
+        Raises:
+            OutcomeUnknown: The response was lost. The request is not repeated in that case.
+        """
+        return self._run(queries.post(self._pool, path, document))
+
+    def items(
+        self, path: str, *, limit: int | None = None, **query: str | int | None
+    ) -> Generator[Json, None, None]:
+        """Yield the items of all pages of a list, or only the first ``limit`` items."""
+        return self._iterate(queries.items(self._pool, path, limit, query))
+
+    def download(self, path: str, **query: str | int | None) -> bytes:
+        """Return a block or a proof in its binary form."""
+        return self._run(queries.download(self._pool, path, query))
+
+    # --- Carrying out steps -----------------------------------------------------------------------
+
+    def _run(self, steps: Steps[T]) -> T:
+        with closing(steps):
+            result = None
+            while True:
+                try:
+                    step = steps.send(result)
+                except StopIteration as stop:
+                    value: T = stop.value
+                    return value
+                result = self._perform(step)
+
+    def _iterate(self, steps: Steps[None]) -> Generator[Any, None, None]:
+        with closing(steps):
+            result = None
+            while True:
+                try:
+                    step = steps.send(result)
+                except StopIteration:
+                    return
+                if isinstance(step, Emit):
+                    yield step.item
+                result = self._perform(step)
+
+    def _perform(self, step: Step) -> Any:
+        match step:
+            case Exchange():
+                return self._connections.exchange(step)
+            case Read(stream):
+                return stream.read()
+            case Sleep(seconds):
+                time.sleep(seconds)
+        return None
+
+
+class Account:
+    """An account that sends transactions. Create it with :meth:`Client.account`.
+
+    Each method returns when the outcome is final.
+    """
+
+    def __init__(self, sender: sending.Sender, run: Callable[[Steps[Any]], Any]) -> None:
+        self.address = sender.address
+        """The account's address, ``mbi1...``."""
+        self._sender = sender
+        self._run = run
+
+    def __repr__(self) -> str:
+        return f"Account({self.address!r})"
+
+    def send(
+        self, *operations: ops.Operation, memo: str = "", idempotency_key: str | None = None
+    ) -> Receipt:
+        """Sign and submit one transaction, whose operations take effect together or not at all.
+
+        Args:
+            *operations: From 1 to 100 operations, or to 99 with an idempotency key.
+            memo: Public text of at most 256 bytes.
+            idempotency_key: A public name, such as an invoice number, with which this request takes
+                effect at most once, however often it is sent (see :class:`mbi.Request`).
+
+        Returns:
+            The receipt. If the key was used for the same request before, it is the original one.
+
+        Raises:
+            UsageError: An argument is invalid, so nothing was sent.
+            TransactionError: The request had no effect. The error's ``reason`` gives the cause.
+            Unreachable: No node accepted the transaction in time, so it had no effect.
+            OutcomeUnknown: The transaction may have taken effect, or may still do so.
+        """
+        request = Request(*operations, memo=memo, idempotency_key=idempotency_key)
+        receipt: Receipt = self._run(self._sender.send(request))
+        return receipt
+
+    def pay(
+        self,
+        to: str,
+        amount: ops.Amount,
+        asset: str,
+        *,
+        memo: str = "",
+        idempotency_key: str | None = None,
+    ) -> Receipt:
+        """Send a single transfer (protocol section 4.4).
+
+        Args:
+            to: The recipient's address, ``mbi1...``.
+            amount: Whole units as ``"12.50"`` or a ``Decimal``, or else ``MinorUnits(1250)``.
+            asset: The asset id, such as ``issuer/MYR``.
+            memo: Public text of at most 256 bytes.
+            idempotency_key: See :meth:`send`.
+
+        Returns:
+            The receipt.
+
+        Raises:
+            MbiError: See :meth:`send`.
+        """
+        transfer = ops.Transfer(to=to, asset=asset, amount=amount)
+        return self.send(transfer, memo=memo, idempotency_key=idempotency_key)
+
+    def send_many(self, requests: Iterable[Request]) -> list[Receipt | TransactionError]:
+        """Send each request in its own transaction, 500 at a time.
+
+        The requests can be executed in any order, and each succeeds or fails on its own.
+
+        Returns:
+            The receipt or the error of each request, in the order of the requests.
+
+        Raises:
+            UsageError: A request is invalid or two have the same key, so nothing was sent.
+            Unreachable: No node accepted any transaction in time.
+            OutcomeUnknown: Some requests have no result. The error's ``results`` has the others.
+        """
+        results: list[Receipt | TransactionError] = self._run(self._sender.send_many(requests))
+        return results

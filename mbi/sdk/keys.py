@@ -1,0 +1,83 @@
+"""Private keys, and the interface for keys that are held elsewhere."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from pathlib import Path
+from typing import Protocol, Self
+
+from ledger.crypto import SEED_BYTES, SigningKey
+from ledger.instruments.accounts import address_of
+from ledger.values import PublicKey, format_address
+from mbi.errors import UsageError
+
+
+class Signer(Protocol):
+    """An Ed25519 key. Implement this interface for a key in a hardware module or a service."""
+
+    @property
+    def public_key(self) -> bytes:
+        """The 32 bytes of the public key."""
+
+    def sign(self, message: bytes) -> bytes:
+        """Return the 64-byte signature of a message (RFC 8032)."""
+
+
+class Key(SigningKey):
+    """An Ed25519 private key in memory. It cannot be pickled, and ``repr`` omits the secret."""
+
+    __slots__ = ("_seed",)
+
+    def __init__(self, seed: bytes) -> None:
+        """Derive the key from its 32 secret bytes, or raise :class:`UsageError`."""
+        if not isinstance(seed, bytes) or len(seed) != SEED_BYTES:
+            raise UsageError(f"expected a seed of {SEED_BYTES} bytes; for a file, use Key.load")
+        super().__init__(seed)
+        self._seed = seed
+
+    @classmethod
+    def generate(cls) -> Self:
+        """Create a random key. It can transact once an organisation has registered its account."""
+        return cls(secrets.token_bytes(SEED_BYTES))
+
+    @classmethod
+    def load(cls, path: str | os.PathLike[str], passphrase: bytes | None = None) -> Self:
+        """Read a key file that was written by :meth:`save`, ``mbi keys`` or OpenSSL.
+
+        Raises:
+            UsageError: The file is missing, malformed or readable by other users, or the
+                passphrase is wrong.
+        """
+        from node.keyfiles import KeyFileError, read_key  # This import is slow and rarely needed.
+
+        try:
+            return cls(read_key(Path(path).expanduser(), passphrase))
+        except KeyFileError as error:
+            raise UsageError(str(error)) from error
+
+    def save(self, path: str | os.PathLike[str], passphrase: bytes | None = None) -> None:
+        """Write the key to a new file with mode 0600, encrypted if there is a passphrase.
+
+        Raises:
+            UsageError: The file exists or cannot be created, or the passphrase is empty.
+        """
+        from node.keyfiles import KeyFileError, write_key
+
+        try:
+            write_key(Path(path).expanduser(), self._seed, passphrase)
+        except (KeyFileError, ValueError) as error:
+            raise UsageError(str(error)) from error
+
+    @property
+    def address(self) -> str:
+        """The address of the account that is registered with this key alone."""
+        return default_address(self)
+
+    def __repr__(self) -> str:
+        return f"Key(public_key={self.public_key.hex()})"
+
+
+def default_address(signer: Signer) -> str:
+    """Return the address of the account that is registered with one key alone."""
+    return format_address(address_of(PublicKey(signer.public_key)))

@@ -1,0 +1,361 @@
+"""Chooses the node for each HTTP request, and repeats the request if that node fails.
+
+A client uses one node until it fails, and then the next one. Before it uses a node, and every few
+seconds afterwards, it checks that the node serves the right chain and is ready.
+
+Nodes can be at different heights. Every request therefore names the greatest height that the client
+has seen as ``min_height``, and a node responds only when it has reached that height. A client thus
+reads its own writes, even behind a load balancer.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import ssl
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Any, Final
+
+import msgspec
+
+from mbi.errors import ApiProblem, MbiError, NotReady, Unreachable, UsageError
+from mbi.results import Json
+from mbi.sdk.steps import EVENT_STREAM, JSON, Exchange, NoResponse, Response, Sleep, Steps
+from mbi.sdk.urls import NodeUrl, Query, parse_node_url, request_target
+
+TIMEOUT_S: Final = 30.0
+"""Default time for which a call keeps trying without making progress."""
+TIMEOUT_S_MAX: Final = 30 * 24 * 3600
+"""Largest accepted timeout. More than 30 days is certainly a mistake."""
+RESPONSE_TIMEOUT_S: Final = 10.0
+"""Longest wait for one node before the next is tried. A busy node responds within 8 seconds."""
+STATUS_TIMEOUT_S: Final = 2.0
+"""The same limit for the first check of a node, if there are other nodes to try."""
+CHECK_INTERVAL_S: Final = 5.0
+"""Time after which a node is checked again. A node that has lost its peers still responds."""
+BACKOFF_FIRST_S: Final = 0.05
+"""Pause before a node that has failed is tried again. It doubles with each failure."""
+BACKOFF_S_MAX: Final = 2.0
+
+PROBLEM_JSON: Final = "application/problem+json"
+NODE_SPECIFIC_CODES: Final = frozenset({"pruned", "cursor_ahead", "forbidden_origin"})
+"""The errors that one node will always repeat, although another node may serve the request."""
+RATE_LIMIT_CODES: Final = frozenset({"rate_limited", "too_many_connections"})
+"""The errors with which a node asks a client to slow down, without processing its request."""
+
+
+@dataclass(kw_only=True)
+class Call:
+    """An HTTP request that any node can serve."""
+
+    path: str
+    query: Query = field(default_factory=dict)
+    body: bytes | None = None
+    """The body of a POST request, or None for a GET request."""
+    content_type: str = JSON
+    accept: str = JSON
+    wait_s: float = 0.0
+    """The time for which the node may delay its response on purpose."""
+    deadline: float | None = None
+    """The ``time.monotonic()`` at which to give up. The default follows from the timeout."""
+    needs_ready_node: bool = False
+    """If False, a node that is up to date serves the request even while the network is paused."""
+    is_repeatable: bool = True
+    """Whether the request may be sent again if a node may already have processed it."""
+    was_unanswered: bool = False
+    """Set by the pool if a node may have processed the request, but its response was lost."""
+
+    @property
+    def method(self) -> str:
+        """The HTTP method."""
+        return "GET" if self.body is None else "POST"
+
+
+class _NodeFailure(Exception):
+    """One node did not serve a request."""
+
+    def __init__(
+        self, error: MbiError, *, is_permanent: bool = False, retry_after_s: float = 0
+    ) -> None:
+        self.error = error
+        self.is_permanent = is_permanent
+        """Whether it is pointless to send the request to the same node again."""
+        self.retry_after_s = retry_after_s
+
+
+class NodePool:
+    """The nodes of one client. :class:`mbi.Client` explains the arguments."""
+
+    def __init__(
+        self,
+        urls: Sequence[str],
+        *,
+        chain_id: str | None,
+        timeout_s: float,
+        retry: bool,
+        headers: Mapping[str, str] | None,
+    ) -> None:
+        if not urls:
+            raise UsageError("a client needs at least one node URL, such as http://127.0.0.1:26101")
+        if not 0 < timeout_s <= TIMEOUT_S_MAX:
+            raise UsageError(f"timeout must be above 0 and at most 30 days, got {timeout_s} s")
+        if chain_id is not None:
+            parse_chain_id(chain_id)
+        self.nodes = [parse_node_url(url, headers) for url in urls]
+        """The nodes, in the order in which they are tried."""
+        self.chain_id = chain_id
+        """The expected chain id. If none was given, the first node that is checked sets it."""
+        self.timeout_s = timeout_s
+        self.min_height = 0
+        """The greatest height that this client has seen."""
+        self.decimals: dict[str, int] = {}
+        """Cache of the decimal places of assets, which never change."""
+        self.is_development_chain = False
+        """Whether the genesis has been verified to describe a development network."""
+        self._retry = retry
+        self._checked_until: dict[NodeUrl, float] = {}
+
+    def get(self, path: str, **query: str | int | None) -> Steps[Any]:
+        """Return the JSON document at a path. Raises the same errors as :meth:`send`."""
+        return (yield from self.send(Call(path=path, query=query)))
+
+    def send(self, call: Call) -> Steps[Any]:
+        """Send a request to one node after another, until one serves it.
+
+        Returns:
+            The decoded JSON, the msgpack bytes or the open stream, according to ``call.accept``.
+
+        Raises:
+            ApiProblem: A node rejected the request.
+            Unreachable: No node served the request before the deadline.
+            UsageError: The nodes serve another chain.
+        """
+        deadline = call.deadline or time.monotonic() + self.timeout_s
+        next_try = dict.fromkeys(self.nodes, 0.0)
+        backoff_s = dict.fromkeys(self.nodes, BACKOFF_FIRST_S)
+        errors: dict[NodeUrl, MbiError] = {}
+        while next_try:
+            node = min(next_try, key=next_try.__getitem__)
+            now = time.monotonic()
+            if errors and max(now, next_try[node]) >= deadline:
+                break
+            if next_try[node] > now:
+                yield Sleep(next_try[node] - now)
+            try:
+                yield from self._check(node, call, is_first_try=node not in errors)
+                return (yield from self._exchange(node, call))
+            except _NodeFailure as failure:
+                errors[node] = failure.error
+                self.avoid(node)
+                if failure.is_permanent or not self._may_repeat(failure.error):
+                    del next_try[node]
+                else:
+                    pause_s = max(failure.retry_after_s, _with_jitter(backoff_s[node]))
+                    next_try[node] = time.monotonic() + pause_s
+                    backoff_s[node] = min(2 * backoff_s[node], BACKOFF_S_MAX)
+            if call.was_unanswered and not call.is_repeatable:
+                break
+        raise _combine(list(errors.values()))
+
+    def avoid(self, node: NodeUrl) -> None:
+        """Move a node to the end of the order, and check it again before its next use."""
+        self._checked_until.pop(node, None)
+        self.nodes = [*(other for other in self.nodes if other is not node), node]
+
+    def observe_height(self, height: int) -> None:
+        """Make all later requests see the state after this block, or a later state."""
+        self.min_height = max(self.min_height, height)
+
+    def _may_repeat(self, error: MbiError) -> bool:
+        is_rate_limit = isinstance(error, ApiProblem) and error.problem_code in RATE_LIMIT_CODES
+        return self._retry or is_rate_limit
+
+    def _check(self, node: NodeUrl, call: Call, *, is_first_try: bool) -> Steps[None]:
+        """Raise _NodeFailure unless the node serves the right chain and is fit for the call."""
+        has_nothing_to_check = not self._retry and self.chain_id is None and len(self.nodes) == 1
+        if has_nothing_to_check or time.monotonic() < self._checked_until.get(node, 0.0):
+            return
+        status_call = Call(path="/v1/status")
+        timeout_s = self._response_timeout_s()
+        if is_first_try and len(self.nodes) > 1:
+            timeout_s = min(timeout_s, STATUS_TIMEOUT_S)
+        result = yield _to_exchange(node, status_call, {}, timeout_s)
+        status = _decode(node, status_call, result)
+        if not isinstance(status, dict) or "chain_id" not in status:
+            raise _foreign_response(node, status_call, result)
+        self.chain_id = self.chain_id or status["chain_id"]
+        if status["chain_id"] != self.chain_id:
+            message = f"node {node} serves the chain {status['chain_id']}, not {self.chain_id}"
+            raise _NodeFailure(UsageError(f"{message}; check the URL"), is_permanent=True)
+        if status["ready"] or not self._retry:
+            self._checked_until[node] = time.monotonic() + CHECK_INTERVAL_S
+            return
+        # The first try fails in any case, so that a ready node is preferred.
+        is_behind = status["height"] < status["network_height"]
+        if is_first_try or is_behind or call.needs_ready_node:
+            raise _NodeFailure(NotReady(f"node {node} is not ready: {status['reason']}"))
+
+    def _exchange(self, node: NodeUrl, call: Call) -> Steps[Any]:
+        query: Query = {}
+        chooses_height = "min_height" in call.query or "min_height=" in call.path
+        if self.min_height and call.path.startswith("/v1/") and not chooses_height:
+            query = {"min_height": self.min_height}
+        result = yield _to_exchange(node, call, query, self._response_timeout_s() + call.wait_s)
+        if isinstance(result, Response):
+            self.observe_height(_integer_header(result, "mbi-height"))
+        return _decode(node, call, result)
+
+    def _response_timeout_s(self) -> float:
+        """Return the wait for one response, which leaves time to try every node."""
+        share_s = self.timeout_s / len(self.nodes)
+        return min(share_s, RESPONSE_TIMEOUT_S) if self._retry else share_s
+
+
+def parse_chain_id(text: str) -> bytes:
+    """Return the bytes of a chain id, or raise :class:`UsageError`."""
+    if not isinstance(text, str) or not re.fullmatch(r"[0-9a-f]{64}", text):
+        raise UsageError(f"expected a chain id of 64 lower-case hex digits, got {text!r}")
+    return bytes.fromhex(text)
+
+
+def _with_jitter(pause_s: float) -> float:
+    """Shorten a pause by up to half, so that clients do not all retry at the same moment."""
+    return pause_s * secrets.SystemRandom().uniform(0.5, 1.0)
+
+
+def _combine(errors: Sequence[MbiError]) -> MbiError:
+    """Return the error for a request that no node has served, given each node's last error."""
+    has_same_cause = len({type(error) for error in errors}) == 1
+    if len(errors) == 1 or (has_same_cause and not isinstance(errors[0], Unreachable)):
+        return errors[0]
+    return Unreachable("no node served the request:" + "".join(f"\n  {error}" for error in errors))
+
+
+# --- One exchange with one node -------------------------------------------------------------------
+
+
+def _to_exchange(node: NodeUrl, call: Call, extra_query: Query, timeout_s: float) -> Exchange:
+    headers = {**node.headers, "Accept": call.accept}
+    if call.body is not None:
+        headers["Content-Type"] = call.content_type
+    return Exchange(
+        method=call.method,
+        url=node.base + request_target(call.path, {**call.query, **extra_query}),
+        headers=headers,
+        body=call.body,
+        timeout_s=timeout_s,
+    )
+
+
+def _decode(node: NodeUrl, call: Call, result: Response | NoResponse) -> Any:
+    """Return the content of a successful response, or raise ApiProblem or _NodeFailure."""
+    if isinstance(result, NoResponse):
+        call.was_unanswered |= result.was_connected
+        raise _connection_failure(node, call, result)
+    is_success = HTTPStatus.OK <= result.status < HTTPStatus.MULTIPLE_CHOICES
+    if is_success and _media_type(result) == call.accept:
+        if call.accept == EVENT_STREAM:
+            return result.stream
+        if call.accept != JSON:
+            return result.body
+        document = _parse_json(result.body)
+        if document is not None:
+            return document
+    if not is_success and _media_type(result) == PROBLEM_JSON:
+        problem = _parse_json(result.body)
+        if isinstance(problem, dict) and "code" in problem:
+            call.was_unanswered |= result.status == HTTPStatus.INTERNAL_SERVER_ERROR
+            raise _problem_error(node, result, problem)
+    # A proxy responds with 502 or 504 when it has lost the node, perhaps after the node has acted.
+    call.was_unanswered |= is_success or result.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+    raise _foreign_response(node, call, result)
+
+
+def _problem_error(node: NodeUrl, response: Response, document: Json) -> ApiProblem | _NodeFailure:
+    problem = ApiProblem(
+        status=response.status,
+        problem_code=document["code"],
+        detail=document.get("detail", "no detail was given"),
+        request_id=document.get("request_id", ""),
+    )
+    retry_after_s = _integer_header(response, "retry-after")
+    if response.status == HTTPStatus.SERVICE_UNAVAILABLE:
+        error = NotReady(f"node {node} is not ready: {problem.detail}")
+        return _NodeFailure(error, retry_after_s=retry_after_s)
+    if _is_temporary(response.status):
+        return _NodeFailure(problem, retry_after_s=retry_after_s)
+    if problem.problem_code in NODE_SPECIFIC_CODES:
+        return _NodeFailure(problem, is_permanent=True)
+    return problem
+
+
+def _connection_failure(node: NodeUrl, call: Call, result: NoResponse) -> _NodeFailure:
+    error = result.error
+    if isinstance(error, ssl.SSLCertVerificationError):
+        message = (
+            f"the certificate of {node} is not trusted ({error.verify_message}); check the URL, or "
+            "name the file of its certificate authority in the environment variable SSL_CERT_FILE"
+        )
+        return _NodeFailure(Unreachable(message), is_permanent=True)
+    if not result.was_connected:
+        message = (
+            f"node {node} cannot be reached ({error}); check the URL, or start a local network "
+            "with `mbi dev`"
+        )
+    elif isinstance(error, TimeoutError):
+        message = (
+            f"node {node} did not respond to {_describe(call)} in time; try again or increase the "
+            "timeout"
+        )
+    else:
+        # The text of the error is left out, because it can quote the headers of the request.
+        message = (
+            f"node {node} closed the connection before responding to {_describe(call)} "
+            f"({type(error).__name__}); check that it is running and try again"
+        )
+    return _NodeFailure(Unreachable(message))
+
+
+def _foreign_response(node: NodeUrl, call: Call, response: Response) -> _NodeFailure:
+    """Return the failure for a response that no node would send, such as a proxy's error page."""
+    advice = "check the URL and any proxy"
+    if response.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+        advice = "check the credentials for the proxy"
+    message = (
+        f"{node} responded to {_describe(call)} with HTTP {response.status} and "
+        f"{_media_type(response) or 'no content type'}, which is not a node's response; {advice}"
+    )
+    return _NodeFailure(
+        Unreachable(message),
+        is_permanent=not _is_temporary(response.status),
+        retry_after_s=_integer_header(response, "retry-after"),
+    )
+
+
+def _is_temporary(status: int) -> bool:
+    is_server_error = status >= HTTPStatus.INTERNAL_SERVER_ERROR
+    return is_server_error or status in (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
+
+
+def _describe(call: Call) -> str:
+    return f"{call.method} {call.path}"
+
+
+def _media_type(response: Response) -> str:
+    return response.headers.get("content-type", "").partition(";")[0].strip()
+
+
+def _integer_header(response: Response, name: str) -> int:
+    """Return the value of a header, or 0 if it is missing or is not a number."""
+    text = response.headers.get(name, "")
+    return int(text) if re.fullmatch(r"[0-9]{1,18}", text) else 0
+
+
+def _parse_json(body: bytes) -> Any:
+    try:
+        return msgspec.json.decode(body)
+    except (ValueError, RecursionError):
+        return None

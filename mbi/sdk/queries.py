@@ -1,0 +1,229 @@
+"""Reading from the chain: the clock, amounts, receipts and lists."""
+
+from __future__ import annotations
+
+import re
+import time
+from datetime import datetime, timedelta
+from decimal import Decimal
+from http import HTTPStatus
+from typing import Any, Final
+
+import msgspec
+
+from ledger.errors import LedgerError
+from ledger.values import UNIX_EPOCH, units_text
+from mbi.errors import (
+    ApiProblem,
+    IntegrityViolation,
+    OutcomeUnknown,
+    TransactionFailed,
+    UsageError,
+)
+from mbi.results import Event, Json, Receipt
+from mbi.sdk.pool import Call, NodePool
+from mbi.sdk.requests import validate_address
+from mbi.sdk.steps import MSGPACK, Emit, Steps
+from mbi.sdk.urls import Query
+
+PAGE_ITEMS_MAX: Final = 100
+"""The largest page that a node returns."""
+PROOF_WAIT_S: Final = 30.0
+"""The longest time for which a node delays a proof until a later block makes it possible."""
+VALID_FOR_MS: Final = 300_000
+"""The lifetime of a new transaction. Half of the usual validity window leaves room for clocks that
+are wrong in either direction."""
+CLOCK_TOLERANCE_MS: Final = 2_000
+"""A development node's clock is believed without proof if it is this close to the local clock."""
+
+
+# --- The clock ------------------------------------------------------------------------------------
+
+
+def chain_id(pool: NodePool) -> Steps[str]:
+    """Return the chain id in hex, asking a node if the client does not know it yet."""
+    return pool.chain_id or (yield from pool.get("/v1/status"))["chain_id"]
+
+
+def now(pool: NodePool) -> Steps[datetime]:
+    """Return :func:`now_ms` as a ``datetime``."""
+    return UNIX_EPOCH + timedelta(milliseconds=(yield from now_ms(pool)))
+
+
+def now_ms(pool: NodePool) -> Steps[int]:
+    """Return the node's time on a development network, whose clock can move, or else local time.
+
+    A node that could choose the time could obtain a transaction that becomes valid years later. Its
+    claim to be a development node is therefore verified against the chain id.
+    """
+    status = yield from pool.get("/v1/status")
+    local_ms = time.time_ns() // 1_000_000
+    if not status["dev"]:
+        return local_ms
+    if abs(status["now_ms"] - local_ms) > CLOCK_TOLERANCE_MS and not pool.is_development_chain:
+        genesis = yield from pool.get("/v1/genesis")
+        _verify_development_genesis(genesis, pool.chain_id or status["chain_id"])
+        pool.is_development_chain = True
+    return int(status["now_ms"])
+
+
+def _verify_development_genesis(document: Json, expected_chain_id: str) -> None:
+    from ledger import genesis as genesis_format  # This import is slow and rarely needed.
+
+    try:
+        genesis = genesis_format.parse_genesis(msgspec.json.encode(document))
+    except LedgerError as error:
+        raise IntegrityViolation(f"the node's genesis is invalid: {error}") from error
+    if not genesis.dev or genesis_format.chain_id(genesis).hex() != expected_chain_id:
+        raise IntegrityViolation(
+            f"the node claims that {expected_chain_id} is a development network, but its genesis "
+            "does not show that; use another node"
+        )
+
+
+def expiry_ms(pool: NodePool) -> Steps[int]:
+    """Return the expiry time for a transaction that is signed now."""
+    parameters = yield from pool.get("/v1/parameters")
+    lifetime_ms = min(VALID_FOR_MS, int(parameters["validity_window_ms"]) // 2)
+    return (yield from now_ms(pool)) + lifetime_ms
+
+
+# --- Documents and lists --------------------------------------------------------------------------
+
+
+def find(pool: NodePool, path: str, **query: str) -> Steps[Json | None]:
+    """Return the document at a path, or None if the node responds that there is none."""
+    try:
+        document: Json = yield from pool.get(path, **query)
+    except ApiProblem as problem:
+        if problem.status != HTTPStatus.NOT_FOUND:
+            raise
+        return None
+    return document
+
+
+def post(pool: NodePool, path: str, document: Any) -> Steps[Any]:
+    """Post a JSON document once, and raise :class:`OutcomeUnknown` if the response is lost."""
+    call = Call(path=path, body=msgspec.json.encode(document), is_repeatable=False)
+    try:
+        return (yield from pool.send(call))
+    except Exception as error:
+        if not call.was_unanswered:
+            raise
+        raise OutcomeUnknown(f"the request may have taken effect: {error}") from error
+
+
+def download(pool: NodePool, path: str, query: Query) -> Steps[bytes]:
+    """Return the msgpack form of a block or a proof."""
+    call = Call(path=path, query=query, accept=MSGPACK, wait_s=PROOF_WAIT_S)
+    content: bytes = yield from pool.send(call)
+    return content
+
+
+def items(pool: NodePool, path: str, limit: int | None, query: Query) -> Steps[None]:
+    """Emit the items of a list, page by page, up to ``limit`` items in total."""
+    page_query = dict(query)
+    count = 0
+    while limit is None or count < limit:
+        page_items = PAGE_ITEMS_MAX if limit is None else min(PAGE_ITEMS_MAX, limit - count)
+        page = yield from pool.get(path, limit=page_items, **page_query)
+        for item in page["items"]:
+            yield Emit(item)
+            count += 1
+        if page["next_cursor"] is None:
+            return
+        page_query["cursor"] = page["next_cursor"]
+
+
+# --- Amounts --------------------------------------------------------------------------------------
+
+
+def decimals(pool: NodePool, asset: str) -> Steps[int]:
+    """Return the decimal places of an asset, or raise :class:`UsageError` if it does not exist."""
+    if asset not in pool.decimals:
+        document = yield from find(pool, f"/v1/assets/{asset}")
+        # A malformed id such as "issuer/MYR/holders" can lead to another document.
+        if document is None or document.get("asset", {}).get("id") != asset:
+            raise UsageError(f"there is no asset {asset!r}; an asset id looks like issuer/MYR")
+        pool.decimals[asset] = document["asset"]["decimals"]
+    return pool.decimals[asset]
+
+
+def to_decimal(pool: NodePool, minor_units: str, asset: str) -> Steps[Decimal]:
+    """Convert an amount of the HTTP API to whole units, exactly."""
+    return Decimal(units_text(int(minor_units), (yield from decimals(pool, asset))))
+
+
+def balance(pool: NodePool, address: str, asset: str) -> Steps[Decimal]:
+    """Return the available balance of an account, which must be registered."""
+    validate_address(address)
+    account = yield from pool.get(f"/v1/accounts/{address}")
+    page = {"items": account["balances"], "next_cursor": None}
+    if len(account["balances"]) >= PAGE_ITEMS_MAX:  # The account's document lists no more.
+        page = yield from pool.get(f"/v1/accounts/{address}/balances", limit=PAGE_ITEMS_MAX)
+    while True:
+        amounts = {item["asset"]: item["amount"] for item in page["items"]}
+        if asset in amounts or page["next_cursor"] is None:
+            return (yield from to_decimal(pool, amounts.get(asset, "0"), asset))
+        page = yield from pool.get(
+            f"/v1/accounts/{address}/balances", limit=PAGE_ITEMS_MAX, cursor=page["next_cursor"]
+        )
+
+
+# --- Receipts -------------------------------------------------------------------------------------
+
+
+def transaction(pool: NodePool, transaction_id: str) -> Steps[Json]:
+    """Return a transaction's document, trying the other nodes if one may have pruned it."""
+    if not isinstance(transaction_id, str) or not re.fullmatch(r"[0-9a-f]{64}", transaction_id):
+        raise UsageError(
+            f"expected a transaction id of 64 lower-case hex digits, got {transaction_id!r}"
+        )
+    path = f"/v1/transactions/{transaction_id}"
+    document: Json = yield from pool.get(path)
+    for _ in pool.nodes[1:]:
+        if not may_be_pruned(document):
+            break
+        pool.avoid(pool.nodes[0])
+        document = yield from pool.get(path)
+    return document
+
+
+def may_be_pruned(document: Json) -> bool:
+    """Return whether an unknown transaction may be in a block that the node no longer has."""
+    return document["status"] == "unknown" and bool(document.get("first_height"))
+
+
+def receipt(pool: NodePool, transaction_id: str) -> Steps[Receipt | None]:
+    """Implement :meth:`mbi.Client.receipt`."""
+    document = yield from transaction(pool, transaction_id)
+    if document["status"] == "finalized":
+        return to_receipt(document)
+    if document["status"] == "failed":
+        raise to_failure(document)
+    if may_be_pruned(document):
+        raise OutcomeUnknown(
+            f"transaction {transaction_id} may be in a block before {document['first_height']}, "
+            "which the node has pruned; ask a node that keeps the whole history",
+            transaction_ids=[transaction_id],
+        )
+    return None
+
+
+def to_receipt(document: Json, *, replayed: bool = False) -> Receipt:
+    """Convert the document of a finalized transaction."""
+    events = tuple(
+        Event(cursor=None, type=event["type"], transaction_id=document["id"], data=event)
+        for event in document["events"]
+    )
+    return Receipt(id=document["id"], height=document["height"], replayed=replayed, events=events)
+
+
+def to_failure(outcome: Json) -> TransactionFailed:
+    """Convert the outcome of a failed transaction."""
+    code = outcome["code"]
+    message = (
+        f"{code}: transaction {outcome['id']} failed in block {outcome['height']} and had no "
+        f"effect; the page /problems/{code} of a node explains the cause"
+    )
+    return TransactionFailed(message, code, outcome["id"])

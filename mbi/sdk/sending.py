@@ -1,0 +1,374 @@
+"""Sends transactions so that each request takes effect at most once, and reports the outcome.
+
+These rules make that safe (ADR 0042):
+
+1. A retry sends the same bytes, which the chain executes at most once.
+2. A request is signed again only after a node has reported that its transaction expired. A node
+   that has pruned the relevant blocks never reports that, so the outcome is then unknown.
+3. A rejection is final only if no node can have accepted the transaction before.
+4. An idempotency key is an anchor at the start of the transaction. An account can use the reference
+   of an anchor only once, so the key also protects against a crash of the application.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+
+from ledger.errors import Expired
+from ledger.idempotency import idempotency_record
+from ledger.instruments.anchors import AnchorExists, AnchorRecord
+from ledger.operation import Operation
+from mbi.errors import (
+    ApiProblem,
+    IdempotencyConflict,
+    MbiError,
+    OutcomeUnknown,
+    TransactionError,
+    TransactionRejected,
+    Unreachable,
+    UsageError,
+)
+from mbi.results import Json, Receipt
+from mbi.sdk import queries
+from mbi.sdk.keys import Signer, default_address
+from mbi.sdk.pool import Call, NodePool
+from mbi.sdk.requests import DecimalsUnknown, Request, ledger_operations, validate_address
+from mbi.sdk.steps import MSGPACK, Sleep, Steps
+from mbi.sdk.transactions import Transaction
+
+BATCH_TRANSACTIONS_MAX: Final = 500
+"""Number of transactions in flight. A node keeps about 2,500 pending payments of one account."""
+BATCH_BYTES_MAX: Final = 512 * 1024
+"""Size of the transactions in flight. Nodes and most proxies accept request bodies of 1 MiB."""
+LONG_POLL_S: Final = 2.0
+"""Time for which a node is asked to delay its response until a transaction is final."""
+RESUBMIT_PAUSE_S: Final = 0.5
+"""Pause before a rejected transaction is submitted again, unless the node names another time."""
+
+Result = Receipt | TransactionError
+
+
+@dataclass(kw_only=True)
+class _Submission:
+    """One request on its way to a result."""
+
+    transaction: Transaction
+    """The current transaction. It has no signatures until it is about to be submitted."""
+    key_record: AnchorRecord | None
+    """The operation that records the idempotency key, if the request has one."""
+    signers: Sequence[Signer] = ()
+    """The keys with which the request is signed. There are none if the caller has signed it."""
+    needs_signing: bool = False
+    times_signed: int = 0
+    is_accepted: bool = False
+    """Whether the current node is believed to have the transaction, as pending or final."""
+    may_take_effect: bool = False
+    """Whether any node has accepted the current transaction, or may have done so."""
+    result: Result | None = None
+
+
+class Sender:
+    """An account and its keys. :class:`mbi.Account` documents the behaviour."""
+
+    def __init__(self, pool: NodePool, signers: Sequence[Signer], address: str | None) -> None:
+        self.address = default_address(signers[0]) if address is None else address
+        validate_address(self.address)
+        self._pool = pool
+        self._signers = signers
+
+    def send(self, request: Request) -> Steps[Receipt]:
+        """Send one request, and return its receipt or raise its error."""
+        submission = yield from self._prepare(request)
+        (result,) = yield from _complete_all(self._pool, [submission])
+        return _require_receipt(result)
+
+    def send_many(self, requests: Iterable[Request]) -> Steps[list[Result]]:
+        """Validate all requests, then send them, and return their results in the same order."""
+        submissions = []
+        for index, request in enumerate(requests):
+            try:
+                submissions.append((yield from self._prepare(request)))
+            except UsageError as error:
+                raise UsageError(
+                    f"nothing was sent, because of request {index}: {error}"
+                ) from error
+        keys = Counter(item.key_record.reference for item in submissions if item.key_record)
+        for key, count in keys.items():
+            if count > 1:
+                raise UsageError(f"nothing was sent, because {count} requests have the key {key}")
+        return (yield from _complete_all(self._pool, submissions))
+
+    def _prepare(self, request: Request) -> Steps[_Submission]:
+        """Build an unsigned transaction, which shows that the request is valid."""
+        transaction = Transaction.from_operations(
+            (yield from self._convert(request)),
+            memo=request.memo,
+            chain_id=(yield from queries.chain_id(self._pool)),
+            sender=self.address,
+            signers=[signer.public_key for signer in self._signers],
+            until_ms=0,
+        )
+        return _Submission(
+            transaction=transaction,
+            key_record=_key_record(transaction),
+            signers=self._signers,
+            needs_signing=True,
+        )
+
+    def _convert(self, request: Request) -> Steps[list[Operation]]:
+        while True:
+            try:
+                return ledger_operations(request, self._pool.decimals)
+            except DecimalsUnknown as error:
+                asset = error.asset
+            yield from queries.decimals(self._pool, asset)
+
+
+def submit(pool: NodePool, transaction: Transaction) -> Steps[Receipt]:
+    """Implement :meth:`mbi.Client.submit`."""
+    if transaction.missing_signers:
+        keys = ", ".join(key.hex() for key in transaction.missing_signers)
+        raise UsageError(f"transaction {transaction.id} still needs the signatures of: {keys}")
+    chain_id = yield from queries.chain_id(pool)
+    if transaction.chain_id != chain_id:
+        raise UsageError(f"the transaction is for the chain {transaction.chain_id}, not {chain_id}")
+    submission = _Submission(transaction=transaction, key_record=_key_record(transaction))
+    (result,) = yield from _complete_all(pool, [submission])
+    return _require_receipt(result)
+
+
+def simulate(pool: NodePool, transaction: Transaction) -> Steps[Json]:
+    """Implement :meth:`mbi.Client.simulate`."""
+    call = Call(path="/v1/transactions/simulate", body=transaction.wire, content_type=MSGPACK)
+    simulation: Json = yield from pool.send(call)
+    return simulation
+
+
+def _key_record(transaction: Transaction) -> AnchorRecord | None:
+    """Return the transaction's first operation if it records an idempotency key."""
+    first, *others = transaction.decoded.transaction.operations
+    if not isinstance(first, AnchorRecord):
+        return None
+    is_key_record = first == idempotency_record(first.reference, others, transaction.memo)
+    return first if is_key_record else None
+
+
+def _require_receipt(result: Result) -> Receipt:
+    if isinstance(result, TransactionError):
+        raise result
+    return result
+
+
+def _complete_all(pool: NodePool, submissions: Sequence[_Submission]) -> Steps[list[Result]]:
+    """Obtain the result of every submission, one batch after another."""
+    try:
+        for batch in _split_into_batches(submissions):
+            yield from _Batch(pool, batch).complete()
+    except MbiError as error:
+        unresolved = [item for item in submissions if item.result is None]
+        ids = [item.transaction.id for item in unresolved if item.may_take_effect]
+        if not ids and len(unresolved) == len(submissions):
+            raise  # Nothing has happened, so the cause itself is the most useful error.
+        if len(submissions) == 1:
+            summary = f"the outcome of transaction {ids[0]} is unknown"
+        else:
+            summary = f"{len(unresolved)} of {len(submissions)} requests have no result yet"
+        raise OutcomeUnknown(
+            f"{summary}: {error}; it is safe to repeat a request only with its idempotency key",
+            transaction_ids=ids,
+            results=[item.result for item in submissions],
+        ) from error
+    return [item.result for item in submissions if item.result is not None]
+
+
+def _split_into_batches(submissions: Sequence[_Submission]) -> Iterable[list[_Submission]]:
+    batch: list[_Submission] = []
+    size_bytes = 0
+    for submission in submissions:
+        batch.append(submission)
+        size_bytes += len(submission.transaction.wire)
+        if len(batch) == BATCH_TRANSACTIONS_MAX or size_bytes >= BATCH_BYTES_MAX:
+            yield batch
+            batch = []
+            size_bytes = 0
+    if batch:
+        yield batch
+
+
+class _Batch:
+    """The submissions that are in flight together."""
+
+    def __init__(self, pool: NodePool, submissions: Sequence[_Submission]) -> None:
+        self._pool = pool
+        self._submissions = submissions
+        self._deadline = 0.0
+        self._obstacle = ""
+        """The latest reason that a node gave for a delay."""
+
+    def complete(self) -> Steps[None]:
+        """Give every submission its result, or raise an error if there is no progress."""
+        # Looking up the keys first keeps a repeated request from adding a failed transaction.
+        for submission in self._submissions:
+            submission.result = yield from self._earlier_result(submission)
+        self._extend_deadline()
+        while unresolved := [item for item in self._submissions if item.result is None]:
+            if time.monotonic() >= self._deadline:
+                reason = f" ({self._obstacle})" if self._obstacle else ""
+                raise Unreachable(f"no progress for {self._pool.timeout_s:g} s{reason}")
+            yield from self._sign([item for item in unresolved if item.needs_signing])
+            pause_s = yield from self._submit([item for item in unresolved if not item.is_accepted])
+            accepted = [item for item in unresolved if item.is_accepted and item.result is None]
+            if accepted:
+                yield from self._collect(accepted)
+            elif pause_s:
+                yield Sleep(min(pause_s, self._remaining_s()))
+
+    def _extend_deadline(self) -> None:
+        self._deadline = time.monotonic() + self._pool.timeout_s
+
+    def _remaining_s(self) -> float:
+        return max(0.0, self._deadline - time.monotonic())
+
+    def _sign(self, submissions: Sequence[_Submission]) -> Steps[None]:
+        """Replace each transaction by a signed one with a new nonce and a new expiry time."""
+        if not submissions:
+            return
+        until_ms = yield from queries.expiry_ms(self._pool)
+        for submission in submissions:
+            previous = submission.transaction
+            transaction = Transaction.from_operations(
+                previous.decoded.transaction.operations,
+                memo=previous.memo,
+                chain_id=previous.chain_id,
+                sender=previous.sender,
+                signers=previous.decoded.transaction.signers,
+                until_ms=until_ms,
+            )
+            for signer in submission.signers:
+                transaction = transaction.sign(signer)
+            submission.transaction = transaction
+            submission.needs_signing = False
+            submission.times_signed += 1
+
+    def _submit(self, submissions: Sequence[_Submission]) -> Steps[float]:
+        """Submit transactions, and return the pause in seconds before any is submitted again."""
+        if not submissions:
+            return 0.0
+        call = Call(
+            path="/v1/transactions/batch",
+            body=msgspec.msgpack.encode([item.transaction.wire for item in submissions]),
+            content_type=MSGPACK,
+            deadline=self._deadline,
+            needs_ready_node=True,
+        )
+        try:
+            outcomes = (yield from self._pool.send(call))["items"]
+        finally:
+            for submission in submissions:
+                submission.may_take_effect |= call.was_unanswered
+        # Record all acceptances first, because handling another outcome can raise an error.
+        for submission, outcome in zip(submissions, outcomes, strict=True):
+            submission.is_accepted = outcome["status"] in ("pending", "finalized", "failed")
+            submission.may_take_effect |= submission.is_accepted or outcome["status"] == "unknown"
+        pause_s = 0.0
+        for submission, outcome in zip(submissions, outcomes, strict=True):
+            if not submission.is_accepted:
+                yield from self._on_not_accepted(submission, outcome)
+                pause_s = max(pause_s, outcome["retry_after_s"] or RESUBMIT_PAUSE_S)
+        has_retries = any(item.result is None and not item.needs_signing for item in submissions)
+        return pause_s if has_retries else 0.0
+
+    def _on_not_accepted(self, submission: _Submission, outcome: Json) -> Steps[None]:
+        code = outcome["code"]
+        self._obstacle = f"{code}: {outcome['detail']}"
+        if outcome["status"] == "unknown":
+            # The transaction is so old that it could be in a block that the node has pruned.
+            submission.result = yield from self._earlier_result(submission)
+            if submission.result is None:
+                raise OutcomeUnknown(self._obstacle)
+        elif code == Expired.code:
+            # If a second transaction has already expired on arrival, the local clock is wrong.
+            is_clock_wrong = submission.times_signed > 1 and not submission.may_take_effect
+            submission.may_take_effect = False
+            if submission.signers and not is_clock_wrong:
+                submission.needs_signing = True
+            else:
+                submission.result = self._rejection(submission, code)
+        elif outcome["retry_after_s"] is None and not submission.may_take_effect:
+            submission.result = self._rejection(submission, code)
+
+    def _rejection(self, submission: _Submission, code: str) -> TransactionRejected:
+        return TransactionRejected(self._obstacle, code, submission.transaction.id)
+
+    def _collect(self, accepted: Sequence[_Submission]) -> Steps[None]:
+        """Wait a short time for the last transaction, and if it is final, read all results."""
+        if not (yield from self._wait_while_pending(accepted[-1])):
+            return
+        for submission in accepted:
+            document = yield from self._pool.get(f"/v1/transactions/{submission.transaction.id}")
+            if document["status"] in ("finalized", "failed"):
+                submission.result = yield from self._final_result(submission, document)
+                self._extend_deadline()
+            elif document["status"] != "pending":
+                # The node has dropped the transaction, or the client has moved to another node.
+                submission.is_accepted = False
+
+    def _wait_while_pending(self, submission: _Submission) -> Steps[bool]:
+        """Return whether a transaction stopped being pending within ``LONG_POLL_S``."""
+        wait_s = max(0.01, min(LONG_POLL_S, self._remaining_s()))
+        # A node waits for an outcome only in a request that submits the transaction.
+        call = Call(
+            path="/v1/transactions",
+            query={"wait": "finalized", "timeout": f"{wait_s:.2f}"},
+            body=submission.transaction.wire,
+            content_type=MSGPACK,
+            wait_s=wait_s,
+            deadline=self._deadline,
+            needs_ready_node=True,
+        )
+        try:
+            outcome = yield from self._pool.send(call)
+        except ApiProblem:
+            # The node no longer has the transaction. The next batch will report the reason.
+            yield Sleep(min(RESUBMIT_PAUSE_S, self._remaining_s()))
+            return True
+        self._obstacle = outcome["detail"] or ""
+        return bool(outcome["status"] != "pending")
+
+    def _final_result(self, submission: _Submission, document: Json) -> Steps[Result]:
+        if document["status"] == "finalized":
+            return queries.to_receipt(document)
+        earlier = None
+        if document["code"] == AnchorExists.code:
+            # Another program may have used the same key at the same time.
+            earlier = yield from self._earlier_result(submission)
+        return earlier or queries.to_failure(document)
+
+    def _earlier_result(self, submission: _Submission) -> Steps[Result | None]:
+        """Return the result that follows from an earlier use of the idempotency key, if any."""
+        record = submission.key_record
+        if record is None:
+            return None
+        path = f"/v1/anchors/{submission.transaction.sender}"
+        anchor = yield from queries.find(self._pool, path, reference=record.reference)
+        if anchor is None:
+            return None
+        original_id = anchor["transaction"]
+        if anchor["document"] != record.document.hex():
+            where = f" in transaction {original_id}" if original_id else ""
+            message = (
+                f"{IdempotencyConflict.code}: the key {record.reference} was used for a different "
+                f"request{where}; use a new key if this request is meant to take effect too"
+            )
+            return IdempotencyConflict(message, IdempotencyConflict.code, original_id)
+        if original_id is not None:
+            document = yield from queries.transaction(self._pool, original_id)
+            if document["status"] == "finalized":
+                return queries.to_receipt(document, replayed=True)
+        return Receipt(id=None, height=None, replayed=True)

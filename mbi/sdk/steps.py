@@ -1,0 +1,93 @@
+"""The steps that the SDK's generators yield, and that a client carries out.
+
+A function of type ``Steps[T]`` reads like a coroutine with ``yield from`` in place of ``await``.
+It yields one step at a time, receives the result of that step, and finally returns a ``T``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, Protocol, TypeVar
+
+T = TypeVar("T")
+
+JSON: Final = "application/json"
+MSGPACK: Final = "application/msgpack"
+EVENT_STREAM: Final = "text/event-stream"
+
+RESPONSE_BYTES_MAX: Final = 64 * 1024 * 1024
+"""Limit on the size of a response. A node's largest responses are blocks and the genesis."""
+
+
+class Stream(Protocol):
+    """The body of a response that is read piece by piece."""
+
+    def read(self) -> Any:
+        """Return the next bytes, or an awaitable of them. They are empty if the stream is lost."""
+
+    def close(self) -> None:
+        """Close the connection."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Exchange:
+    """The step that sends one HTTP request. Its result is a Response or a NoResponse."""
+
+    method: str
+    url: str
+    headers: Mapping[str, str] = field(repr=False)
+    body: bytes | None = field(repr=False)
+    timeout_s: float
+    """The longest wait for the connection, and then for each piece of the response."""
+
+    @property
+    def is_stream(self) -> bool:
+        """Whether the request asks for an event stream."""
+        return self.headers["Accept"] == EVENT_STREAM
+
+
+@dataclass(frozen=True, kw_only=True)
+class Response:
+    """An HTTP response, which may come from a node or from a proxy."""
+
+    status: int
+    headers: Mapping[str, str] = field(repr=False)
+    """The headers, by lower-case name."""
+    body: bytes = field(default=b"", repr=False)
+    stream: Stream | None = None
+    """The open body, if an event stream was requested and the response is one."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class NoResponse:
+    """The result of an exchange that failed."""
+
+    error: Exception
+    was_connected: bool
+    """Whether the connection was established, so that the request may have arrived."""
+
+
+@dataclass(frozen=True)
+class Read:
+    """The step that reads from an open stream. Its result is the bytes."""
+
+    stream: Stream
+
+
+@dataclass(frozen=True)
+class Sleep:
+    """The step that waits."""
+
+    seconds: float
+
+
+@dataclass(frozen=True)
+class Emit:
+    """The step that passes one item to the application's ``for`` loop."""
+
+    item: Any
+
+
+Step = Exchange | Read | Sleep | Emit
+Steps = Generator[Step, Any, T]

@@ -1,0 +1,171 @@
+"""Follows the event stream of the nodes, without losing or repeating an event.
+
+Each message of a stream has an id that is the same on every node. The reader remembers the last id,
+and when a connection ends, it continues from there at any node.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Sequence
+from contextlib import closing
+from typing import Final
+
+import msgspec
+
+from mbi.errors import ApiProblem, Unreachable, UsageError
+from mbi.results import Deposit, Event, Json
+from mbi.sdk import queries
+from mbi.sdk.pool import Call, NodePool
+from mbi.sdk.requests import validate_address
+from mbi.sdk.steps import EVENT_STREAM, RESPONSE_BYTES_MAX, Emit, Read, Sleep, Steps, Stream
+
+HEARTBEAT_INTERVAL_S: Final = 3.0
+"""The interval at which a node sends the message ``alive``."""
+STALL_S: Final = 10.0
+"""Time without a new block after which the reader connects again. A node that has lost its peers
+keeps sending heartbeats, and connecting again finds a node that is ready."""
+RECONNECT_PAUSE_S: Final = 0.1
+"""Pause after a connection has ended, so that a failing node cannot cause a busy loop."""
+
+GIVER_FIELDS: Final = {"transferred": "source", "delivered": "giver", "minted": None}
+"""The types of event that credit the account ``to``, each with the field that names the giver."""
+
+
+def events(pool: NodePool, topics: Sequence[str], after: str | None) -> Steps[None]:
+    """Emit the events of the topics, forever."""
+    with closing(_Reader(pool, topics or ["events"], after)) as reader:
+        while True:
+            yield Emit((yield from reader.next_event()))
+
+
+def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
+    """Emit the deposits of an account, forever."""
+    validate_address(address)
+    transaction: Json = {"id": None}
+    with closing(_Reader(pool, [f"account:{address}"], after)) as reader:
+        while True:
+            event = yield from reader.next_event()
+            if event.type not in GIVER_FIELDS or event.data["to"] != address:
+                continue
+            giver_field = GIVER_FIELDS[event.type]
+            giver = None if giver_field is None else event.data[giver_field]
+            if giver == address:
+                continue  # For example, a cancelled settlement has returned the account's funds.
+            assert event.cursor is not None
+            assert event.transaction_id is not None
+            if transaction["id"] != event.transaction_id:
+                transaction = yield from queries.transaction(pool, event.transaction_id)
+            if transaction["status"] != "finalized":
+                raise Unreachable(f"no node has the memo of transaction {event.transaction_id}")
+            asset = event.data["asset"]
+            deposit = Deposit(
+                cursor=event.cursor,
+                transaction_id=event.transaction_id,
+                asset=asset,
+                amount=(yield from queries.to_decimal(pool, event.data["amount"], asset)),
+                sender=giver,
+                memo=transaction["memo"] or "",
+            )
+            yield Emit(deposit)
+
+
+def latest_cursor(pool: NodePool) -> Steps[str]:
+    """Return the cursor at the end of the latest block."""
+    with closing(_Reader(pool, ["blocks"], after=None, from_first_block=False)) as reader:
+        # The first message of a stream is a heartbeat with the starting position.
+        return (yield from reader.next_message())["id"]
+
+
+class _Reader:
+    """Reads server-sent events, and connects again whenever the connection ends."""
+
+    def __init__(
+        self,
+        pool: NodePool,
+        topics: Sequence[str],
+        after: str | None,
+        *,
+        from_first_block: bool = True,
+    ) -> None:
+        self._pool = pool
+        self._topics = ",".join(topics)
+        self._cursor = after
+        self._from_first_block = from_first_block
+        self._stream: Stream | None = None
+        self._incomplete = b""
+        """The start of a message whose end has not arrived yet."""
+        self._messages: deque[bytes] = deque()
+        self._last_progress = 0.0
+
+    def close(self) -> None:
+        """Close the connection. The next read opens another."""
+        if self._stream is not None:
+            self._stream.close()
+        self._stream = None
+        self._incomplete = b""
+
+    def next_event(self) -> Steps[Event]:
+        """Return the next message that is meant for the application."""
+        while True:
+            message = yield from self.next_message()
+            if message["event"] in ("alive", "lagged"):
+                continue
+            data = msgspec.json.decode(message["data"])
+            if "id" in message:
+                self._pool.observe_height(data["height"])
+            id_field = "id" if message["event"] == "transaction" else "transaction"
+            return Event(
+                cursor=message.get("id"),
+                type=message["event"],
+                transaction_id=data.get(id_field),
+                data=data,
+            )
+
+    def next_message(self) -> Steps[dict[str, str]]:
+        """Return the fields of the next message, and move the cursor to it."""
+        deadline = time.monotonic() + self._pool.timeout_s + HEARTBEAT_INTERVAL_S
+        while not self._messages:
+            if self._stream is None and time.monotonic() >= deadline:
+                raise Unreachable(
+                    f"the event stream of {self._pool.nodes[-1]} delivers nothing; check that no "
+                    "proxy buffers it"
+                )
+            yield from self._read()
+        lines = (line.partition(": ") for line in self._messages.popleft().decode().split("\n"))
+        message = {name: value for name, _, value in lines}
+        if message.get("id", self._cursor) != self._cursor:
+            self._cursor = message["id"]
+            self._last_progress = time.monotonic()
+        elif time.monotonic() - self._last_progress > STALL_S:
+            self.close()
+        return message
+
+    def _read(self) -> Steps[None]:
+        if self._stream is None:
+            self._stream = yield from self._connect()
+            self._last_progress = time.monotonic()
+        data = yield Read(self._stream)
+        if not data or len(self._incomplete) > RESPONSE_BYTES_MAX:
+            self.close()
+            self._pool.avoid(self._pool.nodes[0])
+            yield Sleep(RECONNECT_PAUSE_S)
+            return
+        *complete, self._incomplete = (self._incomplete + data).split(b"\n\n")
+        self._messages.extend(message for message in complete if b"data: " in message)
+
+    def _connect(self) -> Steps[Stream]:
+        query: dict[str, str | int | None] = {"topics": self._topics, "cursor": self._cursor}
+        if self._cursor is None and self._from_first_block:
+            query["after_height"] = 0
+        call = Call(
+            path="/v1/events", query=query, accept=EVENT_STREAM, wait_s=HEARTBEAT_INTERVAL_S
+        )
+        try:
+            stream: Stream = yield from self._pool.send(call)
+        except ApiProblem as problem:
+            if problem.problem_code in ("invalid_cursor", "cursor_ahead", "invalid_parameter"):
+                raise UsageError(str(problem)) from problem
+            raise
+        return stream

@@ -1,0 +1,182 @@
+"""Transactions that are built and signed without a network (protocol section 2)."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
+from typing import Final, Self
+
+from msgspec.structs import replace
+
+from ledger.block import TRANSACTION_BYTES_MAX
+from ledger.json_codec import load_json, operation_to_json
+from ledger.operation import Operation
+from ledger.transaction import NO_SIGNATURE, decode_transaction, sign_transaction
+from ledger.values import (
+    UNIX_EPOCH,
+    Digest,
+    PublicKey,
+    Signature,
+    encode,
+    format_address,
+    parse_address,
+)
+from mbi.errors import UsageError
+from mbi.results import Json
+from mbi.sdk.keys import Signer
+from mbi.sdk.pool import parse_chain_id
+from mbi.sdk.requests import Request, as_usage_error, ledger_operations, to_time_ms
+
+FILE_BYTES_MAX: Final = 4 * TRANSACTION_BYTES_MAX
+"""Maximum size of a transaction in JSON, which is larger than its binary encoding."""
+
+
+class Transaction:
+    """An immutable transaction, for offline signing and for signing by several parties.
+
+    One party calls :meth:`build`. Each signer reads the transaction with :meth:`from_json`, checks
+    its ``sender``, ``operations`` and ``memo``, and calls :meth:`sign`. Any party can then pass it
+    to :meth:`mbi.Client.submit`.
+    """
+
+    def __init__(self, wire: bytes, *, chain_id: str) -> None:
+        """Decode a transaction of the given chain, or raise :class:`UsageError`."""
+        self.chain_id = chain_id
+        self.wire = wire
+        """The canonical encoding, in which a missing signature consists of zeros."""
+        with as_usage_error():
+            self.decoded = decode_transaction(Digest(parse_chain_id(chain_id)), wire)
+            """The same transaction in the ledger's own types."""
+
+    @classmethod
+    def build(
+        cls,
+        request: Request,
+        *,
+        chain_id: str,
+        sender: str,
+        signers: Iterable[bytes],
+        until: datetime,
+    ) -> Self:
+        """Build a transaction that has no signatures yet.
+
+        Args:
+            request: The operations. Their amounts must be :class:`mbi.MinorUnits`.
+            chain_id: The chain id of the network, in hex.
+            sender: The address of the sending account.
+            signers: The public keys of all signers. None can be added or left out later.
+            until: The expiry time. Nodes accept the transaction only during the network's validity
+                window before this time, which is ten minutes by default.
+
+        Returns:
+            The transaction, with a random nonce.
+
+        Raises:
+            UsageError: An argument is invalid.
+        """
+        return cls.from_operations(
+            ledger_operations(request, decimals={}),
+            memo=request.memo,
+            chain_id=chain_id,
+            sender=sender,
+            signers=signers,
+            until_ms=to_time_ms(until, "until"),
+        )
+
+    @classmethod
+    def from_operations(
+        cls,
+        operations: Sequence[Operation],
+        *,
+        memo: str,
+        chain_id: str,
+        sender: str,
+        signers: Iterable[bytes],
+        until_ms: int,
+    ) -> Self:
+        """Do the same as :meth:`build`, for operations that have the ledger's own types."""
+        public_keys = list(signers)
+        if not all(isinstance(key, bytes) for key in public_keys):
+            raise UsageError("expected the signers as public keys in bytes, such as key.public_key")
+        with as_usage_error():
+            wire = sign_transaction(
+                chain_id=Digest(parse_chain_id(chain_id)),
+                sender=parse_address(sender),
+                nonce=secrets.randbits(64),
+                until_ms=until_ms,
+                operations=operations,
+                memo=memo,
+                keys=(),
+                cosigners=map(PublicKey, public_keys),
+            )
+        return cls(wire, chain_id=chain_id)
+
+    @classmethod
+    def from_json(cls, text: str, *, chain_id: str) -> Self:
+        """Read the output of :meth:`to_json` or ``mbi tx sign``, or raise :class:`UsageError`."""
+        with as_usage_error():
+            document = load_json(text.encode(), FILE_BYTES_MAX)
+        try:
+            wire = bytes.fromhex(document["tx"])
+        except (KeyError, TypeError, ValueError) as error:
+            raise UsageError('expected a signed transaction of the form {"tx": "HEX"}') from error
+        return cls(wire, chain_id=chain_id)
+
+    def to_json(self) -> str:
+        """Return the file format of ``mbi tx sign``, which the HTTP API accepts too."""
+        return json.dumps({"tx": self.wire.hex()})
+
+    def sign(self, signer: Signer) -> Self:
+        """Return a copy with one more signature.
+
+        Raises:
+            UsageError: The key is not one of the transaction's signers.
+        """
+        body = self.decoded.transaction
+        if signer.public_key not in body.signers:
+            raise UsageError(
+                f"key {signer.public_key.hex()} is not a signer of this transaction; all signers "
+                "must be listed when a transaction is built (`--cosigner` in `mbi tx sign`)"
+            )
+        signatures = list(body.signatures)
+        index = body.signers.index(PublicKey(signer.public_key))
+        signatures[index] = Signature(signer.sign(self.decoded.preimage))
+        wire = encode(replace(body, signatures=tuple(signatures)))
+        return type(self)(wire, chain_id=self.chain_id)
+
+    @property
+    def id(self) -> str:
+        """The transaction id in hex. Signing does not change it."""
+        return self.decoded.id.hex()
+
+    @property
+    def sender(self) -> str:
+        """The address of the sending account."""
+        return format_address(self.decoded.transaction.sender)
+
+    @property
+    def operations(self) -> list[Json]:
+        """The operations in the JSON form of the HTTP API, with amounts in minor units."""
+        return [operation_to_json(operation) for operation in self.decoded.transaction.operations]
+
+    @property
+    def memo(self) -> str:
+        """The public note, which may be empty."""
+        return self.decoded.transaction.memo
+
+    @property
+    def until(self) -> datetime:
+        """The last block time at which the transaction can take effect."""
+        return UNIX_EPOCH + timedelta(milliseconds=self.decoded.transaction.until_ms)
+
+    @property
+    def missing_signers(self) -> list[bytes]:
+        """The public keys that have not signed yet."""
+        body = self.decoded.transaction
+        pairs = zip(body.signers, body.signatures, strict=True)
+        return [signer for signer, signature in pairs if signature == NO_SIGNATURE]
+
+    def __repr__(self) -> str:
+        return f"Transaction(id={self.id}, sender={self.sender})"

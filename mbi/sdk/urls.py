@@ -1,0 +1,100 @@
+"""Node URLs, and the credentials that a proxy in front of a node may require.
+
+Credentials are separated from a URL as soon as it is parsed. Every message and ``repr`` of the SDK
+then uses only the remaining part.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import b64encode
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+from urllib.parse import SplitResult, quote, unquote_to_bytes, urlencode, urlsplit
+
+from mbi.errors import UsageError
+
+Query = Mapping[str, str | int | None]
+"""The parameters of a query string. Those that are None are left out."""
+
+_HEADER_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
+_HEADER_VALUE: Final = re.compile(r"[ -~]*")
+_PATH: Final = re.compile(r"[A-Za-z0-9/._~%+-]*")
+"""A path has no @, which would mean that a password contains a slash and the host is wrong."""
+_HOST: Final = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*\.?|[0-9a-f:.]*:[0-9a-f:.]*")
+
+
+@dataclass(frozen=True, eq=False)
+class NodeUrl:
+    """The address of a node's HTTP API, and the headers to send to it."""
+
+    base: str
+    """The URL without credentials and without a trailing slash. It may have a path."""
+    headers: Mapping[str, str] = field(repr=False)
+
+    def __str__(self) -> str:
+        return self.base
+
+
+def parse_node_url(text: str, headers: Mapping[str, str] | None = None) -> NodeUrl:
+    """Parse a URL such as ``https://user:password@node.example/mbi``.
+
+    The default scheme is ``http``. A user and password are sent with HTTP basic authentication, in
+    addition to ``headers``.
+
+    Raises:
+        UsageError: The URL or a header is malformed.
+    """
+    if not isinstance(text, str):
+        raise UsageError(f"expected each node URL as a separate string, got {type(text).__name__}")
+    parts = _split(text if "://" in text else f"http://{text}")
+    if parts is None or not text.isprintable():
+        advice = "; percent-encode special characters in credentials" if "@" in text else ""
+        raise UsageError(
+            f"node URL {_hide_secrets(text)!r} must look like http://127.0.0.1:26101{advice}"
+        )
+    all_headers = dict(headers or {})
+    # The HTTP libraries would reject such a header too, but their errors show its value.
+    for name, value in all_headers.items():
+        if not _HEADER_NAME.fullmatch(name) or not _HEADER_VALUE.fullmatch(value):
+            raise UsageError("a header must have a plain name and one line of ASCII as its value")
+    credentials, _, host_and_port = parts.netloc.rpartition("@")
+    if credentials:
+        user_and_password = unquote_to_bytes(f"{parts.username}:{parts.password or ''}")
+        all_headers["Authorization"] = f"Basic {b64encode(user_and_password).decode()}"
+    path = parts.path.rstrip("/")
+    return NodeUrl(base=f"{parts.scheme}://{host_and_port}{path}", headers=all_headers)
+
+
+def _split(url: str) -> SplitResult | None:
+    """Return the parts of a usable URL, or None."""
+    try:
+        parts = urlsplit(url)
+        has_address = _HOST.fullmatch(parts.hostname or "") and parts.port != 0
+    except ValueError:
+        return None
+    has_extra_parts = parts.query or parts.fragment or not _PATH.fullmatch(parts.path)
+    if parts.scheme not in ("http", "https") or not has_address or has_extra_parts:
+        return None
+    return parts
+
+
+def _hide_secrets(text: str) -> str:
+    """Replace the credentials and the query string of a malformed URL by asterisks."""
+    text = re.sub(r"(?s)^(\w+://)?.*@", r"\1***@", text)
+    text = re.sub(r"(?s)\?.*", "?***", text)
+    # A port that is not a number may be a password whose host was forgotten.
+    return re.sub(r"(?s):(?!//|\d+(/|$)).*", ":***", text)
+
+
+def request_target(path: str, query: Query) -> str:
+    """Return the percent-encoded path and query string. The path may already have either."""
+    if not path.startswith("/"):
+        raise UsageError(f"expected a path such as /v1/status, got {_hide_secrets(path)!r}")
+    target = quote(path, safe="/:%?=&,+")
+    parameters = {name: value for name, value in query.items() if value is not None}
+    if not parameters:
+        return target
+    separator = "&" if "?" in target else "?"
+    return target + separator + urlencode(parameters)

@@ -1,0 +1,136 @@
+"""Temporary networks for the tests of an application.
+
+With pytest, the fixture ``devnet`` gives each test its own :class:`Devnet`::
+
+    def test_payment(devnet):
+        bob = devnet.account("bob").address
+        devnet.account("alice").pay(bob, "12.50", "issuer/MYR")
+
+Other test frameworks can use ``with Devnet() as devnet``. This module does not need pytest.
+"""
+
+from __future__ import annotations
+
+import secrets
+import tempfile
+from contextlib import ExitStack
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Final, Self
+
+from mbi.errors import ProcessFailed, UsageError
+from mbi.localnet.builder import build_network
+from mbi.localnet.network import PORT_STEP, LocalNetwork, NodeEntry, plan_nodes, taken_ports
+from mbi.localnet.processes import run_nodes
+from mbi.sdk.client import Account, Client
+from mbi.sdk.keys import Key
+from mbi.sdk.requests import to_time_ms
+
+FIRST_PORTS: Final = range(12_000, 19_000, PORT_STEP)
+"""The choices for a network's first port. They are below 32768, where the ports that the operating
+system assigns to outgoing connections begin, and apart from those of ``mbi dev``."""
+PORT_CHOICES_MAX: Final = 100
+"""Number of random port ranges that are probed before giving up."""
+START_ATTEMPTS: Final = 3
+"""A parallel test can take a port between the probe and the start of a node."""
+START_TIMEOUT_S: Final = 120.0
+"""One validator starts in about a second. The rest is room for a very busy machine."""
+
+
+class Devnet:
+    """A development network of real node processes, which exists during a ``with`` block.
+
+    The accounts ``alice``, ``bob``, ``carol``, ``dave`` and ``company`` each hold one million of
+    the asset ``issuer/MYR``. The account ``issuer`` issues that asset and may create others.
+    ``gov-1-admin`` acts for a regulator, and ``com-1-admin`` for a bank.
+
+    Args:
+        validators: The number of validators. With four, the network survives the loss of one.
+    """
+
+    client: Client
+    """A client of all nodes."""
+    urls: list[str]
+    """The URLs of the nodes."""
+    network: LocalNetwork
+    """The network's folders and nodes, for the functions of :mod:`mbi.localnet.processes`."""
+
+    def __init__(self, validators: int = 1) -> None:
+        self._validators = validators
+        self._cleanup = ExitStack()
+
+    def __enter__(self) -> Self:
+        """Start the nodes and wait until they are ready, or raise ``ProcessFailed``."""
+        for _ in range(START_ATTEMPTS - 1):
+            try:
+                self._start()
+            except ProcessFailed:
+                continue
+            return self
+        self._start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Stop the nodes and delete their files."""
+        self._cleanup.close()
+
+    def _start(self) -> None:
+        nodes = _plan_on_free_ports(self._validators)
+        with ExitStack() as cleanup:
+            directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="mbi-devnet-"))
+            self.network = build_network(Path(directory), nodes, seed=None)
+            cleanup.enter_context(run_nodes(self.network.nodes, START_TIMEOUT_S, lambda _: None))
+            self.urls = [node.http for node in self.network.nodes]
+            for url in self.urls:
+                with Client(url) as client:
+                    if client.chain_id() != self.network.chain_id:
+                        raise ProcessFailed(f"another network has taken the port of {url}")
+            self.client = cleanup.enter_context(Client(*self.urls, chain_id=self.network.chain_id))
+            self._cleanup = cleanup.pop_all()
+
+    def key(self, name: str) -> Key:
+        """Return the key of one of the network's accounts, or raise :class:`mbi.UsageError`."""
+        paths = {path.stem: path for path in self.network.accounts_directory.glob("*.pem")}
+        if name not in paths:
+            raise UsageError(
+                f"there is no account {name!r}; choose from {', '.join(sorted(paths))}"
+            )
+        return Key.load(paths[name])
+
+    def account(self, name: str) -> Account:
+        """Return one of the network's accounts, or raise :class:`mbi.UsageError`."""
+        return self.client.account(self.key(name))
+
+    def now(self) -> datetime:
+        """Return the network's time."""
+        return self.client.now()
+
+    def advance(self, *, days: float = 0, hours: float = 0, seconds: float = 0) -> datetime:
+        """Move the clock of all nodes forward, and wait until a final block has the new time.
+
+        Args:
+            days: Days to add.
+            hours: Hours to add.
+            seconds: Seconds to add.
+
+        Returns:
+            The new time. The clock keeps running from there.
+
+        Raises:
+            UsageError: The total is negative.
+            ApiProblem: The new time is after the year 2200.
+        """
+        step = timedelta(days=days, hours=hours, seconds=seconds)
+        if step < timedelta(0):
+            raise UsageError(f"the clock can only move forward, got {step.total_seconds():g} s")
+        self.client.post("/dev/clock", {"now_ms": to_time_ms(self.now() + step, "the new time")})
+        return self.now()
+
+
+def _plan_on_free_ports(validators: int) -> tuple[NodeEntry, ...]:
+    for _ in range(PORT_CHOICES_MAX):
+        # Parallel tests must choose differently, even if they seed the `random` module.
+        nodes = plan_nodes(validators, observers=0, port=secrets.choice(FIRST_PORTS))
+        if not taken_ports(nodes):
+            return nodes
+    raise ProcessFailed(f"found no free ports from {FIRST_PORTS.start} to {FIRST_PORTS.stop}")

@@ -1,0 +1,1 @@
+"""Tests of the SDK, its test fixture and its examples, against real node processes."""

@@ -1,0 +1,452 @@
+"""The SDK against one healthy node, and behind a proxy that loses or changes messages."""
+
+from __future__ import annotations
+
+import ssl
+import time
+import traceback
+from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding
+
+import mbi
+from mbi import ops
+from mbi.testing import Devnet
+from node.keyfiles import encode_key
+from tests.cluster.sdk.conftest import MYR, Connect, new_key, register
+from tests.cluster.sdk.proxy import (
+    BATCH,
+    Incoming,
+    Proxy,
+    Reply,
+    Rule,
+    lose_response,
+    problem,
+    proxy_for,
+)
+
+NOTHING_LISTENS = "http://127.0.0.1:1"
+SHORT_TIMEOUT_S = 0.3
+
+
+def payment(to: str, amount: ops.Amount = "1", key: str | None = None) -> mbi.Request:
+    return mbi.Request(ops.Transfer(to=to, asset=MYR, amount=amount), idempotency_key=key)
+
+
+def claim(status: str, code: str, *, forward: bool = False) -> Rule:
+    """Return a rule that reports this outcome for a batch of one transaction."""
+
+    def rule(request: Incoming) -> Reply:
+        if forward:
+            request.forward()
+        item = {"status": status, "code": code, "detail": "test", "retry_after_s": None}
+        empty = Reply(200, b"{}", {"Content-Type": "application/json"})
+        return empty.edited(lambda document: document.update(items=[item]))
+
+    return rule
+
+
+def editing(**fields: object) -> Rule:
+    """Return a rule that replaces fields of the node's successful responses."""
+    return lambda request: request.forward().edited(lambda document: document.update(fields))
+
+
+# --- Sending --------------------------------------------------------------------------------------
+
+
+def test_payment_returns_its_receipt(net: Devnet, connect: Connect, payee: str) -> None:
+    client = connect(*net.urls)
+    receipt = client.account(net.key("alice")).pay(payee, "12.50", MYR, memo="tea")
+    assert [(event.type, event.data["amount"]) for event in receipt.events] == [
+        ("transferred", "1250")
+    ]
+    assert receipt.id is not None
+    assert client.receipt(receipt.id) == receipt
+    assert client.receipt("0" * 64) is None
+    assert str(client.balance(payee, MYR)) == "12.50"
+
+
+def test_repeated_key_is_a_replay_or_a_conflict(net: Devnet, payee: str) -> None:
+    alice = net.account("alice")
+    key = f"{new_key()}/../b"
+    first = alice.pay(payee, "5", MYR, idempotency_key=key)
+    again = alice.pay(payee, mbi.MinorUnits(500), MYR, idempotency_key=key)
+    assert not first.replayed
+    assert again == replace(first, replayed=True)
+    with pytest.raises(mbi.IdempotencyConflict) as conflict:
+        alice.pay(payee, "5", MYR, memo="other", idempotency_key=key)
+    assert conflict.value.transaction_id == first.id
+    assert net.client.balance(payee, MYR) == 5
+
+
+def test_failed_transaction_leaves_its_key_unused(net: Devnet, payee: str) -> None:
+    key = new_key()
+    with pytest.raises(mbi.TransactionFailed, match="insufficient_balance") as failure:
+        net.account("alice").pay(payee, "99999999", MYR, idempotency_key=key)
+    with pytest.raises(mbi.TransactionFailed):
+        net.client.receipt(str(failure.value.transaction_id))
+    assert not net.account("alice").pay(payee, "1", MYR, idempotency_key=key).replayed
+
+
+def test_repeated_anchor_of_the_caller_is_an_ordinary_failure(net: Devnet) -> None:
+    anchor = ops.AnchorRecord(reference=new_key(), document=bytes(32))
+    net.account("alice").send(anchor)
+    for key in (None, new_key()):
+        with pytest.raises(mbi.TransactionFailed, match="anchor_exists"):
+            net.account("alice").send(anchor, idempotency_key=key)
+
+
+def test_threads_with_the_same_key_pay_once(net: Devnet, payee: str) -> None:
+    alice = net.account("alice")
+    key = new_key()
+    with ThreadPoolExecutor(8) as threads:
+        receipts = list(
+            threads.map(lambda _: alice.pay(payee, "1", MYR, idempotency_key=key), range(8))
+        )
+    assert sorted(receipt.replayed for receipt in receipts) == [False] + [True] * 7
+    assert net.client.balance(payee, MYR) == 1
+
+
+def test_send_many_validates_first_and_keeps_the_order(
+    net: Devnet, connect: Connect, payee: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("mbi.sdk.sending.BATCH_TRANSACTIONS_MAX", 2)
+    alice = connect(*net.urls).account(net.key("alice"))
+    with pytest.raises(mbi.UsageError, match=r"request 1: amount '0\.001'"):
+        alice.send_many([payment(payee), payment(payee, "0.001")])
+    with pytest.raises(mbi.UsageError, match="2 requests have the key same"):
+        alice.send_many([payment(payee, key="same")] * 2)
+    results = alice.send_many(payment(payee, amount) for amount in ("1", "99999999", "2"))
+    assert [type(result) for result in results] == [mbi.Receipt, mbi.TransactionFailed, mbi.Receipt]
+    assert net.client.balance(payee, MYR) == 3
+    assert alice.send_many([]) == []
+
+
+def test_unregistered_sender_is_rejected(net: Devnet, payee: str) -> None:
+    with pytest.raises(mbi.TransactionRejected) as rejection:
+        net.client.account(mbi.Key.generate()).pay(payee, "1", MYR)
+    assert rejection.value.reason == "account_unknown"
+
+
+def test_two_parties_sign_offline(net: Devnet, connect: Connect, payee: str) -> None:
+    client = connect(*net.urls)
+    alice = net.key("alice")
+    bob = net.key("bob")
+    request = mbi.Request(
+        ops.Transfer(to=payee, asset=MYR, amount=mbi.MinorUnits(100)),
+        ops.Transfer(to=payee, asset=MYR, amount=mbi.MinorUnits(200), source=bob.address),
+    )
+    terms: dict[str, Any] = {
+        "chain_id": client.chain_id(),
+        "sender": alice.address,
+        "signers": [alice.public_key, bob.public_key],
+    }
+    partial = mbi.Transaction.build(request, **terms, until=client.now() + timedelta(minutes=5))
+    partial = partial.sign(alice)
+    with pytest.raises(mbi.UsageError, match=bob.public_key.hex()):
+        client.submit(partial)
+    complete = mbi.Transaction.from_json(partial.to_json(), chain_id=client.chain_id()).sign(bob)
+    assert client.simulate(complete)["would_succeed"]
+    assert client.submit(complete).id == client.submit(complete).id == partial.id
+    client.account(alice, bob).send(*request.operations)
+    assert client.balance(payee, MYR) == 6
+    expired = mbi.Transaction.build(request, **terms, until=ops.UNIX_EPOCH).sign(alice).sign(bob)
+    with pytest.raises(mbi.TransactionRejected, match="expired"):
+        client.submit(expired)
+
+
+def test_balance_is_found_beyond_the_first_page(net: Devnet, payee: str) -> None:
+    issuer = net.account("issuer")
+    assets = [f"issuer/P{number:03}" for number in range(105)]
+    requests = [
+        mbi.Request(
+            ops.CreateAsset(
+                asset=asset, name="P", asset_class="voucher", decimals=3, issuer=issuer.address
+            ),
+            ops.Mint(asset=asset, to=payee, amount="0.007"),
+        )
+        for asset in assets
+    ]
+    issuer.send_many(requests)
+    assert net.client.balance(payee, assets[-1]) == Decimal("0.007")
+    assert net.client.balance(payee, MYR) == 0
+    path = f"/v1/accounts/{payee}/balances"
+    assert [item["asset"] for item in net.client.items(path)] == assets
+    assert len(list(net.client.items(path, limit=101))) == 101
+    with pytest.raises(mbi.UsageError, match="no asset 'issuer/NONE'"):
+        net.client.balance(payee, "issuer/NONE")
+
+
+# --- Lost and false responses ---------------------------------------------------------------------
+
+
+def bad_gateway(request: Incoming) -> Reply:
+    request.forward()
+    return Reply(502, b"<h1>Bad Gateway</h1>")
+
+
+@pytest.mark.parametrize("fault", [lose_response, bad_gateway])
+def test_lost_response_is_followed_by_the_same_bytes(
+    net: Devnet, connect: Connect, proxy: Proxy, payee: str, fault: Rule
+) -> None:
+    proxy.once(BATCH, fault)
+    connect(proxy.url).account(net.key("alice")).pay(payee, "1", MYR)
+    first, second = proxy.bodies(BATCH)
+    assert first == second
+    assert net.client.balance(payee, MYR) == 1
+
+
+def test_rejection_after_a_lost_response_is_not_final(
+    net: Devnet, proxy: Proxy, payee: str
+) -> None:
+    proxy.once(BATCH, claim("rejected", "account_frozen"))
+    proxy.once(BATCH, lose_response)
+    mbi.Client(proxy.url).account(net.key("alice")).pay(payee, "1", MYR)
+    assert len(proxy.bodies(BATCH)) == 3
+    assert net.client.balance(payee, MYR) == 1
+
+
+def test_key_protects_against_a_false_expiry(net: Devnet, proxy: Proxy, payee: str) -> None:
+    proxy.once(BATCH, claim("rejected", "expired", forward=True))
+    alice = mbi.Client(proxy.url).account(net.key("alice"))
+    alice.pay(payee, "1", MYR, idempotency_key=new_key())
+    assert len(set(proxy.bodies(BATCH))) == 2
+    assert net.client.balance(payee, MYR) == 1
+
+
+def test_transactions_that_expire_on_arrival_are_not_signed_forever(
+    net: Devnet, proxy: Proxy, payee: str
+) -> None:
+    proxy.always(BATCH, claim("rejected", "expired"))
+    with pytest.raises(mbi.TransactionRejected, match="expired"):
+        mbi.Client(proxy.url).account(net.key("alice")).pay(payee, "1", MYR)
+    assert len(proxy.bodies(BATCH)) == 2
+
+
+def test_unknown_outcome_has_the_ids_and_the_partial_results(
+    net: Devnet, proxy: Proxy, payee: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("mbi.sdk.sending.BATCH_TRANSACTIONS_MAX", 1)
+    proxy.always(BATCH, lambda _: Reply(403, b"blocked"))
+    proxy.once(BATCH, lose_response)
+    proxy.once(BATCH, Incoming.forward)
+    with pytest.raises(mbi.OutcomeUnknown, match="2 of 3 requests") as unknown:
+        mbi.Client(proxy.url).account(net.key("alice")).send_many([payment(payee)] * 3)
+    assert [type(result) for result in unknown.value.results] == [mbi.Receipt, *[type(None)] * 2]
+    (transaction_id,) = unknown.value.transaction_ids
+    assert net.client.get(f"/v1/transactions/{transaction_id}")["status"] != "unknown"
+
+
+def test_post_is_not_repeated_after_a_lost_response(connect: Connect, proxy: Proxy) -> None:
+    proxy.once("/dev/faucet", lambda _: None)
+    with pytest.raises(mbi.OutcomeUnknown):
+        connect(proxy.url).post("/dev/faucet", {})
+    assert len(proxy.bodies("/dev/faucet")) == 1
+
+
+def test_time_of_a_development_node_needs_its_genesis(proxy: Proxy) -> None:
+    proxy.always("/v1/status", editing(now_ms=4_000_000_000_000, dev=False))
+    assert mbi.Client(proxy.url).now() <= datetime.now(UTC)
+    proxy.always("/v1/status", editing(now_ms=4_000_000_000_000, chain_id="0" * 64))
+    with pytest.raises(mbi.IntegrityViolation, match="development network"):
+        mbi.Client(proxy.url).now()
+
+
+# --- Pruned history -------------------------------------------------------------------------------
+
+
+def test_request_is_not_signed_again_if_its_block_may_be_pruned(
+    net: Devnet, proxy: Proxy, payee: str
+) -> None:
+    proxy.always(BATCH, claim("unknown", "pruned"))
+    with pytest.raises(mbi.OutcomeUnknown, match="pruned") as unknown:
+        mbi.Client(proxy.url).account(net.key("alice")).pay(payee, "1", MYR)
+    assert len(unknown.value.transaction_ids) == len(proxy.bodies(BATCH)) == 1
+
+
+def test_pruned_node_replays_without_the_id_and_defers_to_an_archive(
+    net: Devnet, proxy: Proxy, payee: str
+) -> None:
+    key = new_key()
+    original = net.account("alice").pay(payee, "1", MYR, idempotency_key=key)
+    assert original.id is not None
+    proxy.always("/v1/anchors/", editing(transaction=None, height=None))
+    proxy.always("/v1/transactions/", editing(status="unknown", first_height=64))
+    proxy.always("/v1/blocks/", lambda _: problem(410, "pruned"))
+    pruned = mbi.Client(proxy.url)
+    replay = pruned.account(net.key("alice")).pay(payee, "1", MYR, idempotency_key=key)
+    assert replay == mbi.Receipt(id=None, height=None, replayed=True)
+    with pytest.raises(mbi.OutcomeUnknown, match="pruned"):
+        pruned.receipt(original.id)
+    with pytest.raises(mbi.ApiProblem, match="pruned"):
+        pruned.get("/v1/blocks/1")
+    assert mbi.Client(proxy.url, *net.urls).receipt(original.id) == original
+    assert mbi.Client(proxy.url, *net.urls).get("/v1/blocks/1")["height"] == 1
+
+
+# --- Choosing a node ------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        lambda _: None,
+        lambda _: Reply(200, b"<h1>Welcome</h1>"),
+        lambda _: Reply(200, b"[]", {"Content-Type": "application/json"}),
+        lambda _: Reply(404, b'{"message": "no route"}', {"Content-Type": "application/json"}),
+        lambda _: problem(503, "not_ready"),
+        editing(ready=False, reason="no peers"),
+        editing(chain_id="0" * 64),
+    ],
+)
+def test_unusable_nodes_are_skipped(
+    net: Devnet, connect: Connect, proxy: Proxy, rule: Rule
+) -> None:
+    proxy.rule = rule
+    client = connect(NOTHING_LISTENS, proxy.url, *net.urls, chain_id=net.network.chain_id)
+    assert client.get("/v1/blocks/0")["height"] == 0
+    assert client.url == net.urls[0]
+    assert {request.path for request in proxy.seen} == {"/v1/status"}
+
+
+def test_errors_name_the_cause(net: Devnet, connect: Connect) -> None:
+    with pytest.raises(mbi.UsageError, match="serves the chain"):
+        connect(*net.urls, chain_id="0" * 64).get("/v1/status")
+    with pytest.raises(mbi.Unreachable, match="cannot be reached"):
+        connect(NOTHING_LISTENS, timeout=SHORT_TIMEOUT_S).get("/v1/status")
+    with pytest.raises(mbi.ApiProblem) as raised:
+        connect(*net.urls).get("/v1/blocks/999999")
+    assert (raised.value.status, raised.value.problem_code) == (404, "not_found")
+
+
+def test_paused_network_can_be_read_but_gets_no_transactions(
+    net: Devnet, proxy: Proxy, payee: str
+) -> None:
+    proxy.always("/v1/status", editing(ready=False, reason="no quorum", network_height=0))
+    assert mbi.Client(proxy.url).balance(payee, MYR) == 0
+    with pytest.raises(mbi.Unreachable):
+        mbi.Client(proxy.url, timeout=1).account(net.key("alice")).pay(payee, "1", MYR)
+    assert proxy.bodies(BATCH) == []
+
+
+def test_retry_after_is_honoured(proxy: Proxy, monkeypatch: pytest.MonkeyPatch) -> None:
+    pauses_s: list[float] = []
+    monkeypatch.setattr(time, "sleep", pauses_s.append)
+    proxy.once("/v1/mempool", lambda _: problem(429, "rate_limited", **{"Retry-After": "20"}))
+    mbi.Client(proxy.url).get("/v1/mempool")
+    assert max(pauses_s) > 10
+
+
+def test_reads_ask_for_the_height_of_the_last_write(net: Devnet, proxy: Proxy, payee: str) -> None:
+    client = mbi.Client(proxy.url)
+    receipt = client.account(net.key("alice")).pay(payee, "1", MYR)
+    client.balance(payee, MYR)
+    assert receipt.height is not None
+    assert int(proxy.seen[-1].target.partition("min_height=")[2]) >= receipt.height
+
+
+def tls_contexts(directory: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    """Return the contexts of a server with a self-signed certificate, and of its clients."""
+    key = Ed25519PrivateKey.generate()
+    name = x509.Name.from_rfc4514_string("CN=localhost")
+    certificate = (
+        x509.CertificateBuilder(name, name, key.public_key(), serial_number=1)
+        .not_valid_before(ops.UNIX_EPOCH)
+        .not_valid_after(datetime.now(UTC) + timedelta(days=1))
+        .add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
+        .sign(key, None)
+        .public_bytes(Encoding.PEM)
+    )
+    (directory / "tls.pem").write_bytes(encode_key(key.private_bytes_raw(), None) + certificate)
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(directory / "tls.pem")
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.load_verify_locations(cadata=certificate.decode())
+    return server, client
+
+
+def test_https_with_a_path_and_credentials_that_are_never_shown(
+    net: Devnet, connect: Connect, payee: str, tmp_path: Path
+) -> None:
+    def protected(request: Incoming) -> Reply:
+        if request.headers.get("Authorization") != f"Basic {b64encode(b'app:s3@cret').decode()}":
+            return Reply(401, b"<h1>Authorization Required</h1>")
+        assert request.target.startswith("/chain/v1/")
+        return replace(request, target=request.target.removeprefix("/chain")).forward()
+
+    server_context, context = tls_contexts(tmp_path)
+    with proxy_for(net.urls[0], server_context) as proxy:
+        proxy.rule = protected
+        url = f"https://app:s3%40cret@localhost:{proxy.server_port}/chain/"
+        client = connect(url, ssl_context=context)
+        client.account(net.key("alice")).pay(payee, "1", MYR)
+        with closing(client.deposits(payee, after=None)) as deposits:
+            assert next(deposits).amount == 1
+        with pytest.raises(mbi.Unreachable, match="is not trusted") as untrusted:
+            connect(url).get("/v1/status")
+        with pytest.raises(mbi.Unreachable, match=r"HTTP 401.*credentials") as wrong:
+            connect(url.replace("app", "other"), ssl_context=context).get("/v1/status")
+    shown = [*traceback.format_exception(untrusted.value), *traceback.format_exception(wrong.value)]
+    assert "cret" not in "".join([*shown, repr(client), client.url])
+
+
+# --- Streams --------------------------------------------------------------------------------------
+
+
+def test_deposits_survive_cut_streams_and_resume_at_a_cursor(
+    net: Devnet, connect: Connect, proxy: Proxy
+) -> None:
+    key = mbi.Key.generate()
+    payee = register(net, key)
+    alice = net.account("alice")
+    until = net.now() + timedelta(days=1)
+    alice.send(*[ops.Transfer(to=payee, asset=MYR, amount=text) for text in "12"], memo="two")
+    net.account("issuer").send(ops.Mint(asset=MYR, to=payee, amount="3"))
+    # The payee's own funds are locked in a settlement and come back, which is not a deposit.
+    legs = [
+        ops.Leg(giver=payee, receiver=alice.address, asset=MYR, amount="1"),
+        ops.Leg(giver=alice.address, receiver=payee, asset=MYR, amount="4"),
+    ]
+    receipt = net.client.account(key).send(ops.ProposeSettlement(legs=legs, until=until))
+    settlement = receipt.events[0].data["settlement"]
+    net.client.account(key).send(ops.CancelSettlement(settlement=settlement))
+    alice.send(ops.ProposeSettlement(legs=legs[1:], until=until))
+
+    with closing(connect(proxy.url).deposits(payee, after=None)) as stream:
+        deposits = list(islice(stream, 4))
+    assert [(int(item.amount), item.sender, item.memo) for item in deposits] == [
+        (1, alice.address, "two"),
+        (2, alice.address, "two"),
+        (3, None, ""),
+        (4, alice.address, ""),
+    ]
+    with closing(connect(*net.urls).deposits(payee, after=deposits[0].cursor)) as stream:
+        assert list(islice(stream, 3)) == deposits[1:]
+        alice.pay(payee, "5", MYR)
+        assert next(stream).amount == 5
+
+
+def test_events_start_after_the_latest_cursor(net: Devnet, connect: Connect, payee: str) -> None:
+    client = connect(*net.urls)
+    cursor = client.latest_cursor()
+    receipt = net.account("alice").pay(payee, "1", MYR)
+    with closing(client.events("blocks", "transactions", "events", after=cursor)) as stream:
+        events = list(islice((event for event in stream if event.type != "block"), 2))
+    assert [(event.type, event.transaction_id) for event in events] == [
+        ("transaction", receipt.id),
+        ("transferred", receipt.id),
+    ]
+    other_chain = ("1" if cursor[0] == "0" else "0") + cursor[1:]
+    with pytest.raises(mbi.UsageError, match="invalid_cursor"):
+        next(client.events(after=other_chain))

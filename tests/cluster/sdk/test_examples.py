@@ -1,0 +1,167 @@
+"""Runs the programs in ``examples/``, and the Python code in the documents."""
+
+from __future__ import annotations
+
+import os
+import re
+import sqlite3
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from decimal import Decimal
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+import mbi
+import mbi.testing
+from mbi.testing import Devnet
+from tests.cluster.cluster import Cluster
+from tests.cluster.programs import run
+from tests.cluster.sdk.conftest import MYR, new_key, registration
+from tests.cluster.sdk.proxy import BATCH, Incoming, Reply, Rule, proxy_for
+from tests.cluster.waiting import DEADLINE_S, wait_until
+
+ROOT: Final = Path(__file__).parents[3]
+EXAMPLES: Final = ROOT / "examples"
+DRILL_LINES: Final = int(os.environ.get("DRILL_LINES", "40"))
+EMPLOYEES: Final = 10
+
+
+@pytest.mark.parametrize(
+    ("page", "output"), [("README.md", "replayed=False"), ("docs/sdk.md", "settlement_closed")]
+)
+def test_python_code_in_documents_runs(net: Devnet, page: str, output: str) -> None:
+    blocks = re.findall(r"^```python\n(.*?)^```$", (ROOT / page).read_text(), re.M | re.S)
+    program = "\n".join(blocks).replace("http://127.0.0.1:26101", net.urls[0])
+    keys = {"MBI_KEYS": str(net.network.accounts_directory)}
+    done = run(sys.executable, "-W", "error", "-c", program, settings=keys)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert output in done.stdout
+
+
+def test_application_test_passes_with_the_plugin(tmp_path: Path) -> None:
+    (tmp_path / "test_app.py").write_text((EXAMPLES / "test_app.py").read_text())
+    command = (sys.executable, "-m", "pytest", "-p", "mbi.pytest_plugin", "-W", "error")
+    done = run(*command, directory=tmp_path, settings={"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"})
+    assert "1 passed" in done.stdout, done.stdout + done.stderr
+
+
+def test_devnet_moves_on_if_its_ports_are_taken_after_the_probe(
+    net: Devnet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    choose_ports = mbi.testing._plan_on_free_ports  # noqa: SLF001
+    plans = [net.network.nodes]
+    monkeypatch.setattr(
+        "mbi.testing._plan_on_free_ports", lambda size: plans.pop() if plans else choose_ports(size)
+    )
+    with Devnet() as second:
+        assert second.urls != net.urls
+        assert second.client.chain_id() == second.network.chain_id
+    assert not second.network.accounts_directory.exists()
+
+
+# --- The crash drill ------------------------------------------------------------------------------
+
+
+@contextmanager
+def example(name: str, *arguments: object) -> Iterator[subprocess.Popen[str]]:
+    """Run an example, and kill it at the end of the block."""
+    command = [sys.executable, str(EXAMPLES / name), *map(str, arguments)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def crash_in_the_middle(crash: Callable[[], None]) -> Rule:
+    """Return a rule that causes a crash after the node has accepted a batch, before it responds."""
+    numbers = count(1)
+    fatal_number = 2 if DRILL_LINES > 500 else 1
+
+    def rule(request: Incoming) -> Reply | None:
+        reply = request.forward()
+        if next(numbers) != fatal_number:
+            return reply
+        crash()
+        return None
+
+    return rule
+
+
+def booked(database: Path) -> list[tuple[str, str]]:
+    """Return the memo and the amount of each deposit that the watcher has booked."""
+    with closing(sqlite3.connect(database, timeout=DEADLINE_S)) as connection:
+        if not connection.execute("select name from sqlite_master").fetchall():
+            return []
+        return connection.execute("select memo, amount from deposits").fetchall()
+
+
+def test_crash_drill_pays_and_books_every_line_once(cluster: Cluster, tmp_path: Path) -> None:
+    victim, *survivors = cluster.validators
+    other_urls = [node.entry.http for node in survivors]
+    client = mbi.Client(*other_urls, timeout=DEADLINE_S)
+    key_file = cluster.network.accounts_directory / "issuer.pem"
+    keys = [mbi.Key.generate() for _ in range(EMPLOYEES)]
+    client.account(mbi.Key.load(key_file)).send(*map(registration, keys))
+    watched = keys[0].address
+    database = tmp_path / "deposits.db"
+    watcher_arguments = (database, watched, victim.entry.http, *other_urls)
+    lines: list[tuple[str, str, str]] = []
+
+    def write_payroll() -> Path:
+        name = new_key()
+        new_lines = [
+            (f"{name}-{number}", keys[number % EMPLOYEES].address, f"{number + 1}.25")
+            for number in range(DRILL_LINES)
+        ]
+        lines.extend(new_lines)
+        path = tmp_path / f"{name}.csv"
+        path.write_text("id,to,amount\n" + "".join(",".join(line) + "\n" for line in new_lines))
+        return path
+
+    # In the first run, the node that both programs use is killed.
+    with (
+        example("watcher.py", *watcher_arguments) as watcher,
+        proxy_for(victim.entry.http) as proxy,
+    ):
+        proxy.always(BATCH, crash_in_the_middle(victim.kill))
+        with example("payroll.py", write_payroll(), key_file, proxy.url, *other_urls) as payroll:
+            assert payroll.communicate(timeout=DEADLINE_S)[0].count(" paid\n") == DRILL_LINES
+        assert not victim.is_running
+        wait_until(
+            "the first run is booked", lambda: len(booked(database)) * EMPLOYEES >= len(lines)
+        )
+
+        # In the second run, both programs are killed and started again.
+        def kill_both() -> None:
+            payroll.kill()
+            watcher.kill()
+
+        proxy.node_url = other_urls[0]
+        proxy.rule = Incoming.forward
+        proxy.always(BATCH, crash_in_the_middle(kill_both))
+        payroll_arguments = (write_payroll(), key_file, proxy.url)
+        with example("payroll.py", *payroll_arguments) as payroll:
+            assert payroll.wait(DEADLINE_S) == watcher.wait(DEADLINE_S) == -9
+
+    with example("watcher.py", *watcher_arguments):
+        with example("payroll.py", *payroll_arguments[:2], *other_urls) as payroll:
+            output = payroll.communicate(timeout=DEADLINE_S)[0]
+        assert payroll.returncode == 0
+        assert output.count(" paid") == DRILL_LINES
+        assert " paid earlier\n" in output
+        # A last payment shows when the watcher has seen everything before it.
+        client.account(mbi.Key.load(key_file)).pay(watched, "1", MYR, memo="last")
+        lines.append(("last", watched, "1.00"))
+        wait_until("the last payment is booked", lambda: ("last", "1.00") in booked(database))
+
+    deposits = [(memo, amount) for memo, to, amount in lines if to == watched]
+    assert sorted(booked(database)) == sorted(deposits)
+    for key in keys:
+        total = sum(Decimal(amount) for _, to, amount in lines if to == key.address)
+        assert client.balance(key.address, MYR) == total

@@ -1,0 +1,207 @@
+"""The parts of the SDK that need no node: operations, amounts, keys, URLs and public names."""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+import subprocess
+import sys
+import traceback
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal, localcontext
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec import Struct
+
+import mbi
+from ledger.json_codec import operation_to_json
+from ledger.registry import OPERATIONS
+from mbi import ops
+from mbi.sdk.requests import ledger_operations
+from mbi.sdk.urls import parse_node_url
+from tests.vectors import build, ops_module
+
+KEY = mbi.Key(bytes(32))
+CHAIN_ID = "ab" * 32
+
+
+def to_minor_units(amount: Any) -> str:
+    request = mbi.Request(ops.Transfer(to=KEY.address, asset="bank/MYR", amount=amount))
+    (operation,) = ledger_operations(request, {"bank/MYR": 2})
+    return str(operation_to_json(operation)["amount"])
+
+
+def test_generated_operations_are_current() -> None:
+    assert ops_module.PATH.read_text() == ops_module.source(), "run: python -m tests.vectors.build"
+
+
+def sdk_value(value: Any, document: Any, annotation: str = "") -> Any:
+    """Convert a value of the ledger to the SDK's types, given its JSON form."""
+    if isinstance(value, Struct):
+        kind = getattr(ops, type(value).__name__)
+        arguments = {}
+        for field in dataclasses.fields(kind):
+            name = field.name if field.name in document else f"{field.name}_ms"
+            arguments[field.name] = sdk_value(getattr(value, name), document[name], str(field.type))
+        return kind(**arguments)
+    if isinstance(value, tuple):
+        return [sdk_value(*pair) for pair in zip(value, document, strict=True)]
+    if value is not None and annotation.startswith("Amount"):
+        return mbi.MinorUnits(value)
+    if value is not None and annotation.startswith("datetime"):
+        return ops.UNIX_EPOCH + timedelta(milliseconds=value)
+    return value if annotation.startswith(("Bytes", "Shares")) else document
+
+
+def test_every_operation_converts_to_the_ledger_type() -> None:
+    assert {type(operation) for operation in build.OPERATIONS} == set(OPERATIONS.values())
+    for operation in build.OPERATIONS:
+        request = mbi.Request(sdk_value(operation, operation_to_json(operation)))
+        assert ledger_operations(request, {}) == [operation]
+
+
+@pytest.mark.parametrize(
+    ("amount", "expected"),
+    [
+        ("12.5", "1250"),
+        ("100", "10000"),
+        (Decimal("1.2000"), "120"),
+        (Decimal("1E+3"), "100000"),
+        (Decimal("92233720368547758.07"), str(2**63 - 1)),
+        (mbi.MinorUnits(7), "7"),
+    ],
+)
+def test_amounts_are_exact_whatever_the_decimal_context(amount: object, expected: str) -> None:
+    with localcontext(prec=2):
+        assert to_minor_units(amount) == expected
+
+
+@pytest.mark.parametrize(
+    "amount",
+    [
+        *(1, 1.5, True, None, "0", "-1", "1.005", "1,000", " 1", "1e2", "١", ""),
+        *map(Decimal, ("NaN", "Infinity", "1E+999999999", "1E-999999999", "92233720368547758.08")),
+        *(mbi.MinorUnits(value) for value in (0, 2**63, 1.0, "1")),  # type: ignore[arg-type]
+    ],
+)
+def test_inexact_or_ambiguous_amounts_are_rejected(amount: object) -> None:
+    with pytest.raises(mbi.UsageError):
+        to_minor_units(amount)
+
+
+def test_policy_of_a_new_asset_uses_its_decimals() -> None:
+    create = ops.CreateAsset(
+        asset="bank/G",
+        name="Gold",
+        asset_class="commodity",
+        decimals=3,
+        issuer=KEY.address,
+        policy=ops.AssetPolicy(day_max="1.5"),
+    )
+    (operation,) = ledger_operations(mbi.Request(create), {})
+    assert operation_to_json(operation)["policy"]["day_max"] == "1500"
+
+
+BURN = ops.Burn(asset="bank/MYR", amount=mbi.MinorUnits(1))
+NAIVE = datetime(2030, 1, 1)  # noqa: DTZ001
+
+
+@pytest.mark.parametrize(
+    ("request_", "message"),
+    [
+        (mbi.Request(), "1 to 100 operations"),
+        (mbi.Request(*[BURN] * 100, idempotency_key="k"), "1 to 99 operations"),
+        (mbi.Request([BURN]), "operation from mbi.ops"),  # type: ignore[arg-type]
+        (mbi.Request(BURN, idempotency_key=""), "reference"),
+        (mbi.Request(BURN, idempotency_key="a_b"), "reference"),
+        (mbi.Request(BURN, memo="x" * 257), "256"),
+        (mbi.Request(BURN, memo="\ud800"), "Unicode"),
+        (mbi.Request(ops.Burn(asset="bank/MYR", amount="1")), "MinorUnits"),
+        (mbi.Request(ops.SetStatus(account="bob", status="active")), r"SetStatus\.account"),
+        (mbi.Request(ops.GrantLicence(holder="ab", licence_class="land", until=NAIVE)), "zone"),
+    ],
+)
+def test_invalid_request_is_a_usage_error(request_: mbi.Request, message: str) -> None:
+    with pytest.raises(mbi.UsageError, match=message):
+        mbi.Transaction.build(
+            request_,
+            chain_id=CHAIN_ID,
+            sender=KEY.address,
+            signers=[KEY.public_key],
+            until=datetime.now(UTC),
+        )
+
+
+@pytest.mark.parametrize("text", ["", "[]", "{}", '{"tx": 1}', '{"tx": "zz"}', '{"tx": "00"}'])
+def test_malformed_transaction_file_is_a_usage_error(text: str) -> None:
+    with pytest.raises(mbi.UsageError):
+        mbi.Transaction.from_json(text, chain_id=CHAIN_ID)
+
+
+def test_key_is_saved_and_loaded_but_never_overwritten(tmp_path: Path) -> None:
+    key = mbi.Key.generate()
+    key.save(tmp_path / "key.pem")
+    assert mbi.Key.load(tmp_path / "key.pem").address == key.address
+    with pytest.raises(mbi.UsageError, match="already exists"):
+        KEY.save(tmp_path / "key.pem")
+    with pytest.raises(mbi.UsageError, match=r"other\.pem"):
+        mbi.Key.load(tmp_path / "other.pem")
+
+
+@pytest.mark.parametrize(
+    ("text", "url"),
+    [
+        ("http://127.0.0.1:26101/", "http://127.0.0.1:26101"),
+        ("localhost:26101", "http://localhost:26101"),
+        ("https://user:secret@node.example/api/", "https://node.example/api"),
+        ("http://[::1]:26101", "http://[::1]:26101"),
+    ],
+)
+def test_node_urls_are_normalized(text: str, url: str) -> None:
+    assert parse_node_url(text).base == url
+    assert "secret" not in repr(parse_node_url(text))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("", "ftp://x", "http://", "http://h:99999", "http://[::1:26101", "http://a b", "a..b"),
+        *("http://u:secret", "http://u:secret@h:x", "http://u:1/secret@h", "http://u:se#cret@h"),
+        *("http://h?token=secret", "u:secret@", "http://u:[secret@h", "http://u:secret\n@a b"),
+    ],
+)
+def test_invalid_node_url_is_rejected_without_showing_its_password(text: str) -> None:
+    with pytest.raises(mbi.UsageError, match="must look like") as raised:
+        mbi.Client(text)
+    assert "cret" not in "".join(traceback.format_exception(raised.value))
+
+
+def test_invalid_header_is_rejected_without_showing_it() -> None:
+    with pytest.raises(mbi.UsageError) as raised:
+        mbi.Client("localhost", headers={"Authorization": "Bearer secret\n"})
+    assert "secret" not in str(raised.value)
+
+
+@pytest.mark.parametrize("name", ["Client", "Account"])
+def test_asynchronous_classes_have_the_same_methods(name: str) -> None:
+    def parameters(kind: type) -> dict[str, object]:
+        methods = inspect.getmembers(kind, inspect.isfunction)
+        return {
+            name: inspect.signature(method).parameters
+            for name, method in methods
+            if not name.startswith("_")
+        }
+
+    assert parameters(getattr(mbi, f"Async{name}")) == parameters(getattr(mbi, name))
+
+
+@pytest.mark.slow
+def test_public_names_are_imported_only_when_they_are_used() -> None:
+    script = (
+        "import sys, mbi; assert 'ledger' not in sys.modules; "
+        "mbi.Client; assert not {'aiohttp', 'cryptography', 'node'} & sys.modules.keys()"
+    )
+    subprocess.run([sys.executable, "-c", script], check=True)
+    assert all(getattr(mbi, name) for name in mbi.__all__)
