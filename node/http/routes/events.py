@@ -23,9 +23,10 @@ from typing import Annotated, Any, Final, NamedTuple
 import msgspec
 from aiohttp import web
 
+from ledger.block import BLOCK_TRANSACTIONS_MAX
 from ledger.errors import LedgerError
 from ledger.registry import event_accounts, event_objects
-from ledger.values import Height, format_address, name_of
+from ledger.values import Height, format_address, name_of, parse_address
 from node.http.event_ids import (
     END_INDEX,
     NO_INDEX,
@@ -43,6 +44,7 @@ from node.http.topics import ID_VALIDATORS
 from node.http.transaction_models import Transaction, final_transactions
 from node.node import Node
 from storage.errors import HistoryPruned
+from storage.schema import Location, Topic
 
 LAG_BLOCKS_MAX: Final = 256
 """Maximum lag in blocks. A stream that reaches this lag sends a ``lagged`` message and ends. The
@@ -206,6 +208,7 @@ async def _stream_messages(
     ``after`` also advances past the items that do not match. A heartbeat carries this position, so
     a client with a quiet filter does not have to scan those items again when it reconnects.
     """
+    index_topics = _index_topics(topics)
     has_caught_up = False
     last_consensus = b""
     heartbeat_due_s = monotonic()
@@ -232,9 +235,53 @@ async def _stream_messages(
             yield _encode_message(cursor, "lagged", {"resume_from": cursor})
             return
         else:
-            messages, after = feed.read(after, topics)
-            if messages:
-                yield messages
+            # Streams that follow the latest block read all its slices, because they share them.
+            if index_topics and blocks_behind > 1:
+                after = _skip_to_next_match(node, after, index_topics)
+            if after.completed_height < node.progress.height:
+                messages, after = feed.read(after, topics)
+                if messages:
+                    yield messages
+
+
+def _index_topics(topics: frozenset[str]) -> list[Topic]:
+    """Return the topics as keys of the history index, or no keys if any topic is not indexed."""
+    keys = []
+    for topic in topics:
+        kind, _, name = topic.partition(":")
+        if kind == "account":
+            keys.append(Topic.account(parse_address(name)))
+        elif kind == "event":
+            keys.append(Topic.type(name))
+        elif kind in ("asset", "organisation", "settlement"):
+            keys.append(Topic.object(topic))
+        else:
+            return []
+    return keys
+
+
+def _skip_to_next_match(node: Node, after: Position, topics: list[Topic]) -> Position:
+    """Advance to just before the next transaction that the index lists for any of the topics.
+
+    The cost of catching up then depends on the number of matches, and not on the chain's length.
+    """
+    if after.is_end_of_block:
+        last_read = Location(Height(after.height), BLOCK_TRANSACTIONS_MAX - 1)
+    elif after.event == END_INDEX:
+        last_read = Location(Height(after.height), after.transaction)
+    else:
+        return after  # The position is at a block's header, or inside a transaction.
+    # The index has no entries for pruned blocks, which must not be skipped silently.
+    node.chain.require_retained(after.completed_height + 1)
+    candidates = (
+        next(node.chain.locations(topic, last_read, newest_first=False), None) for topic in topics
+    )
+    match = min(filter(None, candidates), default=None)
+    if match is None or match.height > node.progress.height:
+        return Position(node.progress.height, END_INDEX)
+    if match.index == 0:
+        return Position(match.height)
+    return Position(match.height, match.index - 1, END_INDEX)
 
 
 async def _wait_for_block(node: Node, timeout_s: float) -> None:

@@ -7,7 +7,7 @@ import http.client
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 from unittest.mock import patch
 from urllib.parse import quote
@@ -15,7 +15,7 @@ from urllib.parse import quote
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from ledger.values import Height
+from ledger.values import Height, format_address
 from mbi.client import Client
 from mbi.wallet import operation
 from node.http import routing
@@ -26,7 +26,7 @@ from node.readiness import Readiness
 from tests.unit.node.http.conftest import Served
 from tests.unit.waiting import DEADLINE_S, wait_until
 from tests.world.chain import Chain
-from tests.world.genesis import make_network
+from tests.world.genesis import address, make_network
 from tests.world.node import make_observer
 
 Event = dict[str, Any]
@@ -256,7 +256,7 @@ def test_invalid_topics_or_cursor_are_rejected(served: Served, query: str, code:
     assert served.api.request("GET", f"/v1/events?{query}").document["code"] == code
 
 
-@pytest.mark.parametrize("topics", [frozenset({"blocks"}), frozenset({"account:x"})])
+@pytest.mark.parametrize("topics", [frozenset({"blocks"}), frozenset({"events"})])
 async def test_stream_yields_to_the_event_loop_after_each_block(topics: frozenset[str]) -> None:
     """Otherwise, scanning a long chain with no matching events would block consensus."""
     chain = Chain()
@@ -272,6 +272,42 @@ async def test_stream_yields_to_the_event_loop_after_each_block(topics: frozense
             await asyncio.sleep(0)
         reading.cancel()
     assert read.call_count == 2
+
+
+@pytest.mark.parametrize("kind", ["account", "event", "both"])
+async def test_filtered_stream_reads_only_the_blocks_that_match(
+    kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(events, "SLICE_BYTES", 100)
+    chain = Chain(make_network())
+    for senders in (["com-1", "gov-1", "com-1", "gov-1"], ["com-1"], ["gov-1", "gov-1"]):
+        chain.blocks(10)
+        chain.block(*map(chain.anchor, senders))
+    chain.blocks(10)
+    node = make_observer(chain)
+    account = f"account:{format_address(address('gov-1'))}"
+    topics = {"account": {account}, "event": {"event:anchored"}, "both": {account, "asset:ab/C"}}
+
+    async def replay(*topics: str) -> tuple[bytes, int]:
+        """Return the messages of the whole chain, and the number of reads that they took."""
+        feed = events.Feed(node)
+        received = b""
+        stream_messages = events._stream_messages  # noqa: SLF001
+        messages = stream_messages(node, feed, Position(0, END_INDEX), frozenset(topics))
+        with (
+            patch.object(feed, "read", wraps=feed.read) as read,
+            patch.object(events, "_wait_for_block", side_effect=EOFError),
+            suppress(EOFError),
+        ):
+            async for message in messages:
+                received += b"" if b"event: alive" in message else message
+        return received, read.call_count
+
+    indexed, reads = await replay(*topics[kind])
+    # No index covers transaction ids, so this topic makes the stream read every block.
+    scanned, _ = await replay(*topics[kind], f"transaction:{'0' * 64}")
+    assert indexed == scanned
+    assert indexed.count(b"event: anchored") == reads == (7 if kind == "event" else 4)
 
 
 async def test_feed_limits_its_work_and_its_cache_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
