@@ -23,7 +23,7 @@ from node.http.problems import BadRequest, Problem, RateLimited, TooManyConnecti
 
 QUEUE_WAIT_S_MAX: Final = 5.0
 """Longest wait for a request's first turn. It stays below the usual client timeout of 10 s."""
-PROBE_PATHS: Final = frozenset({"/healthz", "/readyz"})
+PROBE_PATHS: Final = frozenset({"/healthz", "/readyz", "/readyz/reads"})
 """The health probes. They are never rejected. On a new connection, they do not wait for a turn."""
 
 Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]

@@ -135,7 +135,20 @@ async def readiness(node: Node) -> ReadinessReport:
 
     Otherwise the response has status 503, and its problem document includes the `checks`.
     """
-    checks = tuple(node.readiness.checks())
+    return _require_passed(tuple(node.readiness.checks()))
+
+
+@get("/readyz/reads")
+async def read_readiness(node: Node) -> ReadinessReport:
+    """Readiness probe for queries. Returns 200 if this node's data is current.
+
+    Unlike `/readyz`, it also succeeds while the network has no quorum. It fails with status 503
+    while the node is starting, far behind or halted, or has been cut off for more than a minute.
+    """
+    return _require_passed(tuple(node.readiness.read_checks()))
+
+
+def _require_passed(checks: tuple[Check, ...]) -> ReadinessReport:
     reason = failure_summary(checks)
     if reason is not None:
         raise NotReady(reason, retry_after_s=1, ready=False, checks=checks)

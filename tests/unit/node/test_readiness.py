@@ -109,3 +109,15 @@ def test_the_offset_of_a_peer_is_exported_and_logged_once_per_change(
     metrics = NodeCollector(node, ConnectionTable(node.home.config.http, node.metrics)).collect()
     family = next(family for family in metrics if family.name == "mbi_p2p_clock_offset_seconds")
     assert [(sample.labels, sample.value) for sample in family.samples] == [({"peer": "obs-0"}, -5)]
+
+
+def test_reads_need_a_peer_and_current_data_but_no_quorum(node: Node) -> None:
+    def failed() -> list[str]:
+        return [check.name for check in node.readiness.read_checks() if not check.ok]
+
+    assert failed() == ["peers"]
+    report(node, validators(node)[:1])
+    assert not check(node, "quorum").ok
+    assert failed() == []
+    report(node, validators(node), height=500)
+    assert failed() == ["synced"]
