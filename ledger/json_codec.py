@@ -69,7 +69,7 @@ _QUOTED_CHARACTERS_MAX: Final = 64
 _INTEGER_DIGITS_MAX: Final = 20
 """The number of digits of 2^64 - 1. Longer numbers are rejected because they are slow to parse."""
 
-_SAFE_INTEGER_MAX: Final = 2**53 - 1
+SAFE_INTEGER_MAX: Final = 2**53 - 1
 """The largest integer that all JSON parsers read exactly."""
 
 _KEY_PART_BYTES: Final[dict[Any, int]] = {Address: ADDRESS_BYTES, Digest: DIGEST_BYTES}
@@ -391,7 +391,7 @@ def _passthrough_codec(
 
 def _integer_codec(limits: Meta) -> Codec:
     minimum = int(limits.ge or 0)
-    maximum = int(limits.le or _SAFE_INTEGER_MAX)
+    maximum = int(limits.le or SAFE_INTEGER_MAX)
     description = f"an integer from {minimum} to {maximum}"
     return _passthrough_codec(int, description, lambda value: minimum <= value <= maximum)
 

@@ -5,7 +5,7 @@
  * state proof names the next key in the state, and the attestations of one document have adjacent
  * keys. Following those keys therefore visits every attestation, and proves that there is no other.
  */
-import { unhex, unpack } from "./mbi.js";
+import { MbiError, isHex, unhex, unpack } from "./codec.js";
 import { verifyProof } from "./verify.js";
 
 /**
@@ -44,30 +44,36 @@ const CHAMBER_NAMES = { 1: "government", 2: "commercial" };
  * @param {import("./mbi.js").Client} client
  * @param {string} document The SHA-256 hash of the document, in lower-case hex.
  * @param {object} trusted The chain id and genesis validators, as for {@link verifyProof}.
+ * @param {boolean} [trusted.dev] The `dev` flag of the genesis. A development network's clock can
+ *   be moved, so the node's clock is then used. The node itself is not asked for this flag, because
+ *   it could use a false time to pass off an old proof as recent.
  * @returns {Promise<{attestations: Attestation[], height: number, timeMs: number}>} The
  *   attestations in order of organisation id, with a block height and time. The proofs can come
  *   from different blocks, so `height` and `timeMs` are those of the oldest of these blocks.
  * @throws {Error} If the node is not ready (code `not_ready`), a proof is too old (`stale_proof`),
  *   a proof is invalid, or a request fails.
  */
-export async function verifyDocument(client, document, trusted) {
-  if (!/^[0-9a-f]{64}$/.test(document)) {
-    throw failure("invalid_field", "Expected a hash of 64 lower-case hex digits.");
+export async function verifyDocument(client, document, { dev = false, ...trusted }) {
+  if (!isHex(document) || document.length !== 64) {
+    throw new MbiError("invalid_field", "Expected a hash of 64 lower-case hex digits.");
   }
-  const { ready, reason } = await client.request("/v1/status");
-  if (!ready) throw failure("not_ready", `The node is not ready: ${reason}`);
+  const { ready, reason, now_ms: nodeTimeMs } = await client.request("/v1/status");
+  if (!ready) throw new MbiError("not_ready", `The node is not ready: ${reason}`);
+  const clockOffsetMs = dev === true ? nodeTimeMs - Date.now() : 0;
+  const nowMs = () => Date.now() + clockOffsetMs;
+  const prove = (key) => proveKey(client, key, trusted, nowMs);
 
   const prefix = ATTESTATION_PREFIX + document;
   // The prefix itself is never a key. The proof of its absence names the first key after it.
-  let proof = await proveKey(client, prefix, trusted);
+  let proof = await prove(prefix);
   const proofs = [proof];
   const attestations = [];
   while (proof.next_key.startsWith(prefix)) {
     const key = proof.next_key;
     const id = key.slice(prefix.length); // The id of the attesting organisation, in hex.
     const keys = [key, ORGANISATION_PREFIX + id, LICENCE_PREFIX + id + MEMBERSHIP_CLASS];
-    const records = await Promise.all(keys.map((each) => proveKey(client, each, trusted)));
-    attestations.push(readAttestation(...records));
+    const records = await Promise.all(keys.map(prove));
+    attestations.push(readAttestation(...records, nowMs()));
     proofs.push(...records);
     [proof] = records; // Continue from the attestation's own proof.
   }
@@ -75,22 +81,19 @@ export async function verifyDocument(client, document, trusted) {
   return { attestations, height: oldest.height, timeMs: oldest.time_ms };
 }
 
-function failure(code, message) {
-  return Object.assign(new Error(message), { code });
-}
-
 /**
  * Download and verify the proof of a state key, and check that it is recent. Return the facts that
  * it proves, such as `value` (null for an absent key), `next_key`, `height` and `time_ms`.
  */
-async function proveKey(client, key, trusted) {
+async function proveKey(client, key, trusted, nowMs) {
   const facts = await verifyProof(await client.download(`/v1/state/${key}/proof`), trusted);
-  if (facts.key !== key) throw failure("invalid_proof", "The proof is about a different record.");
+  if (facts.key !== key)
+    throw new MbiError("invalid_proof", "The proof is about a different record.");
   // A proof dated in the future is rejected too. It shows that the local clock is behind, and such
   // a clock would make old proofs look recent.
-  if (Math.abs(Date.now() - facts.time_ms) > PROOF_AGE_MS_MAX) {
+  if (Math.abs(nowMs() - facts.time_ms) > PROOF_AGE_MS_MAX) {
     const time = new Date(facts.time_ms).toISOString();
-    throw failure(
+    throw new MbiError(
       "stale_proof",
       `The proof is dated ${time}. Either it is out of date, or this device's clock is wrong.`,
     );
@@ -99,15 +102,15 @@ async function proveKey(client, key, trusted) {
 }
 
 /** Combine the proven facts of an attestation, its organisation and that organisation's licence. */
-function readAttestation(attestation, organisation, licence) {
+function readAttestation(attestation, organisation, licence, clockMs) {
   if (attestation.value === null || organisation.value === null) {
-    throw failure("stale_proof", "The node sent a proof from before the attestation.");
+    throw new MbiError("stale_proof", "The node sent a proof from before the attestation.");
   }
   const [timeMs, untilMs, revokedMs] = unpack(unhex(attestation.value));
   const [id, name, chamber] = unpack(unhex(organisation.value));
   const licenceUntilMs = licence.value ? unpack(unhex(licence.value))[LICENCE_UNTIL_INDEX] : 0;
   // If the local clock is behind the proofs, use their time, so that an expiry is not missed.
-  const nowMs = Math.max(Date.now(), attestation.time_ms, licence.time_ms);
+  const nowMs = Math.max(clockMs, attestation.time_ms, licence.time_ms);
 
   let status = "valid";
   if (untilMs !== null && untilMs < nowMs) status = "expired";

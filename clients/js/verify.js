@@ -10,7 +10,18 @@
  * fails, the thrown Error has a `code` property that names the failed step (section 10.4).
  */
 import { verifyAsync } from "./vendor/noble-ed25519.js";
-import { hex, pack, tagged, taggedHash, unhex, unpack } from "./mbi.js";
+import {
+  MbiError,
+  expect,
+  hex,
+  isPlainObject,
+  pack,
+  tagged,
+  taggedHash,
+  unhex,
+  unpack,
+  validateKeys,
+} from "./codec.js";
 
 /** The fields of a block header, in the order of their encoding. */
 const HEADER_FIELDS = [
@@ -55,7 +66,7 @@ const MERKLE_ARITY = 16;
 const ZERO_HASH = "00".repeat(HASH_BYTES);
 
 function check(condition, code, message) {
-  if (!condition) throw Object.assign(new Error(message), { code });
+  if (!condition) throw new MbiError(code, message);
 }
 
 /** Encode an integer as 8 big-endian bytes. */
@@ -120,7 +131,7 @@ async function verifyFinality(chain, header, members, { view, parentView, signat
     chain,
     uint64(header.epoch),
     uint64(view),
-    [FINALIZE_VOTE],
+    Uint8Array.of(FINALIZE_VOTE),
     uint64(parentView),
     unhex(header.hash),
   );
@@ -209,7 +220,16 @@ export async function verifyBlock(block, chainId, fetchBlock) {
  *   if there is none). Bytes are in hex.
  * @throws {Error} If the file is malformed or a check fails.
  */
-export async function verifyProof(bytes, { chainId, validators, checkpoints = {} }) {
+export async function verifyProof(bytes, trusted) {
+  // A misspelled or malformed checkpoint would otherwise be ignored, and protect against nothing.
+  validateKeys(trusted, ["chainId", "validators", "checkpoints"], "trusted");
+  const { chainId, validators, checkpoints = {} } = trusted;
+  const areEpochs =
+    isPlainObject(checkpoints) &&
+    Object.keys(checkpoints).every((epoch) => /^(0|[1-9][0-9]*)$/.test(epoch));
+  expect(areEpochs, "trusted.checkpoints", "an object that maps epochs to hashes", checkpoints);
+  expect(bytes instanceof Uint8Array, "bytes", "a Uint8Array", bytes);
+
   const checksum = await taggedHash("MBI-PROOF-v1", bytes.subarray(0, -CHECKSUM_FIELD_BYTES));
   check(
     hex(checksum) === hex(bytes.subarray(-HASH_BYTES)),
@@ -380,9 +400,9 @@ async function verifyStateClaim(claim) {
 
   const leaf = await taggedHash(
     "MBI-STATE-v1",
-    [leafKey.length],
+    Uint8Array.of(leafKey.length),
     leafKey,
-    [nextKey.length],
+    Uint8Array.of(nextKey.length),
     nextKey,
     value,
   );

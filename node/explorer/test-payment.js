@@ -6,7 +6,8 @@ import { Client, newKey } from "./client/mbi.js";
 /** Fund this browser's test account from the faucet, pay bob, and return the payment's outcome. */
 export async function sendTestPayment() {
   const client = new Client(NODE_URL);
-  const key = await newKey(localStorage.getItem("test-key") ?? undefined);
+  const secret = localStorage.getItem("test-key");
+  const key = await (secret === null ? newKey() : newKey(secret));
   localStorage.setItem("test-key", key.secret);
 
   // The faucet also registers the account the first time that it sees the key.

@@ -2,7 +2,7 @@
 
 On the wire, a struct is a msgpack array of its fields in order. With the wire schema, a client in
 any language can encode and sign every operation without a hand-written list of operations.
-``clients/js/mbi.js`` is an example.
+``clients/js/codec.js`` is an example.
 """
 
 from __future__ import annotations
@@ -11,11 +11,12 @@ from enum import IntEnum
 from functools import cache
 from typing import Annotated, Any, Final, NewType, get_args, get_origin
 
-from msgspec import Struct
+from msgspec import NODEFAULT, Meta, Struct
+from msgspec.structs import fields
 
-from ledger.json_codec import field_types, union_members
+from ledger.json_codec import SAFE_INTEGER_MAX, codec_for, field_types, union_members
 from ledger.registry import EVENT_NAMES, OPERATIONS, RECORDS
-from ledger.values import Address, Amount, Nonce, name_of
+from ledger.values import UINT64_MAX, Address, Amount, Nonce, name_of
 from node.http.docstrings import class_description, field_description
 from node.http.routing import ResponseModel
 
@@ -28,6 +29,7 @@ _SCALAR_KINDS: Final[dict[Any, str]] = {
     int: "integer",
     str: "text",
 }
+_NO_LIMITS: Final = Meta()
 
 
 class WireField(ResponseModel):
@@ -40,7 +42,9 @@ class WireField(ResponseModel):
     `boolean`, `choice`, `list`, `record` or `union`. A choice is an enum, whose `names` map to
     numbers. A list has an `item` type. A record here is any nested struct, and has `fields`. A
     union has `members`, each of which is encoded as its `tag` followed by its `fields`. If
-    `optional` is true, the value can be nil."""
+    `optional` is true, the value can be nil. A field with a `default` can be omitted from the JSON
+    form. Numbers have a `minimum` and a `maximum`, which are strings for a decimal. Bytes, text and
+    lists have a `min_length` and a `max_length`, which for text counts UTF-8 bytes."""
     description: str
 
 
@@ -77,26 +81,46 @@ def _tag(struct_type: type[Struct]) -> int:
 
 @cache
 def _struct(tag: int, struct_type: type[Struct]) -> WireStruct:
-    fields = tuple(
-        WireField(
-            name=name,
-            type=_describe_type(annotation),
-            description=field_description(struct_type, name),
-        )
-        for name, annotation in field_types(struct_type).items()
+    wire_fields = tuple(
+        WireField(name=name, type=field_type, description=field_description(struct_type, name))
+        for name, field_type in _describe_fields(struct_type).items()
     )
-    return WireStruct(tag=tag, description=class_description(struct_type), fields=fields)
+    return WireStruct(tag=tag, description=class_description(struct_type), fields=wire_fields)
 
 
-def _describe_type(annotation: Any) -> dict[str, Any]:
-    """Return the value of ``WireField.type`` for a field's annotation."""
+def _describe_fields(struct_type: type[Struct]) -> dict[str, dict[str, Any]]:
+    """Return the value of ``WireField.type`` for each field of a struct, in wire order."""
+    annotations = field_types(struct_type)
+    described = {name: _describe_type(annotation) for name, annotation in annotations.items()}
+    for field in fields(struct_type):
+        default = field.default if field.default_factory is NODEFAULT else field.default_factory()
+        if default is not NODEFAULT:
+            described[field.name]["default"] = codec_for(annotations[field.name]).write(default)
+    return described
+
+
+def _describe_limits(kind: str, limits: Meta) -> dict[str, Any]:
+    """Return the limits that ``ledger.json_codec`` enforces for a kind of value."""
+    if kind == "decimal":
+        return {"minimum": str(limits.ge or 0), "maximum": str(limits.le or UINT64_MAX)}
+    if kind == "integer":
+        return {"minimum": limits.ge or 0, "maximum": limits.le or SAFE_INTEGER_MAX}
+    if kind in ("bytes", "text", "list"):
+        maximum = limits.max_length or SAFE_INTEGER_MAX
+        return {"min_length": limits.min_length or 0, "max_length": maximum}
+    return {}
+
+
+def _describe_type(annotation: Any, limits: Meta = _NO_LIMITS) -> dict[str, Any]:
+    """Return the kind and the limits of a type."""
     origin = get_origin(annotation)
     if annotation in _SCALAR_KINDS:
-        return {"kind": _SCALAR_KINDS[annotation]}
+        kind = _SCALAR_KINDS[annotation]
+        return {"kind": kind, **_describe_limits(kind, limits)}
     if origin is Annotated:
-        return _describe_type(get_args(annotation)[0])
+        return _describe_type(*get_args(annotation))
     if isinstance(annotation, NewType):
-        return _describe_type(annotation.__supertype__)
+        return _describe_type(annotation.__supertype__, limits)
     members = union_members(annotation)  # None is left out, so one member means `X | None`.
     if len(members) == 1:
         return {**_describe_type(members[0]), "optional": True}
@@ -104,12 +128,13 @@ def _describe_type(annotation: Any) -> dict[str, Any]:
         described = {name_of(cls): {"tag": _tag(cls), **_describe_type(cls)} for cls in members}
         return {"kind": "union", "members": described}
     if origin is tuple:
-        return {"kind": "list", "item": _describe_type(get_args(annotation)[0])}
+        item = _describe_type(get_args(annotation)[0])
+        return {"kind": "list", "item": item, **_describe_limits("list", limits)}
     if issubclass(annotation, IntEnum):
         names = {member.name.lower(): member.value for member in annotation}
         return {"kind": "choice", "names": names}
-    fields = [
-        {"name": name, "type": _describe_type(field_type)}
-        for name, field_type in field_types(annotation).items()
+    record_fields = [
+        {"name": name, "type": field_type}
+        for name, field_type in _describe_fields(annotation).items()
     ]
-    return {"kind": "record", "fields": fields}
+    return {"kind": "record", "fields": record_fields}

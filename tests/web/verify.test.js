@@ -41,6 +41,13 @@ async function verdicts(page, content) {
   return headings.allTextContents();
 }
 
+/** Make the node look like a production node, so that the page uses the browser's clock. */
+async function useBrowserClock(page, timeMs) {
+  const status = await (await fetch(`${nodeUrl}/v1/status`)).json();
+  await page.route("**/v1/status", (route) => route.fulfill({ json: { ...status, dev: false } }));
+  await page.clock.setFixedTime(timeMs);
+}
+
 const HOUR_MS = 3_600_000;
 sendForDocument("attest_document", "gov-2", "degree");
 sendForDocument("attest_document", "gov-2", "withdrawn");
@@ -75,7 +82,7 @@ test("every attester has its own verdict, and an ended licence is shown", async 
   send("gov-1-admin", "revoke_licence", "--holder", "com-2", "--licence-class", "membership");
   const page = await openPage(`${nodeUrl}/verify`);
   // The time is after the expiry, but close enough to the present for the proofs to be recent.
-  await page.clock.setFixedTime(untilMs + 1);
+  await useBrowserClock(page, untilMs + 1);
   assert.deepEqual(await verdicts(page, "withdrawn"), [
     "Revoked by Land office",
     "Expired: was attested by Bank One",
@@ -105,7 +112,7 @@ test("a stale proof, or a clock too slow to recognize one, gives no verdict", as
   for (const offsetMs of [HOUR_MS, -HOUR_MS]) {
     await assertNoVerdict(/out of date/, async (page) => {
       await replaceProof(page, proofBeforeRevocation);
-      await page.clock.setFixedTime(Date.now() + offsetMs);
+      await useBrowserClock(page, Date.now() + offsetMs);
     });
   }
 });

@@ -12,11 +12,11 @@ const client = new Client(NODE_URL);
 /** Hash a file in the browser, and verify the proofs of its attestations. */
 async function checkFile(file) {
   const hash = await hashFile(file);
-  const { chain_id: chainId } = await client.request("/v1/status");
+  const { chain_id: chainId, dev } = await client.request("/v1/status");
   // Verification starts from the network's initial validators. They are read from the first epoch,
   // because the genesis file can be too large to download.
   const [{ validators }] = (await client.request("/v1/epochs?limit=1&order=asc")).items;
-  const result = await verifyDocument(client, hash, { chainId, validators });
+  const result = await verifyDocument(client, hash, { chainId, validators, dev });
   return { hash, chainId, ...result };
 }
 

@@ -1,0 +1,139 @@
+// TypeScript declarations for mbi.js, whose comments describe the behaviour in full.
+// Bytes in a string are lower-case hex, and times are milliseconds since the Unix epoch.
+import type { Operation } from "./operations.js";
+
+export type * from "./operations.js";
+
+/** An Ed25519 key pair. */
+export interface Key {
+  secret: string;
+  publicKey: string;
+  /** The address of an account that is registered with this key alone. */
+  address: string;
+}
+
+export interface Transaction {
+  sender: string;
+  /** An unsigned 64-bit number, normally random. */
+  nonce: bigint | string;
+  until_ms: number;
+  operations: readonly Operation[];
+  memo: string;
+}
+
+export interface SignedTransaction {
+  id: string;
+  tx: string;
+}
+
+/** The response to a submission. Only the status `finalized` means success. */
+export interface Outcome {
+  id: string;
+  status: "pending" | "finalized" | "failed" | "rejected" | "expired" | "unknown";
+  code: string | null;
+  detail: string | null;
+  height: number | null;
+  index: number | null;
+}
+
+/** `id` and `height` are null for a replay of a request whose block the node does not have. */
+export interface Receipt {
+  id: string | null;
+  height: number | null;
+  /** Whether an earlier call with the same idempotency key made the transaction. */
+  replayed: boolean;
+}
+
+export interface SigningOptions {
+  /** Public text of at most 256 bytes. */
+  memo?: string;
+  /** The time until the transaction expires, at most ten minutes. The default is one minute. */
+  validForMs?: number;
+}
+
+export interface SendingOptions extends SigningOptions {
+  /** Public text that matches `[A-Za-z0-9][A-Za-z0-9./-]{0,63}`, such as an invoice number. */
+  idempotencyKey?: string;
+}
+
+/** A type as `GET /v1/schema` describes it. */
+export interface WireType {
+  kind: string;
+  [detail: string]: unknown;
+}
+
+/** The response of `GET /v1/schema`. */
+export type Schema = Record<
+  "operations" | "events" | "records",
+  Record<string, { tag: number; fields: { name: string; type: WireType }[] }>
+>;
+
+export type WireValue = null | boolean | number | bigint | string | Uint8Array | WireValue[];
+
+export class MbiError extends Error {
+  constructor(code: string, message: string, fields?: object);
+  /**
+   * A code of the node (`/problems` lists them), or `unreachable`, `unexpected_response`,
+   * `wrong_chain`, `idempotency_conflict` or `outcome_unknown`. An invalid argument has the code
+   * `invalid_field`.
+   */
+  code: string;
+  /** The HTTP status, if the error is a response. */
+  status?: number;
+  /** The transaction that `send` made, or for a conflict the one that used the key. */
+  transactionId?: string | null;
+}
+
+export class Client {
+  constructor(url: string, options?: { chainId?: string; timeoutMs?: number });
+  /** The base URL, without credentials. */
+  readonly url: string;
+  request<Response = unknown>(path: string, body?: unknown): Promise<Response>;
+  download(path: string): Promise<Uint8Array>;
+  schema(): Promise<Schema>;
+  sign(
+    key: Key,
+    sender: string,
+    operations: readonly Operation[],
+    options?: SigningOptions,
+  ): Promise<SignedTransaction>;
+  submit(signed: SignedTransaction): Promise<Outcome>;
+  send(
+    key: Key,
+    sender: string,
+    operations: readonly Operation[],
+    options?: SendingOptions,
+  ): Promise<Receipt>;
+}
+
+export function newKey(): Promise<Key>;
+export function newKey(secret: string): Promise<Key>;
+export function accountAddress(
+  keys: readonly { public_key: string; weight: number }[],
+  transferThreshold: number,
+  adminThreshold: number,
+  number?: number,
+): Promise<string>;
+export function sign(
+  schema: Schema,
+  chainId: string,
+  key: Key,
+  transaction: Transaction,
+): Promise<SignedTransaction>;
+export function idempotencyRecord(
+  schema: Schema,
+  key: string,
+  operations: readonly Operation[],
+  memo: string,
+): Promise<Extract<Operation, { type: "anchor_record" }>>;
+
+export function formatAddress(bytes: Uint8Array): string;
+export function parseAddress(address: string, path?: string): Uint8Array;
+export function hex(bytes: Uint8Array): string;
+export function unhex(digits: string): Uint8Array;
+export function pack(value: WireValue): Uint8Array;
+export function unpack(bytes: Uint8Array): WireValue;
+export function toWire(value: unknown, type: WireType, path?: string): WireValue;
+export function tagged(tag: string, ...parts: Uint8Array[]): Uint8Array;
+export function taggedHash(tag: string, ...parts: Uint8Array[]): Promise<Uint8Array>;
+export function hashFile(file: { arrayBuffer(): Promise<ArrayBuffer> }): Promise<string>;

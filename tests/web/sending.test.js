@@ -1,0 +1,266 @@
+// Tests that the JavaScript client signs exactly what it was given, and pays exactly once.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { randomUUID } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { test } from "node:test";
+import { inspect } from "node:util";
+import * as mbi from "../../clients/js/mbi.js";
+import { verifyProof } from "../../clients/js/verify.js";
+import { badGateway, startProxy } from "./proxy.js";
+
+const { Client, hex, newKey, pack, toWire } = mbi;
+const readJson = (path) => JSON.parse(readFileSync(path));
+const vectors = (name) => readJson(new URL(`../vectors/${name}.json`, import.meta.url));
+const { accounts, nodes } = readJson(process.env.NETWORK);
+const [alice, bob] = accounts;
+const client = new Client(nodes[0].http);
+const schema = await client.schema();
+const key = await newKey(alice.private_key);
+const payment = (amount) => ({ type: "transfer", to: bob.address, asset: alice.asset, amount });
+const INVALID = { name: "MbiError", code: "invalid_field" };
+
+// --- Validation ----------------------------------------------------------------------------------
+
+// prettier-ignore
+const HOSTILE_VALUES = [
+  undefined, null, true, false, 0, 1, -1, -33, 1.5, 19, 1001, 2 ** 32, 2 ** 53 - 1, 2 ** 53,
+  "", "0", "1", "-25000", "-1", "+1", "01", " 1", "1\n", "1.5", "1e3", "0x10", "１", "true",
+  "9223372036854775807", "9223372036854775808", "18446744073709551616",
+  "land", "LAND", "toString", "__proto__", "a".repeat(33), "a".repeat(257), "é".repeat(200),
+  "e\u0301", "a\u202eb", "a\u00a0b", "a\u200db", "\ud800", "a\0", "陈", "😀",
+  "ab".repeat(32), "AB".repeat(32), "zz".repeat(32), "a".repeat(63), `0x${"ab".repeat(31)}`,
+  bob.address, bob.address.toUpperCase(), `${bob.address} `, bob.address.replace(/.$/, "b"),
+  [], ["1"], [null], [bob.address], Array(300).fill(bob.address), {}, { length: 0 },
+];
+
+/** Yield copies of a value in which one part, at any depth, is replaced or has an extra key. */
+function* mutations(value) {
+  yield* HOSTILE_VALUES;
+  if (typeof value !== "object" || value === null) return;
+  if (!Array.isArray(value)) yield { ...value, misspelled: "1" };
+  for (const [name, part] of Object.entries(value)) {
+    for (const mutated of mutations(part)) {
+      yield Object.assign(structuredClone(value), { [name]: mutated });
+    }
+  }
+}
+
+function encodeOrReject(operation) {
+  try {
+    return hex(pack(toWire(operation, { kind: "union", members: schema.operations })));
+  } catch (error) {
+    assert.equal(error.code, "invalid_field", error.stack);
+    return null;
+  }
+}
+
+test("hostile values in any field are encoded or rejected exactly as the Python codec does", () => {
+  const cases = vectors("encodings").operations.flatMap(({ json }) => [...mutations(json)]);
+  const python = join(dirname(process.env.MBI), "python");
+  const options = { input: JSON.stringify(cases), maxBuffer: 2 ** 28, cwd: "../.." };
+  const expected = JSON.parse(execFileSync(python, ["tests/web/reference_codec.py"], options));
+  const differing = cases.filter((each, index) => encodeOrReject(each) !== expected[index]);
+  assert.deepEqual(differing.slice(0, 3), []);
+  assert.ok(expected.filter((encoding) => encoding === null).length > 5000);
+  assert.ok(expected.filter((encoding) => encoding !== null).length > 500);
+});
+
+test("an invalid argument is rejected with its path", async () => {
+  const send = (operations, options) => client.send(key, alice.address, operations, options);
+  const cases = [
+    [/operations\[1\]\.amount.*"-25000"/, () => send([payment("1"), payment("-25000")])],
+    [/operations\[0\]\.memo: unknown/, () => send([{ ...payment("1"), memo: "rent" }])],
+    [/operations\[0\]: /, () => send(Array(1))],
+    [/operations\[0\]: /, () => send([new Map(Object.entries(payment("1")))])],
+    [/operations: /, () => send([])],
+    [/operations: /, () => send(payment("1"))],
+    [/1 to 99 items/, () => send(Array(100).fill(payment("1")), { idempotencyKey: "A" })],
+    [/options\.idempotency_key/, () => send([payment("1")], { idempotency_key: "A" })],
+    [/options: /, () => send([payment("1")], "rent")],
+    [/memo: /, () => send([payment("1")], { memo: 7 })],
+    [/validForMs: /, () => send([payment("1")], { validForMs: "60000" })],
+    [/sender: /, () => client.send(key, "alice", [payment("1")])],
+    [/options\.chain_id/, async () => new Client(client.url, { chain_id: "00" })],
+    [/trusted\.checkpoint: /, () => verifyProof(new Uint8Array(), { checkpoint: {} })],
+    [/trusted\.checkpoints: /, () => verifyProof(new Uint8Array(), { checkpoints: new Map() })],
+    [/path: /, () => client.request(".example.org/")],
+  ];
+  for (const idempotencyKey of [undefined, null, "", 7, "a b", "-a", "a\n", "a".repeat(65)]) {
+    cases.push([/idempotencyKey: /, () => send([payment("1")], { idempotencyKey })]);
+  }
+  for (const [message, call] of cases) await assert.rejects(call, { ...INVALID, message });
+});
+
+test("the basic encoders reject what they cannot represent", () => {
+  for (const value of [-2, -33, 1.5, NaN, 2 ** 53, 2n ** 64n, undefined, {}, "\ud800", Array(1)]) {
+    assert.throws(() => pack(value), INVALID, inspect(value));
+  }
+  for (const digits of ["a", "zz", "AB", "0x00", "00\n", 12]) {
+    assert.throws(() => mbi.unhex(digits), INVALID, inspect(digits));
+  }
+  assert.throws(() => hex([256]), INVALID);
+  assert.throws(() => mbi.formatAddress(new Uint8Array(32)), INVALID);
+  assert.throws(() => mbi.tagged("MBI-TX-v1", "text"), INVALID);
+});
+
+test("an invalid key is rejected without being quoted", async () => {
+  const { secret } = key;
+  const other = await newKey();
+  const calls = [undefined, "", secret.slice(2), `${secret}\n`].map((each) => () => newKey(each));
+  for (const each of [secret, { ...key, publicKey: other.publicKey }, { seed: secret }]) {
+    calls.push(() => client.sign(each, alice.address, [payment("1")]));
+  }
+  for (const call of calls) {
+    const error = await call().then(assert.fail, (caught) => caught);
+    assert.equal(error.code, "invalid_field");
+    assert.ok(!inspect(error).includes(secret.slice(8, 40)));
+  }
+});
+
+// --- Exactly once --------------------------------------------------------------------------------
+
+/** Run an action, and return the amount by which it raised bob's balance. */
+async function amountPaidDuring(action) {
+  async function balance() {
+    const { balances } = await client.request(`/v1/accounts/${bob.address}`);
+    return BigInt(balances.find(({ asset }) => asset === alice.asset).amount);
+  }
+  const before = await balance();
+  await action();
+  return (await balance()) - before;
+}
+
+const pay = (through, amount, options) =>
+  through.send(key, alice.address, [payment(amount)], options);
+
+test("idempotency records match the test vectors", async () => {
+  const { requests } = vectors("idempotency");
+  assert.ok(requests.length > 0);
+  for (const { key: reference, operations, memo, record } of requests) {
+    const computed = await mbi.idempotencyRecord(schema, reference, operations, memo);
+    assert.deepEqual({ ...computed, source: null }, record);
+  }
+});
+
+test("concurrent and repeated calls with one key pay once, and a changed call conflicts", async () => {
+  const options = { idempotencyKey: "a/../b", memo: "rent" };
+  let receipts;
+  const paid = await amountPaidDuring(async () => {
+    receipts = await Promise.all(Array.from({ length: 6 }, () => pay(client, "7", options)));
+    receipts.push(await pay(client, "7", options));
+  });
+  assert.equal(paid, 7n);
+  const [original, ...others] = receipts.sort((a, b) => a.replayed - b.replayed);
+  assert.equal(original.replayed, false);
+  for (const other of others) assert.deepEqual(other, { ...original, replayed: true });
+
+  const conflict = { code: "idempotency_conflict", transactionId: original.id };
+  await assert.rejects(pay(client, "8", options), conflict);
+  await assert.rejects(pay(client, "7", { ...options, memo: "" }), conflict);
+});
+
+test("a failed transaction does not use up its key", async () => {
+  const options = { idempotencyKey: randomUUID() };
+  await assert.rejects(pay(client, "9999999999999", options), { code: "insufficient_balance" });
+  assert.equal((await pay(client, "1", options)).replayed, false);
+});
+
+function respondWithProblem(response, status, code) {
+  response.writeHead(status).end(JSON.stringify({ code, detail: code }));
+}
+
+test("after a lost response, a rejection is not believed and nothing is paid twice", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  let submissions = 0;
+  proxy.intercept = (request, response, pass) => {
+    if (request.method !== "POST") return pass();
+    submissions += 1;
+    if (submissions === 1) return pass(() => badGateway(request, response));
+    return submissions === 2 ? respondWithProblem(response, 422, "account_suspended") : pass();
+  };
+  assert.equal(await amountPaidDuring(() => pay(new Client(proxy.url), "5")), 5n);
+  assert.ok(submissions >= 3);
+});
+
+test("a key prevents a second payment after a false report of expiry", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  proxy.intercept = (request, response, pass) => {
+    if (request.method !== "POST") return pass();
+    proxy.intercept = null;
+    return pass(() => respondWithProblem(response, 422, "expired"));
+  };
+  const options = { idempotencyKey: randomUUID() };
+  assert.equal(await amountPaidDuring(() => pay(new Client(proxy.url), "3", options)), 3n);
+});
+
+test("a call that never gets an outcome says that the outcome is unknown", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const patient = new Client(proxy.url);
+  proxy.intercept = (request, response, pass) => {
+    if (request.method !== "POST") return pass();
+    context.mock.method(performance, "now", () => Infinity);
+    return badGateway(request, response);
+  };
+  await assert.rejects(pay(patient, "1"), { code: "outcome_unknown", transactionId: /^\w{64}$/ });
+});
+
+// --- Connections ---------------------------------------------------------------------------------
+
+test("credentials reach a proxy under a sub-path, and are never printed", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const password = "s3cret/@é";
+  const authorization = `Basic ${Buffer.from(`alice:${password}`).toString("base64")}`;
+  proxy.intercept = (request, response, pass) =>
+    request.headers.authorization === authorization ? pass() : response.writeHead(401).end();
+  const withPassword = (url, text) => url.replace("//", `//alice:${text}@`);
+  const authorized = new Client(`${withPassword(proxy.url, encodeURIComponent(password))}/`);
+  assert.equal((await pay(authorized, "1")).replayed, false);
+
+  const failures = {
+    unexpected_response: withPassword(proxy.url, "s3cret"),
+    unreachable: withPassword("http://127.0.0.1:1", "s3cret"),
+    invalid_field: withPassword(proxy.url, password),
+  };
+  const printed = [inspect(authorized, { showHidden: true }), JSON.stringify(authorized)];
+  for (const [code, url] of Object.entries(failures)) {
+    const call = async () => pay(new Client(url), "1");
+    const error = await call().then(assert.fail, (caught) => caught);
+    assert.equal(error.code, code);
+    printed.push(inspect(error));
+  }
+  assert.doesNotMatch(printed.join(), /s3cret|Basic/);
+});
+
+test("a client that expects another chain signs nothing", () =>
+  assert.rejects(pay(new Client(client.url, { chainId: "00".repeat(32) }), "1"), {
+    code: "wrong_chain",
+  }));
+
+test("only a development network's clock decides when a transaction expires", async (context) => {
+  const status = await client.request("/v1/status");
+  const nodeTimeMs = Date.now() + 365 * 86_400_000;
+  const proxy = await startProxy(context, client.url);
+  for (const dev of [true, false]) {
+    const body = JSON.stringify({ ...status, dev, now_ms: nodeTimeMs });
+    proxy.intercept = (request, response, pass) =>
+      request.url === "/v1/status" ? response.end(body) : pass();
+    const { tx } = await new Client(proxy.url).sign(key, alice.address, [payment("1")]);
+    const [, , , untilMs] = mbi.unpack(mbi.unhex(tx));
+    assert.equal(untilMs > nodeTimeMs, dev);
+  }
+});
+
+// --- TypeScript ----------------------------------------------------------------------------------
+
+test("the declarations accept a correct program, reject mistakes and name every export", async () => {
+  const options = "--noEmit --strict --module nodenext --target es2022 --lib es2022";
+  execFileSync("npx", ["tsc", ...options.split(" "), "typed-payment.ts"], { stdio: "inherit" });
+  for (const name of ["mbi", "verify", "attestations"]) {
+    const declarations = readFileSync(`../../clients/js/${name}.d.ts`, "utf8");
+    const declared = declarations.matchAll(/^export (?:function|class|const) (\w+)/gm);
+    const exported = Object.keys(await import(`../../clients/js/${name}.js`));
+    assert.deepEqual(new Set(Array.from(declared, (match) => match[1])), new Set(exported));
+  }
+});

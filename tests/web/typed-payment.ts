@@ -1,0 +1,32 @@
+// A program that uses the client's declarations. Each marked line must be a compile error.
+import { verifyDocument } from "../../clients/js/attestations.js";
+import { Client, MbiError, newKey, type Receipt, type Transfer } from "../../clients/js/mbi.js";
+import { verifyProof, type Trusted } from "../../clients/js/verify.js";
+
+export async function pay(url: string, secret: string, to: string): Promise<Receipt | string> {
+  const key = await newKey(secret);
+  const payment: Transfer = { type: "transfer", to, asset: "issuer/MYR", amount: "1" };
+  try {
+    return await new Client(url).send(key, key.address, [payment], { idempotencyKey: "TYPED-1" });
+  } catch (error) {
+    if (error instanceof MbiError) return error.code;
+    throw error;
+  }
+}
+
+export async function mistakes(client: Client, trusted: Trusted, to: string): Promise<void> {
+  const key = await newKey();
+  const asset = "issuer/MYR";
+  // @ts-expect-error An amount is a string.
+  await client.send(key, to, [{ type: "transfer", to, asset, amount: 1 }]);
+  // @ts-expect-error The field is called `source`.
+  await client.send(key, to, [{ type: "transfer", to, asset, amount: "1", from: to }]);
+  // @ts-expect-error There is no such operation.
+  await client.send(key, to, [{ type: "pay", to, asset, amount: "1" }]);
+  // @ts-expect-error The option is called `idempotencyKey`.
+  await client.send(key, to, [], { idempotency_key: "A" });
+  // @ts-expect-error A state proof has no transaction id.
+  (await verifyProof(new Uint8Array(), trusted)).id;
+  // @ts-expect-error There is no such status.
+  (await verifyDocument(client, "", trusted)).attestations[0].status === "forged";
+}
