@@ -82,8 +82,13 @@ const CHAIN_CHANGE_NOTICE =
 /** The notice of a different chain stays until the user goes to another page. */
 let acknowledgedChainChanges = 0;
 
+/** A development network's clock counts as moved if it is at least this far ahead. */
+const MOVED_CLOCK_MS = 60_000;
+
 function Header({ path }) {
   const state = useLive();
+  const isClockMoved = nowMs() - Date.now() >= MOVED_CLOCK_MS;
+  const clockNotice = `The clock of this development network shows ${formatDateTime(nowMs())}.`;
   const { tone, label, reason } = describeNetwork(state);
   const [latestBlock] = state.blocks;
   const isIncomplete = failedLoads.size > 0 && !state.isStale;
@@ -101,6 +106,7 @@ function Header({ path }) {
         ${latestBlock && html`<${LatestHeight} height=${latestBlock.height} />`}
       </div>
       ${reason && html`<p class="reason ${tone}">${reason}</p>`}
+      ${isClockMoved && html`<p class="reason">${clockNotice}</p>`}
       ${isIncomplete && html`<p class="reason bad" role="alert">${INCOMPLETE_NOTICE}</p>`}
       ${hasChainChanged && html`<p class="reason" role="alert">${CHAIN_CHANGE_NOTICE}</p>`}
     </header>`;
@@ -131,6 +137,8 @@ const THEMES = [
   { scheme: "dark", label: "Dark" },
 ];
 
+const historyNote = (status) => `History begins at block ${formatNumber(status.first_height)}`;
+
 function Footer() {
   const { status } = useLive();
   const [activeScheme, setActiveScheme] = useState(localStorage.getItem("theme") ?? "light dark");
@@ -154,6 +162,7 @@ function Footer() {
   return html`<footer class="site-footer">
     <div>
       <span>Served by node ${status?.name}, version ${status?.version}</span>
+      ${status?.first_height > 0 && html`<span>${historyNote(status)}</span>`}
       <span>Time zone: ${timeZone.replaceAll("_", " ")}</span>
       <span role="group" aria-label="Theme">${THEMES.map(renderThemeButton)}</span>
     </div>

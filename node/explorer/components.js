@@ -7,6 +7,7 @@ import {
   formatAmount,
   formatCount,
   formatDate,
+  formatDateTime,
   formatDuration,
   formatNumber,
   isNever,
@@ -22,9 +23,9 @@ import { useLive } from "./live.js";
  * of shares. `decimals` maps asset ids to their decimal places, as in API responses.
  */
 export function Amount({ amount, asset, decimals }) {
-  const text = isTitle(asset)
-    ? formatCount(amount, "share")
-    : formatAmount(amount, decimals[asset] ?? 0);
+  // Without the decimal places, a plain "700" could be taken for 700.00 when it means 7.00.
+  let text = formatCount(amount, isTitle(asset) ? "share" : "minor unit");
+  if (!isTitle(asset) && asset in decimals) text = formatAmount(amount, decimals[asset]);
   return html`<span class="amount"><span class="asset">${asset}</span> <span>${text}</span></span>`;
 }
 
@@ -143,7 +144,12 @@ export function Facts({ rows }) {
  * A table. Each row is `{ cells, id }`, where the optional `id` is a target for links.
  * On a narrow screen the cells are stacked, and each one shows its column name from `data-label`.
  */
-export function Table({ columns, rows, alignLastRight = columns.length > 2 }) {
+export function Table({
+  columns,
+  rows,
+  alignLastRight = columns.length > 2,
+  emptyText = "There are no entries yet.",
+}) {
   const cellClass = (index) => (alignLastRight && index === columns.length - 1 ? "number" : "");
   const renderHeading = (name, index) =>
     html`<th scope="col" class=${cellClass(index)}>${name}</th>`;
@@ -155,7 +161,7 @@ export function Table({ columns, rows, alignLastRight = columns.length > 2 }) {
       <thead><tr>${columns.map(renderHeading)}</tr></thead>
       <tbody>${rows.map(renderRow)}</tbody>
     </table>
-    ${rows.length === 0 && html`<p>There are no entries yet.</p>`}`;
+    ${rows.length === 0 && html`<p>${emptyText}</p>`}`;
 }
 
 /** The button that loads the next page of a list. It is hidden when `onClick` is null. */
@@ -187,11 +193,11 @@ export function ListEnd({ list, label = "Show more", isHistory = false }) {
 
 /** Says where history begins on a node that is pruned or was restored from a snapshot. */
 export function HistoryStart() {
-  const height = useLive().status?.first_height;
-  if (!height) return null;
+  const { status } = useLive();
+  if (!status?.first_height) return null;
   return html`<p class="muted">
-    This node's history begins at <${BlockLink} height=${height} />. For earlier transactions, use a
-    node that keeps all blocks.
+    This node's history begins at <${BlockLink} height=${status.first_height} />, on${" "}
+    ${formatDateTime(status.first_time_ms)}. For anything earlier, use a node that keeps all blocks.
   </p>`;
 }
 
@@ -216,7 +222,8 @@ export function ProofSection({ href, name, claim }) {
  */
 export function LoadingOrError({ error }) {
   if (!error) return null;
+  const headings = { 404: "Not found", 410: "No longer stored on this node" };
   return html`
-    <h1>${error.status === 404 ? "Not found" : "This page could not be loaded"}</h1>
-    <p class="lead">${asSentence(error.detail)}</p>`;
+    <h1>${headings[error.status] ?? "This page could not be loaded"}</h1>
+    <p class="lead">${asSentence(error.message)}</p>`;
 }

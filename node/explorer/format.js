@@ -3,8 +3,8 @@ import { nowMs } from "./clock.js";
 
 // --- Numbers and words ---------------------------------------------------------------------------
 
-/** Format an integer with thousands separators. */
-export const formatNumber = (value) => Number(value).toLocaleString("en-MY");
+/** Format an integer or a decimal string with thousands separators, without rounding it. */
+export const formatNumber = (value) => BigInt(value).toLocaleString("en-MY");
 
 /** Format a count with its noun: "no transactions", "1 transaction" or "2 transactions". */
 export function formatCount(count, noun) {

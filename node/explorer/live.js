@@ -46,13 +46,13 @@ export function useLive() {
   return live;
 }
 
-/** Return a copy of `value` that changes at most once per second. */
-export function useThrottled(value) {
+/** Return a copy of `value` that changes at most once per interval. */
+export function useThrottled(value, intervalMs = RELOAD_INTERVAL_MS) {
   const [throttled, setThrottled] = useState(value);
   const lastChangeMs = useRef(performance.now());
   useEffect(() => {
     if (value === throttled) return undefined;
-    const delayMs = lastChangeMs.current + RELOAD_INTERVAL_MS - performance.now();
+    const delayMs = lastChangeMs.current + intervalMs - performance.now();
     const timer = setTimeout(() => {
       lastChangeMs.current = performance.now();
       setThrottled(value);
@@ -62,9 +62,9 @@ export function useThrottled(value) {
   return throttled;
 }
 
-/** Return a key for `useResource` that changes with new blocks, but at most once per second. */
-export function useRefreshKey() {
-  return useThrottled(useLive().blocks[0]?.height);
+/** Return a key for `useResource` that changes with new blocks, at most once per interval. */
+export function useRefreshKey(intervalMs) {
+  return useThrottled(useLive().blocks[0]?.height, intervalMs);
 }
 
 function update(changes) {

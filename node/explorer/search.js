@@ -1,25 +1,34 @@
 // The search field in the site header, with its list of suggestions.
 import { html, useRef, useState } from "./vendor/preact-htm.js";
 import { request } from "./api.js";
+import { useLive } from "./live.js";
 
 const ARROW_STEPS = { ArrowDown: 1, ArrowUp: -1 };
 /** The results stay open this long after the field loses focus, so that a click can reach them. */
 const CLOSE_DELAY_MS = 200;
 
-/** Return the results for a query, or null if the query is empty. */
-async function fetchResults(query) {
+/** The number of results at which /v1/search stops. */
+const RESULTS_MAX = 8;
+
+/** Return the `items` that match a query, and a `note` if they are not the whole answer. */
+async function fetchResults(query, status) {
   if (!query) return null;
   try {
-    const response = await request(`/v1/search?q=${encodeURIComponent(query)}`);
-    return response.items;
-  } catch {
-    return [];
+    const { items } = await request(`/v1/search?q=${encodeURIComponent(query)}`);
+    if (items.length === RESULTS_MAX) return { items, note: "There may be more. Keep typing." };
+    if (items.length > 0) return { items };
+    const firstHeight = status?.first_height;
+    return { items, note: firstHeight ? `No results since block ${firstHeight}` : "No results" };
+  } catch (error) {
+    return { items: [], note: `The search failed. ${error.message}` };
   }
 }
 
 /** The search field. It calls `navigate` with the path of the chosen result. */
 export function Search({ navigate }) {
-  const [results, setResults] = useState(null);
+  const { status } = useLive();
+  const [response, setResponse] = useState(null);
+  const results = response?.items;
   const [selected, setSelected] = useState(0);
   const latestRequest = useRef(0); // The sequence number of the latest search request.
   const input = useRef();
@@ -28,9 +37,9 @@ export function Search({ navigate }) {
   async function onInput(event) {
     latestRequest.current += 1;
     const thisRequest = latestRequest.current;
-    const items = await fetchResults(event.target.value.trim());
+    const latest = await fetchResults(event.target.value.trim(), status);
     if (thisRequest !== latestRequest.current) return; // The user has typed more in the meantime.
-    setResults(items);
+    setResponse(latest);
     setSelected(0);
   }
 
@@ -49,7 +58,7 @@ export function Search({ navigate }) {
   }
 
   function close() {
-    setResults(null);
+    setResponse(null);
     input.current.blur();
   }
 
@@ -66,7 +75,7 @@ export function Search({ navigate }) {
       aria-selected=${String(index === selected)}
       onPointerDown=${() => open(result)}
     >
-      ${result.name}<span class="muted">${result.kind}</span>
+      <span class="asset">${result.name}</span><span class="muted">${result.kind}</span>
     </li>`;
 
   return html`<form class="search" role="search" onSubmit=${onSubmit}>
@@ -85,18 +94,14 @@ export function Search({ navigate }) {
       aria-activedescendant=${hasResults ? `search-result-${selected}` : null}
       onInput=${onInput}
       onKeyDown=${onKeyDown}
-      onBlur=${() => setTimeout(() => setResults(null), CLOSE_DELAY_MS)}
+      onBlur=${() => setTimeout(() => setResponse(null), CLOSE_DELAY_MS)}
     />
     <kbd aria-hidden="true">/</kbd>
-    <ul
-      id="search-results"
-      class="search-results"
-      role="listbox"
-      aria-label="Results"
-      hidden=${!hasResults}
-    >
-      ${results?.map(renderResult)}
-    </ul>
-    ${results?.length === 0 && html`<p class="search-results" role="status">No results</p>`}
+    <div class="search-results" hidden=${!response}>
+      <ul id="search-results" role="listbox" aria-label="Results" hidden=${!hasResults}>
+        ${results?.map(renderResult)}
+      </ul>
+      ${response?.note && html`<p class="small muted" role="status">${response.note}</p>`}
+    </div>
   </form>`;
 }

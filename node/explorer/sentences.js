@@ -144,9 +144,18 @@ function deliveries(transaction) {
   return transaction.events.filter((event) => event.type === "delivered");
 }
 
+/**
+ * Leave out a record that precedes other operations or events. It normally holds an idempotency
+ * key or an invoice number, and says nothing about what the transaction does.
+ */
+function withoutLeadingRecord(items) {
+  const hasRecord = items.length > 1 && ["anchor_record", "anchored"].includes(items[0].type);
+  return hasRecord ? items.slice(1) : items;
+}
+
 /** Return the event that best summarizes a transaction, or undefined if it has no events. */
 function mainEvent(transaction) {
-  return deliveries(transaction)[0] ?? transaction.events[0];
+  return deliveries(transaction)[0] ?? withoutLeadingRecord(transaction.events)[0];
 }
 
 /** Return the [subject, verb, object] that summarize a transaction. */
@@ -155,7 +164,7 @@ function sentenceParts(transaction) {
   const describeEvent = EVENT_SENTENCES[event?.type];
   if (describeEvent) return describeEvent(event, transaction);
 
-  const [operation] = transaction.operations;
+  const [operation] = withoutLeadingRecord(transaction.operations);
   if (!operation) return [account(transaction.sender), "sent a transaction", ""];
   const defaultPhrase = [operation.type.replaceAll("_", " "), ""];
   const [verb, object] = OPERATION_PHRASES[operation.type]?.(operation) ?? defaultPhrase;
@@ -163,30 +172,35 @@ function sentenceParts(transaction) {
   return [account(operation.source ?? transaction.sender), `${auxiliary} ${verb}`, object];
 }
 
-/**
- * The summary of a transaction. In a list row (`isRow`), the verb links to the transaction, and
- * further operations or deliveries are counted as "and 2 more".
- */
+/** The summary of a transaction. In a list row (`isRow`), the verb links to the transaction. */
 export function Sentence({ transaction, isRow = false }) {
   const render = (part) => (typeof part === "function" ? part(transaction.parties) : part);
   const [subject, verb, object] = sentenceParts(transaction).map(render);
   if (!isRow) return html`${subject} ${verb} ${object}`;
-
-  const others = Math.max(deliveries(transaction).length, transaction.operations.length) - 1;
-  return html`
-    ${subject} <a class="row-link" href="tx/${transaction.id}">${verb}</a> ${object}
-    ${others > 0 && html` <span class="muted">and ${others} more</span>`}`;
+  return html`${subject} <a class="row-link" href="tx/${transaction.id}">${verb}</a> ${object}`;
 }
 
-/** The amount that goes with the summary of a transaction, if it has one. */
+/** Return the event or operation whose amount belongs to the summary, if there is exactly one. */
+function amountSource(transaction) {
+  const event = mainEvent(transaction);
+  if (!event) return withoutLeadingRecord(transaction.operations)[0];
+  if (!event.settlement || event.type === "delivered") return event;
+  const locks = transaction.events.filter(
+    ({ type, settlement }) => type === "locked" && settlement === event.settlement,
+  );
+  return locks.length === 1 ? locks[0] : undefined;
+}
+
+/**
+ * The amount that goes with the summary of a transaction, if it has one. Further operations or
+ * deliveries are counted as "and 2 more", so that the amount is not taken for the total.
+ */
 export function MainAmount({ transaction }) {
-  const lockEvent = transaction.events.find((event) => event.type === "locked");
-  const candidates = [mainEvent(transaction), lockEvent, ...transaction.operations];
-  const source = candidates.find((item) => item?.amount !== undefined && item.asset);
-  if (!source) return null;
-  return html`<${Amount}
-    amount=${source.amount}
-    asset=${source.asset}
-    decimals=${transaction.decimals}
-  />`;
+  const { amount, asset } = amountSource(transaction) ?? {};
+  const operations = withoutLeadingRecord(transaction.operations);
+  const others = Math.max(deliveries(transaction).length, operations.length) - 1;
+  const { decimals } = transaction;
+  return html`
+    ${amount && asset && html`<${Amount} amount=${amount} asset=${asset} decimals=${decimals} />`}
+    ${others > 0 && html` <span class="muted">and ${others} more</span>`}`;
 }

@@ -32,6 +32,23 @@ export async function openPage(url, options = {}) {
   return page;
 }
 
+let sharedContext = null;
+
+/** Open a URL in a tab that shares its connections with all other such tabs, as a user's tabs do. */
+export async function openTab(url) {
+  sharedContext ??= await browser.newContext();
+  const tab = await sharedContext.newPage();
+  tab.setDefaultTimeout(120_000);
+  await tab.goto(url);
+  return tab;
+}
+
+/** Wait until the page's main content matches a pattern, and return its whole text. */
+export async function waitForText(page, pattern) {
+  const main = page.locator("main", { hasText: pattern });
+  return (await main.innerText()).replace(/\s+/g, " ");
+}
+
 /**
  * Assert that the page passes the axe accessibility checks and does not scroll sideways, both on a
  * phone in dark mode and on a desktop in light mode.

@@ -14,6 +14,7 @@ import {
   nodeUrl,
   keyDirectory,
   openPage,
+  waitForText,
 } from "./browser.js";
 
 after(closeBrowser);
@@ -182,12 +183,6 @@ test("assets returned by a cancelled settlement are shown as returned, not as de
   await page.close();
 });
 
-/** Wait until the page's main content matches a pattern, and return its whole text. */
-async function waitForText(page, pattern) {
-  const main = page.locator("main", { hasText: pattern });
-  return (await main.innerText()).replace(/\s+/g, " ");
-}
-
 test("a title in an open settlement is not shown as free, and the settlement lists its transfers", async () => {
   const [alice, bob] = accounts;
   const title = "gov-2/LAND:GRN-1024";
@@ -213,7 +208,7 @@ test("a title in an open settlement is not shown as free, and the settlement lis
   await send(bob, { type: "affirm_settlement", settlement, secret: null });
   const text = await waitForText(page, /Completed transfers/);
   assert.match(text, /bob issuer\/MYR 7\.00 alice/);
-  assert.match(text, /alice delivered to bob and 1 more gov-2\/LAND:GRN-1024/);
+  assert.match(text, /alice delivered to bob gov-2\/LAND:GRN-1024 1 share and 1 more/);
   await page.close();
 });
 

@@ -67,11 +67,11 @@ test("the four quick-start commands make a payment that appears in the explorer"
   const page = await openPage(section.match(/<(http.*?)>/)[1]);
   await page
     .getByRole("listitem")
-    .filter({ hasText: /paid bob\s+MYR 12\.50/ })
+    .filter({ hasText: /paid bob\s+issuer\/MYR 12\.50/ })
     .getByRole("link", { name: "paid" })
     .click();
   await page.getByText("Final", { exact: true }).waitFor();
-  assert.equal(await page.locator("h1 a").first().getAttribute("href"), `/account/${address}`);
+  assert.equal(await page.locator("h1 a").first().getAttribute("href"), `account/${address}`);
   await page.close();
 });
 

@@ -12,6 +12,7 @@ import {
   Expiry,
   Facts,
   Id,
+  ListEnd,
   LoadMore,
   LoadingOrError,
   ProofSection,
@@ -24,6 +25,7 @@ import {
   formatAmount,
   formatDate,
   formatNumber,
+  isNever,
   titleReference,
 } from "../format.js";
 import { TransactionList, dateColumn } from "../lists.js";
@@ -52,7 +54,7 @@ export default function AssetPage({ id }) {
   let introduction = `${capitalize(asset.asset_class.replace("_", "-"))}, issued by`;
   if (isTitle) introduction = `A title in “${asset.name}” (${id.split(":")[0]}), registered by`;
   if (isRegister) introduction = "A register of titles, kept by";
-  const emptyHistory = isRegister ? "Each title has its own history." : "No transactions yet.";
+  const emptyHistory = isRegister ? "Each title has its own history." : "No transactions found.";
   const titleStatus = isTitle && describeTitleStatus(asset, encumbrances, holders);
 
   return html`
@@ -68,7 +70,7 @@ export default function AssetPage({ id }) {
         <${Section} title="History">
           <${TransactionList} transactions=${history.items} lastColumn=${dateColumn} />
           ${history.items?.length === 0 && html`<p>${emptyHistory}</p>`}
-          <${LoadMore} onClick=${history.loadMore} label="Show earlier" />
+          <${ListEnd} list=${history} label="Show earlier" isHistory />
         <//>
       </div>
       <aside>
@@ -88,7 +90,7 @@ function describeTitleStatus(title, encumbrances, holders) {
   const caveats = encumbrances.filter((encumbrance) => !encumbrance.is_charge);
   if (caveats.length > 0) {
     const lastExpiryMs = Math.max(...caveats.map((caveat) => caveat.until_ms ?? Infinity));
-    const period = lastExpiryMs === Infinity ? "" : ` until ${formatDate(lastExpiryMs)}`;
+    const period = isNever(lastExpiryMs) ? "" : ` until ${formatDate(lastExpiryMs)}`;
     return { tone: "bad", text: `Sale restricted by a caveat${period}` };
   }
 
@@ -106,19 +108,14 @@ function describeTitleStatus(title, encumbrances, holders) {
   return { tone: "good", text: "Free to be sold" };
 }
 
-/**
- * The first few titles of a register. A register can be very large, so users search for the rest.
- */
 function RegisterTitles({ register, refreshKey }) {
-  const query = encodeURIComponent(`${register}:`);
-  const titles = useResource(`/v1/search?q=${query}`, refreshKey).data?.items ?? [];
-  const rows = titles.map((title) => [
-    "Title",
-    html`<${AssetLink} id=${title.name} />`,
-  ]);
-  return html`<${Section} title="Titles" note="use the search field to find titles not listed here">
+  const path = `/v1/registers/${encodeURIComponent(register)}/titles?limit=100`;
+  const titles = usePagedList(path, refreshKey);
+  const rows = (titles.items ?? []).map(({ id }) => ["Title", html`<${AssetLink} id=${id} />`]);
+  return html`<${Section} title="Titles">
     <${Facts} rows=${rows} />
-    ${titles.length === 0 && html`<p>No titles are registered yet.</p>`}
+    ${titles.items?.length === 0 && html`<p>No titles are registered yet.</p>`}
+    <${ListEnd} list=${titles} label="Show more titles" />
   <//>`;
 }
 
@@ -176,7 +173,7 @@ function formatShare(shares, supply) {
 function Encumbrances({ encumbrances, parties }) {
   if (encumbrances.length === 0) return null;
   function renderEncumbrance({ holder, is_charge: isCharge, until_ms: untilMs }) {
-    const end = untilMs ? html`<${Expiry} ms=${untilMs} />` : "it is discharged";
+    const end = isNever(untilMs) ? "it is discharged" : html`<${Expiry} ms=${untilMs} />`;
     return html`<li class=${isCharge ? "" : "caveat"}>
       <h3>${isCharge ? "Charge" : "Caveat"}</h3>
       <p>A transfer needs the signature of <${Account} address=${holder} parties=${parties} />.</p>

@@ -1,7 +1,7 @@
 // The page of one block: its signatures, which the browser can verify, and its transactions.
 import { html, useState } from "../vendor/preact-htm.js";
 import { request, usePagedList, useResource } from "../api.js";
-import { BlockLink, Facts, Id, LoadMore, LoadingOrError, Section } from "../components.js";
+import { BlockLink, Facts, Id, ListEnd, LoadingOrError, Section } from "../components.js";
 import { capitalize, formatCount, formatDate, formatNumber, formatTime } from "../format.js";
 import { TransactionList } from "../lists.js";
 import { useLive } from "../live.js";
@@ -9,8 +9,10 @@ import { CHAMBERS, Seat, chamberMembers } from "../validators.js";
 
 export default function BlockPage({ id }) {
   const latestHeight = useLive().blocks[0]?.height;
-  const refreshKey = id === "latest" ? latestHeight : null;
-  const { data: block, error } = useResource(`/v1/blocks/${id}`, refreshKey);
+  // A block that does not exist yet is requested again with each new block, until it has appeared.
+  const isInThePast = Number(id) < latestHeight;
+  const path = `/v1/blocks/${encodeURIComponent(id)}`;
+  const { data: block, error } = useResource(path, isInThePast ? null : latestHeight);
   if (!block) return html`<${LoadingOrError} error=${error} />`;
 
   const hashRow = (name, value) => [
@@ -145,12 +147,10 @@ function Verification({ block }) {
 }
 
 function BlockTransactions({ block }) {
-  const { items, loadMore } = usePagedList(
-    `/v1/blocks/${block.height}/transactions?order=asc&limit=20`,
-  );
+  const list = usePagedList(`/v1/blocks/${block.height}/transactions?order=asc&limit=20`);
   const positionColumn = (transaction) => formatNumber(transaction.index + 1);
   return html`<${Section} title=${formatCount(block.transaction_count, "transaction")}>
-    <${TransactionList} transactions=${items} lastColumn=${positionColumn} />
-    <${LoadMore} onClick=${loadMore} label="Show more" />
+    <${TransactionList} transactions=${list.items} lastColumn=${positionColumn} />
+    <${ListEnd} list=${list} />
   <//>`;
 }

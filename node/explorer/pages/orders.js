@@ -1,7 +1,7 @@
 // The public log of orders: the holds, freezes and account recoveries of enforcement agencies.
 import { html } from "../vendor/preact-htm.js";
 import { usePagedList } from "../api.js";
-import { Account, Amount, Expiry, LoadMore, Section, Table } from "../components.js";
+import { Account, Amount, Expiry, ListEnd, LoadingOrError, Section, Table } from "../components.js";
 import { useRefreshKey } from "../live.js";
 
 const COLUMNS = ["Ordered by", "Account", "Order", "Legal basis", "Expiry"];
@@ -32,9 +32,9 @@ export function ordersIn(transaction) {
 }
 
 export default function OrdersPage() {
-  const { items, loadMore } = usePagedList("/v1/orders?limit=20", useRefreshKey());
-  if (!items) return null;
-  const rows = items.flatMap((transaction) =>
+  const list = usePagedList("/v1/orders?limit=20", useRefreshKey());
+  if (!list.items) return html`<${LoadingOrError} error=${list.error} />`;
+  const rows = list.items.flatMap((transaction) =>
     ordersIn(transaction).map((order) => orderRow(order, transaction)),
   );
   return html`
@@ -42,11 +42,11 @@ export default function OrdersPage() {
     <p class="lead">
       An enforcement agency can hold assets or freeze an account for up to three days. A longer
       order needs the signature of a second agency. Replacing the keys of an account needs two
-      agencies and the account's sponsor. Every order is public and is listed here.
+      agencies and the account's sponsor. Every order is public.
     </p>
-    <${Section} title="All orders" note="newest first">
-      <${Table} columns=${COLUMNS} rows=${rows} />
-      <${LoadMore} onClick=${loadMore} label="Show earlier" />
+    <${Section} title="Orders" note="newest first">
+      <${Table} columns=${COLUMNS} rows=${rows} emptyText="No orders were found." />
+      <${ListEnd} list=${list} label="Show earlier" isHistory />
     <//>`;
 }
 

@@ -1,25 +1,25 @@
 // The governance page: validators, member organisations, licences, assets and past epochs.
 import { html, useEffect } from "../vendor/preact-htm.js";
-import { useResource } from "../api.js";
-import { BlockLink, Expiry, Section, Table } from "../components.js";
-import {
-  REGISTER_CLASSES,
-  assetPath,
-  formatAmount,
-  formatCount,
-  formatDate,
-  isTitle,
-} from "../format.js";
-import { useLive } from "../live.js";
+import { requestAll, usePagedList, useResource } from "../api.js";
+import { BlockLink, Expiry, ListEnd, Section, Table } from "../components.js";
+import { REGISTER_CLASSES, assetPath, formatAmount, formatCount, formatDate } from "../format.js";
+import { useLive, useRefreshKey } from "../live.js";
 import { CHAMBERS, PARTICIPATION_LEGEND, ValidatorTable } from "../validators.js";
+
+/** The lists on this page change rarely and can take many requests, so they are reloaded slowly. */
+const RELOAD_INTERVAL_MS = 10_000;
 
 export default function OrganisationsPage() {
   const { network, blocks } = useLive();
-  const organisations = useResource("/v1/organisations?limit=100").data?.items;
-  const licences = useResource("/v1/licences?limit=100").data?.items;
-  const epochs = useResource("/v1/epochs?order=desc").data?.items;
-  const assets = useResource("/v1/assets?limit=100").data?.items;
-  const isLoaded = Boolean(network && organisations && licences && epochs && assets);
+  const refreshKey = useRefreshKey(RELOAD_INTERVAL_MS);
+  // Other pages link to the row of an organisation, and its licences are merged, so both lists are
+  // loaded completely.
+  const useCompleteList = (path) => useResource(path, refreshKey, requestAll).data?.items;
+  const organisations = useCompleteList("/v1/organisations?limit=100");
+  const licences = useCompleteList("/v1/licences?limit=100");
+  const epochs = usePagedList("/v1/epochs?order=desc", refreshKey);
+  const assets = usePagedList("/v1/assets?titles=exclude&limit=100", refreshKey);
+  const isLoaded = Boolean(network && organisations && licences && epochs.items && assets.items);
   // The browser cannot scroll to /organisations#ID by itself, because the row does not exist yet.
   useEffect(() => {
     if (isLoaded) document.getElementById(location.hash.slice(1))?.scrollIntoView();
@@ -27,7 +27,8 @@ export default function OrganisationsPage() {
   if (!isLoaded) return null;
 
   const { quorum, validators } = network;
-  const nameOf = (id) => organisations.find((organisation) => organisation.id === id)?.name ?? id;
+  const names = new Map(organisations.map(({ id, name }) => [id, name]));
+  const nameOf = (id) => names.get(id) ?? id;
   const legend = html`<span class="wide-only">${PARTICIPATION_LEGEND}</span>`;
   return html`
     <h1>This network is run by ${formatCount(validators.length, "validator")}</h1>
@@ -52,13 +53,17 @@ export default function OrganisationsPage() {
 
 const formatClasses = (names) => names.map((name) => name.replaceAll("_", "-")).join(", ");
 
-/**
- * List an organisation's powers. If it has enforcement and at least nine others, it is assumed to
- * have all powers, and a short phrase replaces the list to keep the table readable.
- */
+/** The classes of licences (protocol section 4). The only other power is enforcement. */
+const LICENCE_CLASSES = [
+  ...["e_money", "deposit", "security", "commodity", "voucher"],
+  ...REGISTER_CLASSES,
+  "membership",
+];
+
+/** List an organisation's powers. A short phrase stands for the powers to grant every licence. */
 function describePowers(powers) {
-  const hasAllPowers = powers.includes("enforcement") && powers.length > 9;
-  return hasAllPowers ? "all licences, and enforcement" : formatClasses(powers);
+  if (!LICENCE_CLASSES.every((name) => powers.includes(name))) return formatClasses(powers);
+  return powers.includes("enforcement") ? "all licences, and enforcement" : "all licences";
 }
 
 function Organisations({ organisations }) {
@@ -94,7 +99,6 @@ function groupLicences(licences) {
 
 function Licences({ licences, nameOf }) {
   function describeOrigin({ scope, regulator }) {
-    if (scope === "genesis") return "granted when the network started";
     const grantor = `granted by ${nameOf(regulator)}`;
     return scope ? `${scope}, ${grantor}` : grantor;
   }
@@ -127,9 +131,10 @@ function Assets({ assets, nameOf }) {
       ],
     };
   }
-  const rows = assets.filter((asset) => !isTitle(asset.id)).map(assetRow);
+  const rows = assets.items.map(assetRow);
   return html`<${Section} title="Assets and registers">
     <${Table} columns=${["Name", "Issued by", "Total supply"]} rows=${rows} />
+    <${ListEnd} list=${assets} />
   <//>`;
 }
 
@@ -143,6 +148,7 @@ function Epochs({ epochs }) {
     </li>`;
   }
   return html`<${Section} title="Validator history">
-    <ol class="epochs">${epochs.map(renderEpoch)}</ol>
+    <ol class="epochs">${epochs.items.map(renderEpoch)}</ol>
+    <${ListEnd} list=${epochs} label="Show earlier" />
   <//>`;
 }

@@ -1,7 +1,7 @@
 // The home page: the state of the network, its validators, and the latest transactions and blocks.
 import { html, useRef, useState } from "../vendor/preact-htm.js";
 import { useResource } from "../api.js";
-import { Command, Section } from "../components.js";
+import { Command, LoadingOrError, Section } from "../components.js";
 import { asSentence, capitalize, formatCount, formatNumber } from "../format.js";
 import { BlockList, TransactionList } from "../lists.js";
 import { useLive, useThrottled } from "../live.js";
@@ -32,11 +32,13 @@ export default function OverviewPage() {
     ? "/v1/mempool/transactions"
     : `/v1/transactions?limit=${LIST_ROWS}`;
   const refreshKey = useThrottled(isHalted ? Math.floor(Date.now() / 1000) : blocks[0]?.height);
-  const transactions = useResource(transactionsPath, refreshKey).data?.items;
+  const { data: page, error } = useResource(transactionsPath, refreshKey);
   const stats = useResource("/v1/stats", Math.floor(Date.now() / STATS_INTERVAL_MS)).data;
-  if (!network || !status || !transactions) return null;
+  if (!network || !status || !page) return html`<${LoadingOrError} error=${error} />`;
 
-  const isNewNetwork = transactions.length === 0 && !isHalted;
+  const transactions = page.items;
+  const isHistoryComplete = !page.next_cursor && !status.first_height;
+  const isNewNetwork = transactions.length === 0 && isHistoryComplete && !isHalted;
   const height = blocks[0]?.height ?? 0;
   const { title, lead } = headline({ network, status, isNewNetwork, height });
   const offersTestPayment = status.dev && !isNewNetwork && !isHalted;
@@ -60,8 +62,24 @@ export default function OverviewPage() {
     ${!isNewNetwork && activity}`;
 }
 
+/** The heading for each state that concerns only this node. The network may well be running. */
+const NODE_PROBLEMS = {
+  clock_wrong: "This node has a clock problem",
+  catching_up: "This node is catching up",
+  not_voting: "This node is not voting yet",
+  stopped: "This node has left the network",
+};
+
 /** Return the page's heading (`title`) and the paragraph below it (`lead`). */
 function headline({ network, status, isNewNetwork, height }) {
+  const online = network.validators.filter((validator) => validator.connected);
+  const hasPeers = online.some((validator) => validator.name !== network.validator);
+  if (network.state === "halted" && !hasPeers && network.missing.length > 0) {
+    return {
+      title: "This node cannot reach the other validators",
+      lead: "Either this node is cut off, or the network is halted. Another node may know more.",
+    };
+  }
   if (network.state === "halted") {
     return {
       title: `${status.network} is halted`,
@@ -70,12 +88,9 @@ function headline({ network, status, isNewNetwork, height }) {
         "Transactions that are already final are not affected.",
     };
   }
-  if (network.state === "clock_wrong")
-    return { title: "This node has a clock problem", lead: asSentence(network.reason) };
-  if (network.state === "catching_up")
-    return { title: "This node is catching up", lead: asSentence(network.reason) };
+  if (network.state in NODE_PROBLEMS)
+    return { title: NODE_PROBLEMS[network.state], lead: asSentence(network.reason) };
   if (isNewNetwork) {
-    const online = network.validators.filter((validator) => validator.connected);
     return {
       title: "Your network is ready",
       lead:
@@ -224,6 +239,7 @@ function ValidatorTile({ validator, isLeader, blocks }) {
 
 function RecentActivity({ transactions, blocks, validators, isHalted }) {
   const [isPaused, setPaused] = useState(false);
+  const emptyText = isHalted ? "No transactions are pending." : "No recent transactions.";
   const togglePause = () => setPaused(!isPaused);
   return html`<div class="lists">
     <section class="section">
@@ -235,7 +251,8 @@ function RecentActivity({ transactions, blocks, validators, isHalted }) {
       </header>
       <${Pausable} isPaused=${isPaused}>
         <${TransactionList} transactions=${transactions.slice(0, LIST_ROWS)} />
-        ${transactions.length === 0 && html`<p>No transactions are pending.</p>`}
+        ${transactions.length === 0 && html`<p>${emptyText}</p>`}
+        ${transactions.length > LIST_ROWS && html`<p>More transactions are pending.</p>`}
       <//>
     </section>
     <${Section} title="Latest blocks" note="filled marker: signed the certificate">

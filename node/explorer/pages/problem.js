@@ -14,7 +14,7 @@ export default function ProblemPage({ pageName, id }) {
 }
 
 function ErrorCode({ code }) {
-  const { data: problem, error } = useResource(`/v1/problems/${code}`);
+  const { data: problem, error } = useResource(`/v1/problems/${encodeURIComponent(code)}`);
   if (!problem) return html`<${LoadingOrError} error=${error} />`;
   return html`
     <p class="status-line">${problem.code}</p>

@@ -1,18 +1,28 @@
 // The page of a settlement: a set of transfers (legs) that all happen together once every party has
 // agreed. The ledger stores a court order as a settlement too, so this page also shows orders.
 import { html } from "../vendor/preact-htm.js";
-import { usePagedList, useResource } from "../api.js";
+import { requestAll, useResource } from "../api.js";
 import { nowMs } from "../clock.js";
-import { Account, Amount, Expiry, Facts, Id, LoadingOrError, Section } from "../components.js";
+import {
+  Account,
+  Amount,
+  Expiry,
+  Facts,
+  HistoryStart,
+  Id,
+  LoadingOrError,
+  Section,
+} from "../components.js";
 import { TransactionList, dateColumn } from "../lists.js";
 import { useRefreshKey } from "../live.js";
 import { ordersIn } from "./orders.js";
 
 export default function SettlementPage({ id }) {
   const refreshKey = useRefreshKey();
-  const { data, error } = useResource(`/v1/settlements/${id}`, refreshKey);
-  const historyPath = `/v1/history/settlement/${id}?order=asc&limit=100`;
-  const history = usePagedList(historyPath, refreshKey).items ?? [];
+  const encodedId = encodeURIComponent(id);
+  const { data, error } = useResource(`/v1/settlements/${encodedId}`, refreshKey);
+  const historyPath = `/v1/history/settlement/${encodedId}?limit=100`;
+  const history = useResource(historyPath, refreshKey, requestAll).data?.items.toReversed() ?? [];
   if (!data) return html`<${LoadingOrError} error=${error} />`;
 
   const { settlement, parties, decimals } = data;
@@ -46,6 +56,7 @@ export default function SettlementPage({ id }) {
         ${isDelivered && html`<${CompletedTransfers} id=${id} transaction=${history.at(-1)} />`}
         <${Section} title="History">
           <${TransactionList} transactions=${history} lastColumn=${dateColumn} />
+          <${HistoryStart} />
         <//>
       </div>
       <aside>

@@ -7,6 +7,7 @@ import {
   AssetLink,
   BlockLink,
   Facts,
+  HistoryStart,
   Id,
   LoadingOrError,
   ProofSection,
@@ -18,10 +19,10 @@ import {
   capitalize,
   formatChange,
   formatDate,
+  formatDateTime,
   formatDuration,
   formatNumber,
   formatPreciseTime,
-  formatTime,
 } from "../format.js";
 import { useLive, useRefreshKey } from "../live.js";
 import { MainAmount, Sentence } from "../sentences.js";
@@ -38,7 +39,8 @@ const STATUSES = {
 
 export default function TransactionPage({ id }) {
   const { network, status: nodeStatus } = useLive();
-  const { data: transaction, error } = useResource(`/v1/transactions/${id}`, useRefreshKey());
+  const path = `/v1/transactions/${encodeURIComponent(id)}`;
+  const { data: transaction, error } = useResource(path, useRefreshKey());
   const isInBlock = Number.isInteger(transaction?.height);
   const block = useResource(isInBlock ? `/v1/blocks/${transaction.height}` : null).data;
   const problem = useResource(transaction?.code ? `/v1/problems/${transaction.code}` : null).data;
@@ -86,7 +88,8 @@ function UnknownTransaction() {
     <p class="lead">
       The transaction may not have reached this node yet, or it may never have been submitted. It is
       not in any block that this node has.
-    </p>`;
+    </p>
+    <${HistoryStart} />`;
 }
 
 /** Explain what the status means for the sender, and what to do next. */
@@ -100,7 +103,7 @@ function explainStatus(transaction, problem, network) {
     case "pending":
       return (
         `${asSentence(network.reason)} This transaction is waiting for a block. ` +
-        `It expires at ${formatTime(transaction.until_ms)} if no block includes it. ` +
+        `It expires on ${formatDateTime(transaction.until_ms)} if no block includes it. ` +
         "Do not pay again unless this page says “Expired”, or both payments could go through."
       );
     case "failed":
@@ -210,8 +213,8 @@ function Operations({ transaction }) {
   <//>`;
 }
 
-/** The non-empty fields of an operation, or of a record inside an operation. */
-function Fields({ record, transaction }) {
+/** The non-empty fields of an operation, or of a record inside an operation about `asset`. */
+function Fields({ record, asset, transaction }) {
   const rows = Object.entries(record)
     .filter(([name, value]) => name !== "type" && value !== null && value !== "")
     .map(([name, value]) => [
@@ -219,12 +222,16 @@ function Fields({ record, transaction }) {
       html`<${FieldValue}
         name=${name}
         value=${value}
-        asset=${record.asset}
+        asset=${record.asset ?? asset}
         transaction=${transaction}
       />`,
     ]);
   return html`<${Facts} rows=${rows} />`;
 }
+
+const ADDRESS = /^mbi1[02-9ac-hj-np-z]{38}$/;
+/** The fields that count minor units of an operation's asset. */
+const AMOUNT_FIELDS = ["amount", "transfer_max", "day_max", "supply_max"];
 
 /** One field value, with special formatting for addresses, amounts and times. */
 function FieldValue({ name = "", value, asset, transaction }) {
@@ -234,18 +241,18 @@ function FieldValue({ name = "", value, asset, transaction }) {
     return value.length > 0 ? html`<ol>${value.map(renderItem)}</ol>` : "none";
   }
   if (typeof value === "object")
-    return html`<${Fields} record=${value} transaction=${transaction} />`;
+    return html`<${Fields} record=${value} asset=${asset} transaction=${transaction} />`;
   if (typeof value === "boolean") return html`<span class="id">${value ? "yes" : "no"}</span>`;
-  if (String(value).startsWith("mbi1"))
+  if (ADDRESS.test(value))
     return html`<${Account} address=${value} parties=${transaction.parties} />`;
-  if (name === "amount" && asset)
+  if (AMOUNT_FIELDS.includes(name) && asset)
     return html`<${Amount} amount=${value} asset=${asset} decimals=${transaction.decimals} />`;
-  if (name.endsWith("_ms")) return new Date(value).toLocaleString("en-GB");
+  if (name.endsWith("_ms")) return value === 0 ? "immediately" : formatDateTime(value);
   return html`<span class="id">${value}</span>`;
 }
 
 function Details({ transaction, block }) {
-  const { id, index, code, until_ms: untilMs, wire } = transaction;
+  const { id, index, code, until_ms: untilMs, weight, wire } = transaction;
   const rows = [
     ["Id", html`<${Id} value=${id} label="transaction id" />`],
     block && [
@@ -253,7 +260,8 @@ function Details({ transaction, block }) {
       `${formatNumber(index + 1)} of ${formatNumber(block.transaction_count)} in its block`,
     ],
     code && ["Error code", html`<a href="problems/${code}">${code}</a>`],
-    untilMs && ["Valid until", formatTime(untilMs)],
+    untilMs && ["Valid until", formatDateTime(untilMs)],
+    weight && ["Weight", formatNumber(weight)],
     wire && ["Size", `${formatNumber(wire.length / 2)} bytes`], // `wire` is in hex.
   ];
   return html`<${Section} title="Details"><${Facts} rows=${rows} /><//>`;

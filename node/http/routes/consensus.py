@@ -12,12 +12,16 @@ from node.http.routing import ResponseModel, get
 from node.http.transaction_models import organisation_name
 from node.node import Node
 
-NetworkState = Literal["finalizing", "ready", "catching_up", "halted", "clock_wrong"]
+NetworkState = Literal[
+    "finalizing", "ready", "catching_up", "not_voting", "stopped", "halted", "clock_wrong"
+]
 
 _STATE_BY_FAILED_CHECK: Final[dict[str, NetworkState]] = {
     "clock": "clock_wrong",
     "clock_offset": "clock_wrong",
     "synced": "catching_up",
+    "voting": "not_voting",
+    "consensus": "stopped",
 }
 """The state to report when a readiness check fails. Any other failed check means ``halted``."""
 
@@ -71,8 +75,9 @@ class Consensus(ResponseModel):
     state: NetworkState
     """`finalizing`: the network is producing blocks. `ready`: the network is healthy but idle.
     `catching_up`: this node is behind its peers. `clock_wrong`: this node's clock is behind the
-    latest block or differs from the validators' clocks. `halted`: another readiness check fails,
-    usually because there is no quorum."""
+    latest block or differs from the validators' clocks. `not_voting`: this node is `quarantined`,
+    but the network is running. `stopped`: this node has left the network for the reason in the
+    field `halted`. `halted`: no block can become final, usually because there is no quorum."""
     reason: str | None
     """An explanation of the problem, or null if the state is `finalizing` or `ready`."""
     epoch: int
@@ -119,7 +124,9 @@ async def consensus(node: Node) -> Consensus:
     """Get the state of consensus, including the validators that are online and the quorum."""
     engine = node.engine.status()
     names = [validator.name for validator in node.validators]
-    failed_check = next((check for check in node.readiness.checks() if not check.ok), None)
+    failed_checks = [check for check in node.readiness.checks() if not check.ok]
+    # A quarantine is reported only if nothing else is wrong, because it could hide a halt.
+    failed_check = min(failed_checks, key=lambda check: check.name == "voting", default=None)
     state: NetworkState
     if failed_check is not None:
         state = _STATE_BY_FAILED_CHECK.get(failed_check.name, "halted")

@@ -1,11 +1,12 @@
 """Routes that return the records of the state.
 
 Every record type in ``ledger.registry.COLLECTIONS`` gets a list route automatically, such as
-``/v1/assets``. This module also has the routes for single organisations and licences.
+``/v1/licences``. This module also has the routes for single organisations and licences.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
@@ -30,8 +31,26 @@ def read_records(node: Node, record_type: type[Record], page: PageRequest) -> Pa
         The records. If some fields of the type are stored only in the state key, each record is
         wrapped in a ``KeyedRecord``.
     """
-    all_keys = node.state.keys(record_type.prefix, page.after, descending=page.descending)
-    keys = list(islice(all_keys, page.limit))
+    keys = node.state.keys(record_type.prefix, page.after, descending=page.descending)
+    return page_of_records(node, record_type, keys, page.limit, record_type.prefix)
+
+
+def page_of_records(
+    node: Node, record_type: type[Record], all_keys: Iterator[bytes], limit: int, prefix: bytes
+) -> Page[Any]:
+    """Read the records of the first keys of an iterator.
+
+    Args:
+        node: The running node.
+        record_type: The type of the records.
+        all_keys: The state keys from the start of the page to the end of the list.
+        limit: The largest number of records on the page.
+        prefix: The start that all keys share. It is left out of the page's position.
+
+    Returns:
+        The records, as ``read_records`` describes them.
+    """
+    keys = list(islice(all_keys, limit))
     has_more = next(all_keys, None) is not None
     items: list[Any] = [node.state.record(key) for key in keys]
     if record_type is Asset:
@@ -40,7 +59,7 @@ def read_records(node: Node, record_type: type[Record], page: PageRequest) -> Pa
         items = [node.state.asset(asset.id) for asset in items]
     if record_type.key_only_fields:
         items = [KeyedRecord(key, record) for key, record in zip(keys, items, strict=True)]
-    return Page(items, keys[-1].removeprefix(record_type.prefix) if has_more else None)
+    return Page(items, keys[-1].removeprefix(prefix) if has_more else None)
 
 
 def _register_list_route(name: str, record_type: type[Record]) -> None:
@@ -62,7 +81,8 @@ def _register_list_route(name: str, record_type: type[Record]) -> None:
 
 for _name, _record_type in COLLECTIONS.items():
     # Epochs have their own route in blocks.py, which adds the block that opened each epoch.
-    if _record_type is not EpochRecord:
+    # Assets have theirs in asset_list.py.
+    if _record_type not in (EpochRecord, Asset):
         _register_list_route(_name, _record_type)
 
 

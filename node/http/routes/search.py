@@ -22,7 +22,8 @@ from ledger.values import (
     Digest,
     format_address,
 )
-from node.http.routing import ResponseModel, get
+from node.http.routes.asset_list import keys_without_titles
+from node.http.routing import PageRequest, ResponseModel, get
 from node.node import Node
 from storage.schema import TRANSACTION_PREFIX
 
@@ -104,7 +105,9 @@ def _blocks(node: Node, query: str) -> Iterator[SearchResult]:
         height = node.chain.height_of(block_hash)
     elif re.fullmatch("[0-9]{1,15}", digits):
         height = int(digits)
-    if height is not None and node.chain.executed(height) is not None:
+    executed = None if height is None else node.chain.executed(height)
+    # The database also knows the heights of proposals that lost to another block.
+    if executed is not None and block_hash in (None, executed.block_hash):
         yield SearchResult(kind="Block", name=f"Block {height:,}", page=f"/block/{height}")
 
 
@@ -129,8 +132,10 @@ def _assets(node: Node, query: str) -> Iterator[SearchResult]:
     query = register + separator + reference.upper()
     exact_match = [Asset.key(query)] if node.state.asset(query) else []
     prefix_matches = islice(node.state.keys(Asset.key(query)), RESULTS_MAX)
-    first_assets = islice(node.state.keys(Asset.prefix), SCAN_ASSETS_MAX)
-    for key in chain(exact_match, prefix_matches, first_assets):
+    # The assets are scanned apart, because the titles of one large register would hide them all.
+    first_assets = islice(keys_without_titles(node, PageRequest()), SCAN_ASSETS_MAX)
+    first_titles = islice(node.state.keys(Asset.prefix), SCAN_ASSETS_MAX)
+    for key in chain(exact_match, prefix_matches, first_assets, first_titles):
         asset_id = key.removeprefix(Asset.prefix).decode()
         if _starts_a_word(query, asset_id):
             kind = "Title" if ":" in asset_id else "Asset"

@@ -210,7 +210,7 @@ class Peer(ResponseModel):
     """The public key that identifies the peer."""
     connected: bool
     reason: str | None
-    """The reason why the peer is not connected."""
+    """The reason why the peer is not connected, or null if it is connected."""
     address: str
     """The peer's network address."""
     height: int | None
@@ -239,7 +239,7 @@ async def peers(node: Node) -> dict[str, list[Peer]]:
             name=peer.name,
             node_id=PublicKey(peer.peer_id),
             connected=peer.is_connected,
-            reason=peer.reason,
+            reason=None if peer.is_connected else peer.reason,
             address=peer.address,
             height=peer.height,
             round_trip_ms=None if peer.round_trip_s is None else round(peer.round_trip_s * 1000, 3),

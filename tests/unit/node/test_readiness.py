@@ -7,12 +7,15 @@ from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace as replace_fields
 
 from consensus.ports import PeerId
 from ledger.values import View
 from node.config import NodeConfig, P2pConfig, PeerEntry
 from node.http.collector import NodeCollector
 from node.http.connection import ConnectionTable
+from node.http.routes.consensus import consensus
+from node.http.routes.status import peers
 from node.node import Node
 from node.readiness import Check
 from p2p.protocol import ClockOffset
@@ -121,3 +124,27 @@ def test_reads_need_a_peer_and_current_data_but_no_quorum(node: Node) -> None:
     assert failed() == []
     report(node, validators(node), height=500)
     assert failed() == ["synced"]
+
+
+@pytest.mark.parametrize(
+    ("failed", "state"),
+    [
+        (["voting"], "not_voting"),
+        (["consensus", "quorum"], "stopped"),
+        (["quorum", "voting"], "halted"),
+        (["voting", "progress"], "halted"),
+    ],
+)
+async def test_the_network_is_called_halted_only_if_the_problem_is_not_local(
+    node: Node, monkeypatch: pytest.MonkeyPatch, failed: list[str], state: str
+) -> None:
+    checks = [replace_fields(each, ok=each.name not in failed) for each in node.readiness.checks()]
+    monkeypatch.setattr(node.readiness, "checks", lambda: checks)
+    assert (await consensus(node)).state == state
+
+
+async def test_only_a_disconnected_peer_has_a_reason(node: Node) -> None:
+    report(node, OBSERVERS[:1])
+    items = (await peers(node))["items"]
+    assert [peer.reason for peer in items if peer.connected] == [None]
+    assert all(peer.reason for peer in items if not peer.connected)

@@ -53,6 +53,7 @@ def example_url(served: Served, path: str) -> str:
     parameters = {"block": "1", "address": served.bob, "kind": "asset", "name": "gov-1"}
     parameters |= {"code": "expired", "key": "05", "id": "issuer", "reference": "none"}
     parameters["document"] = served.payment
+    parameters["register"] = "gov-2/LAND"
     if "/licences/" in path:
         parameters = served.api.get("/v1/licences")["items"][0]
     if "/assets/" in path or "/history/" in path:
@@ -238,7 +239,7 @@ def test_wire_schema_describes_the_encoding_of_a_transfer(served: Served) -> Non
     fields = {field["name"]: field["type"] for field in transfer["fields"]}
     assert (transfer["tag"], list(fields)) == (7, ["source", "to", "asset", "amount"])
     assert fields["source"] == {"kind": "address", "optional": True}
-    assert fields["amount"] == {"kind": "decimal"}
+    assert fields["amount"] == {"kind": "decimal", "minimum": "1", "maximum": str(2**63 - 1)}
 
 
 def test_listed_records_include_the_fields_from_their_keys(served: Served) -> None:

@@ -1,0 +1,179 @@
+// Tests that the explorer shows whole ids, whole lists and true figures.
+import assert from "node:assert/strict";
+import { createPrivateKey } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { after, test } from "node:test";
+import { Client, newKey } from "../../clients/js/mbi.js";
+import {
+  accounts,
+  assertAccessible,
+  closeBrowser,
+  keyDirectory,
+  nodeUrl,
+  openPage,
+  pageErrors,
+  waitForText,
+} from "./browser.js";
+
+after(closeBrowser);
+
+const client = new Client(nodeUrl);
+const named = (name) => accounts.find((account) => account.name === name);
+const [alice, bob, carol, issuer] = ["alice", "bob", "carol", "issuer"].map(named);
+const { d: seed } = createPrivateKey(readFileSync(`${keyDirectory}/gov-1-admin.pem`)).export({
+  format: "jwk",
+});
+const regulatorKey = await newKey(Buffer.from(seed, "base64url").toString("hex"));
+const regulator = { private_key: regulatorKey.secret, address: regulatorKey.address };
+const NEVER_MS = Number.MAX_SAFE_INTEGER;
+
+async function send(sender, operations, options) {
+  return client.send(await newKey(sender.private_key), sender.address, operations, options);
+}
+
+function registration(organisation, key) {
+  return {
+    type: "register_organisation",
+    organisation,
+    name: `Company ${organisation}`,
+    kind: "commercial",
+    keys: [{ public_key: key.publicKey, weight: 1 }],
+    transfer_threshold: 1,
+    admin_threshold: 1,
+  };
+}
+
+function licence(holder, licenceClass) {
+  const terms = { licence_class: licenceClass, scope: "", until_ms: Date.now() + 86_400_000 };
+  return { type: "grant_licence", holder, ...terms };
+}
+
+test("a shop's voucher called Ringgit never appears without its issuer", async () => {
+  const key = await newKey();
+  const licences = [licence("shop", "membership"), licence("shop", "voucher")];
+  await send(regulator, [registration("shop", key), ...licences]);
+  const shop = { private_key: key.secret, address: key.address };
+  const asset = "shop/MYR";
+  const voucher = { asset, name: "Ringgit", asset_class: "voucher", decimals: 2 };
+  await send(shop, [{ type: "create_asset", issuer: shop.address, ...voucher }]);
+  const mint = { type: "mint", asset, to: carol.address, amount: "500000" };
+  const { id, height } = await send(shop, [mint]);
+
+  const page = await openPage(nodeUrl);
+  const paths = [`/account/${carol.address}`, `/tx/${id}`, `/block/${height}`, `/asset/${asset}`];
+  for (const path of ["/", "/organisations", ...paths]) {
+    await page.goto(nodeUrl + path);
+    assert.doesNotMatch(await waitForText(page, /shop\/MYR/), /(?<!\/)MYR/, path);
+  }
+  await page.close();
+});
+
+test("the organisations page lists all organisations, and names their powers", async () => {
+  const ids = Array.from({ length: 105 }, (_, index) => `zz-${100 + index}`);
+  for (let start = 0; start < ids.length; start += 15) {
+    const batch = ids.slice(start, start + 15);
+    const keys = await Promise.all(batch.map(() => newKey()));
+    const registrations = batch.map((id, index) => registration(id, keys[index]));
+    await send(regulator, [...registrations, ...batch.map((id) => licence(id, "voucher"))]);
+  }
+  const page = await openPage(`${nodeUrl}/organisations#zz-204`);
+  await waitForText(page, /Licences/);
+  assert.equal(await page.locator("tr[id^=zz-]").count(), ids.length);
+  assert.equal(await page.locator("tr", { hasText: /Company zz-\d+\s*voucher/ }).count(), 105);
+
+  const { operations } = await client.schema();
+  const classField = operations.grant_licence.fields.find(({ name }) => name === "licence_class");
+  const powers = Object.keys(classField.type.names);
+  const template = await client.request("/v1/organisations/gov-1");
+  const items = ["none", ...powers].map((missing) => ({
+    ...template,
+    id: `without-${missing}`,
+    powers: powers.filter((power) => power !== missing),
+  }));
+  await page.route("**/v1/organisations?*", (route) => route.fulfill({ json: { items } }));
+  await page.reload();
+  await waitForText(page, /without-none/);
+  const rows = page.locator("tr", { hasText: "all licences" });
+  assert.deepEqual(await rows.evaluateAll((all) => all.map((row) => row.id)), [
+    "without-none",
+    "without-enforcement",
+  ]);
+  await page.close();
+});
+
+test("a register lists all its titles with whole ids, and they do not hide assets", async () => {
+  const register = "issuer/GRANTS";
+  const settings = { name: "Grants", asset_class: "land", decimals: 0, issuer: issuer.address };
+  await send(issuer, [{ type: "create_asset", asset: register, ...settings }]);
+  const owners = [{ owner: named("dave").address, shares: "9007199254740993" }];
+  const titles = Array.from({ length: 105 }, (_, index) => ({
+    type: "register_title",
+    register,
+    reference: `GRN40094/M1/12/${201 + index}`,
+    document: "d".repeat(64),
+    owners,
+  }));
+  while (titles.length > 0) await send(issuer, titles.splice(0, 21));
+
+  const page = await openPage(`${nodeUrl}/organisations`);
+  await waitForText(page, /Assets and registers.*issuer\/MYR/s);
+  await page.getByRole("link", { name: "Grants" }).click();
+  await page.getByRole("button", { name: "Show more titles" }).click();
+  await page.getByRole("link", { name: `${register}:GRN40094/M1/12/305` }).click();
+  await page.getByRole("heading", { name: "GRN40094/M1/12/305" }).waitFor();
+  await waitForText(page, /9,007,199,254,740,993/);
+  await assertAccessible(page);
+  await page.close();
+});
+
+test("a payment with a key and several recipients is summarized as part of the whole", async () => {
+  const payments = [bob, carol, issuer].map(({ address }) => ({
+    type: "transfer",
+    to: address,
+    asset: alice.asset,
+    amount: "100",
+  }));
+  const { id } = await send(alice, payments, { idempotencyKey: "PAYROLL-1" });
+  const { weight } = await client.request(`/v1/transactions/${id}`);
+  const page = await openPage(`${nodeUrl}/tx/${id}`);
+  const text = await waitForText(page, /in its block/);
+  assert.match(text, /alice paid bob issuer\/MYR 1\.00 and 2 more/);
+  assert.ok(text.includes(`Weight ${weight.toLocaleString("en")}`), text);
+  await page.close();
+});
+
+test("a time that means never is shown as never, and minor units are labelled", async () => {
+  const legs = [{ giver: alice.address, receiver: bob.address, asset: alice.asset, amount: "700" }];
+  const proposal = { type: "propose_settlement", salt: 9, legs, witnesses: [], until_ms: NEVER_MS };
+  const { transactionId } = await send(alice, [proposal]).then(assert.fail, (error) => error);
+  const page = await openPage(`${nodeUrl}/tx/${transactionId}`);
+  await page.locator("summary", { hasText: "Propose settlement" }).click();
+  const text = await waitForText(page, /never/);
+  assert.match(text, /issuer\/MYR (700 minor units|7\.00)/);
+  assert.doesNotMatch(text, /Invalid Date/);
+  await page.close();
+});
+
+test("a node without the early blocks says where its history begins", async () => {
+  const status = await client.request("/v1/status");
+  const json = { ...status, first_height: 4096, first_time_ms: Date.UTC(2026, 5, 15, 12) };
+  const page = await openPage(nodeUrl);
+  await page.route("**/v1/status", (route) => route.fulfill({ json }));
+  const paths = ["/orders", `/tx/${"0".repeat(64)}`, "/asset/shop/MYR"];
+  for (const path of paths) {
+    await page.goto(nodeUrl + path);
+    await waitForText(page, /history begins at block 4,096, on 15 Jun 2026/);
+  }
+  await page.close();
+});
+
+test("a search says when it shows only some results, or has failed", async () => {
+  const page = await openPage(nodeUrl);
+  await page.getByRole("combobox").fill("zz-1");
+  await page.getByText("There may be more").waitFor();
+  assert.deepEqual(pageErrors, []);
+  await page.route("**/v1/search?*", (route) => route.fulfill({ status: 502, body: "<html>" }));
+  await page.getByRole("combobox").fill("alice");
+  await page.getByText("The search failed").waitFor();
+  await page.close();
+});
