@@ -23,6 +23,7 @@ An error message says what went wrong, with the offending value, and what to do 
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 import sys
@@ -72,11 +73,6 @@ class Unreachable(MbiError):
 
     code = "unreachable"
     exit_code = ExitCode.UNREACHABLE
-
-    def __init__(self, message: str, *, may_have_arrived: bool = False) -> None:
-        super().__init__(message)
-        self.may_have_arrived = may_have_arrived
-        """Whether the node may have processed the request although no response arrived."""
 
 
 class NotReady(Unreachable):
@@ -175,6 +171,11 @@ class ProcessFailed(OperationFailed):
     """A node process exited unexpectedly or could not be started."""
 
     code = "process_failed"
+
+
+def hide_credentials(text: str) -> str:
+    """Replace the user and password of every URL in a text by asterisks."""
+    return re.sub(r"(?<=://)\S*@", "***@", text)
 
 
 def command_line(*arguments: object) -> str:

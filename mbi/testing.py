@@ -123,7 +123,8 @@ class Devnet:
         step = timedelta(days=days, hours=hours, seconds=seconds)
         if step < timedelta(0):
             raise UsageError(f"the clock can only move forward, got {step.total_seconds():g} s")
-        self.client.post("/dev/clock", {"now_ms": to_time_ms(self.now() + step, "the new time")})
+        target_ms = to_time_ms(self.now() + step, "the new time")
+        self.client.post("/dev/clock", {"now_ms": target_ms}, repeatable=True)
         return self.now()
 
 

@@ -12,8 +12,9 @@ import re
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
-from mbi.client import MSGPACK
 from mbi.errors import Unreachable
+from mbi.sdk.steps import MSGPACK
+from mbi.sdk.urls import NodeUrl
 
 RESPONSE_TIMEOUT_S: Final = 30.0
 """Time after which a node that has not responded is treated as unreachable."""
@@ -61,8 +62,9 @@ class _ResponseReader(asyncio.Protocol):
 class HttpConnection:
     """A keep-alive connection to one node, which is opened and reopened on demand."""
 
-    def __init__(self, url: str) -> None:
-        self._url = urlsplit(url)
+    def __init__(self, url: NodeUrl) -> None:
+        self._url = urlsplit(url.base)
+        self._headers = "".join(f"{name}: {value}\r\n" for name, value in url.headers.items())
         self._transport: asyncio.Transport | None = None
 
     async def request(self, path: str, body: bytes = b"") -> HttpResponse:
@@ -73,7 +75,8 @@ class HttpConnection:
         """
         loop = asyncio.get_running_loop()
         head = (
-            f"{'POST' if body else 'GET'} {path} HTTP/1.1\r\nHost: {self._url.netloc}\r\n"
+            f"{'POST' if body else 'GET'} {self._url.path}{path} HTTP/1.1\r\n"
+            f"Host: {self._url.netloc}\r\n{self._headers}"
             f"Accept: {MSGPACK}\r\nContent-Type: {MSGPACK}\r\n"
             f"Content-Length: {len(body)}\r\n\r\n"
         )

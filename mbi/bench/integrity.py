@@ -20,9 +20,10 @@ import msgspec
 from ledger.crypto import SigningKey
 from ledger.instruments.accounts import address_of
 from ledger.values import format_address
+from mbi.bench.load import connect
 from mbi.bench.run import Benchmark, decode_transaction_ids, read_supply
-from mbi.client import Client
 from mbi.errors import MbiError, Unreachable
+from mbi.sdk.urls import NodeUrl
 
 CATCH_UP_TIMEOUT_S: Final = 60.0
 """Time allowed for all nodes to reach the height of the most advanced node."""
@@ -85,7 +86,7 @@ def check_integrity(benchmark: Benchmark) -> Integrity:
     return result
 
 
-def _wait_for_common_height(urls: tuple[str, ...]) -> int:
+def _wait_for_common_height(urls: tuple[NodeUrl, ...]) -> int:
     """Wait until all nodes reach the current height of the most advanced node, and return it."""
     deadline = time.monotonic() + CATCH_UP_TIMEOUT_S
     heights = _read_heights(urls)
@@ -100,8 +101,8 @@ def _wait_for_common_height(urls: tuple[str, ...]) -> int:
     return target_height
 
 
-def _read_heights(urls: tuple[str, ...]) -> list[int]:
-    return [int(Client(url).status()["height"]) for url in urls]
+def _read_heights(urls: tuple[NodeUrl, ...]) -> list[int]:
+    return [int(connect(url).get("/v1/status")["height"]) for url in urls]
 
 
 def _check_blocks(benchmark: Benchmark, result: Integrity, last_height: int) -> Counter[bytes]:
@@ -120,16 +121,16 @@ def _check_blocks(benchmark: Benchmark, result: Integrity, last_height: int) -> 
     return inclusions
 
 
-def _read_blocks(url: str, first_height: int, last_height: int) -> list[_BlockSummary]:
+def _read_blocks(url: NodeUrl, first_height: int, last_height: int) -> list[_BlockSummary]:
     """Return a node's blocks in an inclusive range of heights, newest first."""
-    client = Client(url)
+    client = connect(url)
     blocks = []
     for block in client.items("/v1/blocks", order="desc"):
         height = block["height"]
         if height < first_height:
             break
         if height <= last_height:
-            ids = decode_transaction_ids(client.file(f"/v1/blocks/{height}/ids"))
+            ids = decode_transaction_ids(client.download(f"/v1/blocks/{height}/ids"))
             blocks.append(_BlockSummary(block["hash"], block["state_root"], ids))
     return blocks
 
@@ -139,7 +140,7 @@ def _check_balances(
 ) -> None:
     """Compare every account's balance with the balance that the finalized payments imply."""
     load = benchmark.load
-    client = Client(benchmark.target.urls[0])
+    client = connect(benchmark.target.urls[0])
     expected = [load.initial_balance] * len(load.account_keys)
 
     def apply_payments(numbers: Iterable[int], sign: int) -> None:

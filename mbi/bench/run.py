@@ -23,8 +23,7 @@ import msgspec
 from msgspec import Struct
 
 from mbi.bench.http import HttpConnection, HttpResponse
-from mbi.bench.load import Load, Plan, Target, prepare_load
-from mbi.client import Client
+from mbi.bench.load import Load, Plan, Target, connect, prepare_load
 from mbi.errors import MbiError, Unreachable
 from mbi.localnet.network import NodeEntry
 from mbi.localnet.processes import READY_TIMEOUT_S, process_of, start_node, wait_ready
@@ -144,7 +143,7 @@ class Benchmark:
         self._on_progress(f"funding {self.plan.accounts:,} accounts and signing transactions")
         self.initial_supply = await asyncio.to_thread(read_supply, self.target)
         self.load = await asyncio.to_thread(prepare_load, self.target, self.plan)
-        status = await asyncio.to_thread(Client(self.target.urls[0]).status)
+        status = await asyncio.to_thread(connect(self.target.urls[0]).get, "/v1/status")
         self.first_height = int(status["height"]) + 1
         usage_before = {node.name: sample_usage(node) for node in self.target.nodes}
         numbers_by_id = {tx_id: number for number, tx_id in enumerate(self.load.ids)}
@@ -311,7 +310,7 @@ class Benchmark:
     def _largest_mempool_size(self) -> int:
         """Return the largest number of pending transactions on any node."""
         try:
-            mempools = [Client(url).get("/v1/mempool") for url in self.target.urls]
+            mempools = [connect(url).get("/v1/mempool") for url in self.target.urls]
         except MbiError:
             return 1  # a node that does not respond may still have pending transactions
         return max(int(mempool["transactions"]) for mempool in mempools)
@@ -319,7 +318,7 @@ class Benchmark:
 
 def read_supply(target: Target) -> int:
     """Return the total supply of the benchmark's asset, in minor units."""
-    response = Client(target.urls[0]).get(f"/v1/assets/{target.asset}")
+    response = connect(target.urls[0]).get(f"/v1/assets/{target.asset}")
     return int(response["asset"]["supply"])
 
 

@@ -18,7 +18,7 @@ import click
 from ledger.errors import LedgerError
 from mbi.cli.base import MbiGroup, Session
 from mbi.cli.catalog import COMMANDS, RECORD_COMMANDS
-from mbi.errors import ExitCode, MbiError
+from mbi.errors import ExitCode, MbiError, hide_credentials
 from node.errors import NodeError
 from storage.errors import OpenError, StorageError
 
@@ -112,6 +112,7 @@ def run(arguments: list[str]) -> int:
         failure = _os_failure(error)
     except UnicodeError as error:
         failure = _Failure(ExitCode.USAGE, "usage", f"an input is not valid text: {error}")
+    failure = failure._replace(detail=hide_credentials(failure.detail))
     # Printing can fail too, because the original error may have been a failed write to stdout or
     # stderr. The exit code is returned in any case.
     with contextlib.suppress(OSError):

@@ -43,8 +43,8 @@ from mbi.cli.units import (
     is_structure,
     relative_time_text,
 )
-from mbi.client import Json
 from mbi.errors import ApiProblem, Unreachable
+from mbi.results import Json
 
 RECORD_TYPES: Final = {name_of(record_type): record_type for record_type in RECORDS.values()}
 NOTHING: Final = "none"
@@ -216,7 +216,8 @@ def request_preview(session: Session, decoded: DecodedTransaction) -> Json:
     """Ask the node what a transaction would do. No signature is sent, so it cannot be submitted."""
     blanks = (NO_SIGNATURE,) * len(decoded.transaction.signers)
     unsigned = encode(replace(decoded.transaction, signatures=blanks))
-    return dict(session.client().post("/v1/transactions/preview", {"tx": unsigned.hex()}))
+    document = {"tx": unsigned.hex()}
+    return dict(session.client().post("/v1/transactions/preview", document, repeatable=True))
 
 
 def failure_text(simulation: Json, operations: Sequence[Operation]) -> str:

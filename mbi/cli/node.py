@@ -82,7 +82,7 @@ def status(session: Session) -> None:
     from ledger.values import time_text
 
     client = session.client()
-    document = client.status()
+    document = client.get("/v1/status")
     session.output.document(document)
     fields = {
         name.removesuffix("_ms"): time_text(value) if name.endswith("_ms") and value else value

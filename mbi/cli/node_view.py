@@ -16,8 +16,10 @@ from ledger.json_codec import parse_hex
 from ledger.operation import Operation
 from ledger.records import VALIDITY_WINDOW_MS_MAX
 from ledger.values import DIGEST_BYTES, TITLE_SEPARATOR, Digest, units_text
-from mbi.client import Client, Json
 from mbi.errors import ApiProblem, Unreachable, UsageError
+from mbi.results import Json
+from mbi.sdk.client import Client
+from mbi.sdk.requests import to_time_ms
 
 
 class NodeView:
@@ -41,7 +43,7 @@ class NodeView:
     def _status(self) -> Json | Unreachable | UsageError:
         """The node's status, or the error that explains why the node cannot be used."""
         try:
-            status = self._client.status()
+            status: Json = self._client.get("/v1/status")
         except Unreachable as error:
             return error
         if self._stated_chain_id not in (None, status["chain_id"]):
@@ -86,8 +88,10 @@ class NodeView:
     def _clock_offset_ms(self) -> int:
         if self.status is None or not self.status["dev"]:
             return 0
-        # Ask again, because the user may have spent time at a prompt since the status was read.
-        return int(self._client.status()["now_ms"]) - time.time_ns() // 1_000_000
+        # The client verifies the node's claim to be a development node against this chain id.
+        if self._client.chain_id() != self.status["chain_id"]:
+            raise Unreachable(f"node {self._client.url} has changed its chain; try again")
+        return to_time_ms(self._client.now(), "the node's time") - time.time_ns() // 1_000_000
 
     def get(self, path: str) -> Json | None:
         """Return the node's response, or None if the command is offline or nothing is found."""

@@ -50,7 +50,7 @@ from ledger.values import (
 from mbi.cli.base import Session, require_asset_id
 from mbi.cli.units import asset_of, base_type, is_structure, parse_time
 from mbi.errors import UsageError
-from mbi.wallet import minor_units
+from mbi.sdk.requests import minor_units
 
 OPTION_DEFAULTS: Final = {
     "salt": 0,

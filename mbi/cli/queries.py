@@ -20,8 +20,8 @@ from mbi.cli.catalog import RECORD_COMMANDS
 from mbi.cli.effects import describe_fields
 from mbi.cli.keys import new_account
 from mbi.cli.operation_options import resolve_hash
-from mbi.client import Json
 from mbi.errors import Unreachable, UsageError
+from mbi.results import Json
 
 HASH_DIGITS: Final = 64
 SHORT_HASH_DIGITS: Final = 16
@@ -111,7 +111,7 @@ def block_list(session: Session, limit: int | None) -> None:
 @click.command(cls=MbiCommand)
 def validators(session: Session) -> None:
     """List the current validators, and whether the node is connected to each."""
-    consensus = session.client().consensus()
+    consensus = session.client().get("/v1/consensus")
     session.output.result(consensus, text=f"epoch {consensus['epoch']}")
     _print_table(session, consensus["validators"], VALIDATOR_COLUMNS)
 
@@ -146,7 +146,7 @@ def attestation_show(session: Session, document: str) -> None:
     """
     document_hash = resolve_hash(document)
     client = session.client()
-    status = client.status()
+    status = client.get("/v1/status")
     if not status["ready"]:
         raise Unreachable(
             f"the node is not ready, so it may not know of a revocation: {status['reason']}; "

@@ -10,8 +10,9 @@ from __future__ import annotations
 import contextlib
 import secrets
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
+from urllib.parse import quote
 
 import click
 from msgspec.structs import replace
@@ -34,12 +35,25 @@ from mbi.cli.effects import (
 )
 from mbi.cli.tx_files import UnsignedTransaction
 from mbi.cli.units import parse_time, relative_time_text
-from mbi.client import Json, SubmitAnswer
-from mbi.errors import MbiError, OperationFailed, Unreachable, UsageError
-from mbi.wallet import add_signatures
+from mbi.errors import (
+    ApiProblem,
+    MbiError,
+    OperationFailed,
+    OutcomeUnknown,
+    Unreachable,
+    UsageError,
+)
+from mbi.results import Json
+from mbi.sdk.transactions import Transaction
 
 WAIT_TIMEOUT_S: Final = 30.0
 """Default time to wait for a transaction to be finalized."""
+LONG_POLL_S: Final = 2.0
+"""Time for which the node delays its response to a submission. After it, the command polls."""
+POLL_FIRST_S: Final = 0.05
+"""First interval between two requests for a transaction's status. It doubles each time."""
+POLL_S_MAX: Final = 1.0
+FINAL_STATUSES: Final = frozenset({"finalized", "failed", "rejected", "expired"})
 AT_MS_MAX: Final = 366 * DAY_MS
 """How far ahead ``--at`` may be. A later time is almost certainly a typing error."""
 WINDOW_MARGIN_MS: Final = 500
@@ -152,8 +166,10 @@ def signed_by(
         decoded: The transaction. It must list the keys as signers.
         keys: The keys that sign.
     """
-    chain_id = session.view.chain_id
-    return decode_transaction(chain_id, add_signatures(chain_id, decoded.wire, keys))
+    transaction = Transaction(decoded.wire, chain_id=session.view.chain_id.hex())
+    for key in keys:
+        transaction = transaction.sign(key)
+    return transaction.decoded
 
 
 def missing_signers(decoded: DecodedTransaction) -> list[str]:
@@ -304,20 +320,77 @@ def submit_signed(session: Session, decoded: DecodedTransaction, *, wait: bool) 
         ids = created_ids(operation, decoded.transaction.sender)
         created += [{"kind": kind, "id": text} for kind, text in ids.items()]
     session.output.note(f"submitting {decoded.id.hex()}")
-    client = session.client()
-    if wait:
-        timeout_s = session.wait_timeout_s(WAIT_TIMEOUT_S)
-        outcome = client.submit_and_wait(decoded.wire, timeout_s, delay_printer(session))
-    else:
-        outcome = client.submit(decoded.wire)
+    started = time.monotonic()
+    outcome = _post(session, decoded, wait=wait)
+    if wait and outcome["status"] not in FINAL_STATUSES:
+        try:
+            outcome = wait_for_outcome(session, outcome["id"], started)
+        except (Unreachable, ApiProblem) as error:
+            raise OutcomeUnknown(
+                f"transaction {outcome['id']} was submitted and its outcome is unknown: {error}; "
+                f"keep waiting with: mbi tx wait {outcome['id']}"
+            ) from error
     print_outcome(session, outcome, created)
+
+
+def _post(session: Session, decoded: DecodedTransaction, *, wait: bool) -> Json:
+    path = "/v1/transactions"
+    if wait:
+        path += f"?wait=finalized&timeout={min(LONG_POLL_S, session.settings.timeout / 2):.3f}"
+    try:
+        return dict(session.client().post(path, {"tx": decoded.wire.hex()}))
+    except OutcomeUnknown as error:
+        raise OutcomeUnknown(
+            f"{error}; check it with `mbi tx status {decoded.id.hex()}`; sending the same bytes "
+            "again is safe"
+        ) from error
+
+
+def look_up(session: Session, transaction_id: str) -> Json:
+    """Return the node's document of a transaction, whose ``status`` may be ``unknown``."""
+    return dict(session.client().get(f"/v1/transactions/{quote(transaction_id, safe='')}"))
+
+
+def wait_for_outcome(session: Session, transaction_id: str, started: float) -> Json:
+    """Poll a transaction until its status is final, and tell the user once why it is delayed.
+
+    Args:
+        session: The command's session.
+        transaction_id: The id in hex.
+        started: The ``time.monotonic()`` from which the timeout counts.
+
+    Returns:
+        The node's document of the transaction.
+
+    Raises:
+        OutcomeUnknown: The timeout has passed.
+    """
+    timeout_s = session.wait_timeout_s(WAIT_TIMEOUT_S)
+    pause_s = POLL_FIRST_S
+    has_explained = False
+    while (outcome := look_up(session, transaction_id))["status"] not in FINAL_STATUSES:
+        reason = outcome.get("detail")
+        if reason and not has_explained:
+            session.output.note(f"not final yet: {reason}", "yellow")
+            has_explained = True
+        if time.monotonic() + pause_s > started + timeout_s:
+            cause = f" ({reason})" if reason else ""
+            raise OutcomeUnknown(
+                f"transaction {transaction_id} is {outcome['status']} after {timeout_s:g} s"
+                f"{cause}; keep waiting with: mbi tx wait {transaction_id}"
+            )
+        time.sleep(pause_s)
+        pause_s = min(2 * pause_s, POLL_S_MAX)
+    return outcome
 
 
 def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait: bool) -> None:
     opens_ms = decoded.transaction.until_ms - session.view.window_ms
     if session.view.require_node()["now_ms"] >= opens_ms:
         return
-    now_ms = session.client().status()["now_ms"]  # The first status may be older than a prompt.
+    now_ms = session.client().get("/v1/status")[
+        "now_ms"
+    ]  # The first status may be older than a prompt.
     if now_ms >= opens_ms:
         return
     opening = f"the transaction's window opens at {relative_time_text(opens_ms, now_ms)}"
@@ -335,15 +408,10 @@ def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait:
         # The node may be restarted during a long wait, and then only the estimate is available.
         now_ms += round(1000 * pause_s)
         with contextlib.suppress(Unreachable):
-            now_ms = session.client().status()["now_ms"]
+            now_ms = session.client().get("/v1/status")["now_ms"]
 
 
-def delay_printer(session: Session) -> Callable[[str], None]:
-    """Return a callback that tells the user why a transaction is delayed."""
-    return lambda reason: session.output.note(f"not final yet: {reason}", "yellow")
-
-
-def print_outcome(session: Session, outcome: SubmitAnswer, created: Sequence[Json] = ()) -> None:
+def print_outcome(session: Session, outcome: Json, created: Sequence[Json] = ()) -> None:
     """Print a transaction's status, or raise :class:`OperationFailed` if it did not succeed.
 
     Args:
@@ -351,25 +419,24 @@ def print_outcome(session: Session, outcome: SubmitAnswer, created: Sequence[Jso
         outcome: The node's report.
         created: The ``kind`` and ``id`` of each account or settlement that the transaction creates.
     """
-    document = outcome.document
-    summary = f"transaction {outcome.id} {outcome.status}"
-    if outcome.status == "failed":
+    summary = f"transaction {outcome['id']} {outcome['status']}"
+    if outcome["status"] == "failed":
         raise OperationFailed(f"{summary}: {_explain_failure(session, outcome)}")
-    if outcome.status in ("rejected", "expired"):
-        raise OperationFailed(f"{summary}: {document.get('code')}: {document.get('detail')}")
-    if document.get("height") is not None:
-        summary += f" in block {document['height']}"
-    session.output.result({**document, "created": list(created)}, summary)
+    if outcome["status"] in ("rejected", "expired"):
+        raise OperationFailed(f"{summary}: {outcome.get('code')}: {outcome.get('detail')}")
+    if outcome.get("height") is not None:
+        summary += f" in block {outcome['height']}"
+    session.output.result({**outcome, "created": list(created)}, summary)
     for item in created:
         session.output.text(f"{item['kind']} {item['id']}")
 
 
-def _explain_failure(session: Session, outcome: SubmitAnswer) -> str:
+def _explain_failure(session: Session, outcome: Json) -> str:
     """Name the failed operation and its accounts, and the reason if it can be reproduced."""
-    code = outcome.document.get("code")
-    explanation = f"{code}: see the receipt with: mbi tx status {outcome.id}"
+    code = outcome.get("code")
+    explanation = f"{code}: see the receipt with: mbi tx status {outcome['id']}"
     with contextlib.suppress(MbiError):
-        final = session.client().transaction(outcome.id).document
+        final = look_up(session, outcome["id"])
         if final["status"] != "failed":  # A proxy may have chosen a node that is behind.
             return explanation
         explanation = f"{code}: {final['detail']}"

@@ -50,7 +50,7 @@ def wait(session: Session, ready: bool, height: int | None) -> None:
                 client.get("/readyz")  # Raises an error unless the node is ready.
                 session.output.result({"ready": True}, f"node {client.url} is ready")
                 return
-            current_height = int(client.status()["height"])
+            current_height = int(client.get("/v1/status")["height"])
             progress = f"node {client.url} is at height {current_height}"
             if current_height >= height:
                 session.output.result({"height": current_height}, progress)
@@ -145,7 +145,7 @@ def _check_ports() -> CheckResult:
 def _check_node(session: Session) -> CheckResult:
     client = session.client()
     try:
-        status = client.status()
+        status = client.get("/v1/status")
     except Unreachable as error:
         # An unreachable node is a failure only if the user named it with --node.
         return CheckResult("node", str(error), ok="node" not in session.flags)

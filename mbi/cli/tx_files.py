@@ -19,8 +19,8 @@ from ledger.transaction import OPERATIONS_MAX
 from ledger.values import Address, Wire
 from mbi.cli.base import Session
 from mbi.cli.output import json_text, print_line
-from mbi.client import Json
 from mbi.errors import OperationFailed, UsageError, command_line
+from mbi.results import Json
 from node.files import create_file
 
 FILE_BYTES_MAX: Final = 4 * TRANSACTION_BYTES_MAX

@@ -26,9 +26,9 @@ from typing import Any, Final, Literal
 import msgspec
 import psutil
 
-from mbi.client import Client, NotReady
-from mbi.errors import MbiError, ProcessFailed, Unreachable
+from mbi.errors import MbiError, NotReady, ProcessFailed, Unreachable
 from mbi.localnet.network import NodeEntry
+from mbi.sdk.client import Client
 
 STOP_GRACE_S: Final = 8.0
 """Time between SIGTERM and SIGKILL. A healthy node stops within 5 s."""
@@ -227,7 +227,7 @@ def wait_ready(nodes: Iterable[NodeEntry], timeout_s: float) -> None:
             if process_of(node) is None:
                 raise ProcessFailed(describe_with_log(node))
             try:
-                Client(node.http, QUERY_TIMEOUT_S).get("/readyz")  # raises unless the node is ready
+                Client(node.http, timeout=QUERY_TIMEOUT_S, retry=False).get("/readyz")
                 del not_ready[node]
             except NotReady as error:
                 not_ready[node] = str(error)
@@ -250,10 +250,10 @@ def node_status(node: NodeEntry) -> dict[str, Any]:
     entry |= {"pid": process.pid if process else None, "state": state_of(node), "height": None}
     if entry["state"] != "running":
         return entry
-    client = Client(node.http, QUERY_TIMEOUT_S)
+    client = Client(node.http, timeout=QUERY_TIMEOUT_S, retry=False)
     try:
-        status = client.status()
-        consensus = client.consensus()
+        status = client.get("/v1/status")
+        consensus = client.get("/v1/consensus")
     except MbiError as error:
         return entry | {"state": "starting", "detail": str(error)}
     # Use the current role and chamber. The validator set may have changed since genesis.

@@ -9,7 +9,8 @@ Each module imports only from the lines below it::
     sending, streams        sending a request exactly once; following events and deposits
     queries                 reading the clock, balances, receipts and lists
     transactions            building and signing transactions, without a network
-    requests, keys          converting operations to the ledger's types; private keys
+    conversion              converting operations to the ledger's types
+    requests, keys          requests and their arguments; private keys
     pool, connections       choosing a node for each HTTP request; blocking HTTP connections
     steps, urls             the steps that the generators yield; node URLs and credentials
 """

@@ -126,9 +126,9 @@ class AsyncClient:
         """Return the JSON document at a path. See :meth:`mbi.Client.get`."""
         return await self._run(self._pool.get(path, **query))
 
-    async def post(self, path: str, document: Any) -> Any:
+    async def post(self, path: str, document: Any, *, repeatable: bool = False) -> Any:
         """Post a JSON document and return the response. See :meth:`mbi.Client.post`."""
-        return await self._run(queries.post(self._pool, path, document))
+        return await self._run(queries.post(self._pool, path, document, repeatable=repeatable))
 
     def items(
         self, path: str, *, limit: int | None = None, **query: str | int | None

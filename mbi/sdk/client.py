@@ -8,9 +8,8 @@ from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import closing
 from datetime import datetime
 from decimal import Decimal
-from typing import Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from mbi import ops
 from mbi.errors import TransactionError
 from mbi.results import Deposit, Event, Json, Receipt
 from mbi.sdk import queries, sending, streams
@@ -20,6 +19,9 @@ from mbi.sdk.pool import TIMEOUT_S, NodePool
 from mbi.sdk.requests import Request
 from mbi.sdk.steps import Emit, Exchange, Read, Sleep, Step, Steps
 from mbi.sdk.transactions import Transaction
+
+if TYPE_CHECKING:
+    from mbi import ops
 
 T = TypeVar("T")
 
@@ -168,13 +170,18 @@ class Client:
         """Return the JSON document at a path. Query parameters that are None are left out."""
         return self._run(self._pool.get(path, **query))
 
-    def post(self, path: str, document: Any) -> Any:
+    def post(self, path: str, document: Any, *, repeatable: bool = False) -> Any:
         """Post a JSON document and return the response.
 
+        Args:
+            path: The route, such as ``/dev/faucet``.
+            document: The body of the request.
+            repeatable: Whether it is safe to send the request again if its response is lost.
+
         Raises:
-            OutcomeUnknown: The response was lost. The request is not repeated in that case.
+            OutcomeUnknown: The response to a request that is not repeatable was lost.
         """
-        return self._run(queries.post(self._pool, path, document))
+        return self._run(queries.post(self._pool, path, document, repeatable=repeatable))
 
     def items(
         self, path: str, *, limit: int | None = None, **query: str | int | None
@@ -285,7 +292,9 @@ class Account:
         Raises:
             MbiError: See :meth:`send`.
         """
-        transfer = ops.Transfer(to=to, asset=asset, amount=amount)
+        from mbi.ops import Transfer
+
+        transfer = Transfer(to=to, asset=asset, amount=amount)
         return self.send(transfer, memo=memo, idempotency_key=idempotency_key)
 
     def send_many(self, requests: Iterable[Request]) -> list[Receipt | TransactionError]:

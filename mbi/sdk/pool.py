@@ -15,7 +15,6 @@ import secrets
 import ssl
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -47,12 +46,11 @@ RATE_LIMIT_CODES: Final = frozenset({"rate_limited", "too_many_connections"})
 """The errors with which a node asks a client to slow down, without processing its request."""
 
 
-@dataclass(kw_only=True)
-class Call:
+class Call(msgspec.Struct, kw_only=True):
     """An HTTP request that any node can serve."""
 
     path: str
-    query: Query = field(default_factory=dict)
+    query: Query = msgspec.field(default_factory=dict)
     body: bytes | None = None
     """The body of a POST request, or None for a GET request."""
     content_type: str = JSON

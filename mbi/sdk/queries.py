@@ -16,6 +16,7 @@ from ledger.values import UNIX_EPOCH, units_text
 from mbi.errors import (
     ApiProblem,
     IntegrityViolation,
+    MbiError,
     OutcomeUnknown,
     TransactionFailed,
     UsageError,
@@ -42,7 +43,10 @@ CLOCK_TOLERANCE_MS: Final = 2_000
 
 def chain_id(pool: NodePool) -> Steps[str]:
     """Return the chain id in hex, asking a node if the client does not know it yet."""
-    return pool.chain_id or (yield from pool.get("/v1/status"))["chain_id"]
+    if pool.chain_id is None:
+        status = yield from pool.get("/v1/status")
+        pool.chain_id = str(status["chain_id"])
+    return pool.chain_id
 
 
 def now(pool: NodePool) -> Steps[datetime]:
@@ -62,7 +66,7 @@ def now_ms(pool: NodePool) -> Steps[int]:
         return local_ms
     if abs(status["now_ms"] - local_ms) > CLOCK_TOLERANCE_MS and not pool.is_development_chain:
         genesis = yield from pool.get("/v1/genesis")
-        _verify_development_genesis(genesis, pool.chain_id or status["chain_id"])
+        _verify_development_genesis(genesis, (yield from chain_id(pool)))
         pool.is_development_chain = True
     return int(status["now_ms"])
 
@@ -102,15 +106,15 @@ def find(pool: NodePool, path: str, **query: str) -> Steps[Json | None]:
     return document
 
 
-def post(pool: NodePool, path: str, document: Any) -> Steps[Any]:
-    """Post a JSON document once, and raise :class:`OutcomeUnknown` if the response is lost."""
-    call = Call(path=path, body=msgspec.json.encode(document), is_repeatable=False)
+def post(pool: NodePool, path: str, document: Any, *, repeatable: bool) -> Steps[Any]:
+    """Implement :meth:`mbi.Client.post`."""
+    call = Call(path=path, body=msgspec.json.encode(document), is_repeatable=repeatable)
     try:
         return (yield from pool.send(call))
-    except Exception as error:
-        if not call.was_unanswered:
+    except MbiError as error:
+        if repeatable or not call.was_unanswered:
             raise
-        raise OutcomeUnknown(f"the request may have taken effect: {error}") from error
+        raise OutcomeUnknown(f"{error}; the request may have taken effect") from error
 
 
 def download(pool: NodePool, path: str, query: Query) -> Steps[bytes]:

@@ -15,7 +15,6 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from typing import Final
 
 import msgspec
@@ -38,7 +37,7 @@ from mbi.results import Json, Receipt
 from mbi.sdk import queries
 from mbi.sdk.keys import Signer, default_address
 from mbi.sdk.pool import Call, NodePool
-from mbi.sdk.requests import DecimalsUnknown, Request, ledger_operations, validate_address
+from mbi.sdk.requests import DecimalsUnknown, Request, validate_address
 from mbi.sdk.steps import MSGPACK, Sleep, Steps
 from mbi.sdk.transactions import Transaction
 
@@ -54,8 +53,7 @@ RESUBMIT_PAUSE_S: Final = 0.5
 Result = Receipt | TransactionError
 
 
-@dataclass(kw_only=True)
-class _Submission:
+class _Submission(msgspec.Struct, kw_only=True):
     """One request on its way to a result."""
 
     transaction: Transaction
@@ -122,6 +120,8 @@ class Sender:
         )
 
     def _convert(self, request: Request) -> Steps[list[Operation]]:
+        from mbi.sdk.conversion import ledger_operations
+
         while True:
             try:
                 return ledger_operations(request, self._pool.decimals)

@@ -7,8 +7,9 @@ It yields one step at a time, receives the result of that step, and finally retu
 from __future__ import annotations
 
 from collections.abc import Generator, Mapping
-from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, TypeVar
+
+from msgspec import Struct
 
 T = TypeVar("T")
 
@@ -30,16 +31,18 @@ class Stream(Protocol):
         """Close the connection."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Exchange:
+class Exchange(Struct, frozen=True, kw_only=True):
     """The step that sends one HTTP request. Its result is a Response or a NoResponse."""
 
     method: str
     url: str
-    headers: Mapping[str, str] = field(repr=False)
-    body: bytes | None = field(repr=False)
+    headers: Mapping[str, str]
+    body: bytes | None
     timeout_s: float
     """The longest wait for the connection, and then for each piece of the response."""
+
+    def __repr__(self) -> str:
+        return f"Exchange({self.method} {self.url})"  # The headers may contain credentials.
 
     @property
     def is_stream(self) -> bool:
@@ -47,20 +50,18 @@ class Exchange:
         return self.headers["Accept"] == EVENT_STREAM
 
 
-@dataclass(frozen=True, kw_only=True)
-class Response:
+class Response(Struct, frozen=True, kw_only=True):
     """An HTTP response, which may come from a node or from a proxy."""
 
     status: int
-    headers: Mapping[str, str] = field(repr=False)
+    headers: Mapping[str, str]
     """The headers, by lower-case name."""
-    body: bytes = field(default=b"", repr=False)
+    body: bytes = b""
     stream: Stream | None = None
     """The open body, if an event stream was requested and the response is one."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class NoResponse:
+class NoResponse(Struct, frozen=True, kw_only=True):
     """The result of an exchange that failed."""
 
     error: Exception
@@ -68,22 +69,19 @@ class NoResponse:
     """Whether the connection was established, so that the request may have arrived."""
 
 
-@dataclass(frozen=True)
-class Read:
+class Read(Struct, frozen=True):
     """The step that reads from an open stream. Its result is the bytes."""
 
     stream: Stream
 
 
-@dataclass(frozen=True)
-class Sleep:
+class Sleep(Struct, frozen=True):
     """The step that waits."""
 
     seconds: float
 
 
-@dataclass(frozen=True)
-class Emit:
+class Emit(Struct, frozen=True):
     """The step that passes one item to the application's ``for`` loop."""
 
     item: Any

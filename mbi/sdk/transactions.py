@@ -27,7 +27,7 @@ from mbi.errors import UsageError
 from mbi.results import Json
 from mbi.sdk.keys import Signer
 from mbi.sdk.pool import parse_chain_id
-from mbi.sdk.requests import Request, as_usage_error, ledger_operations, to_time_ms
+from mbi.sdk.requests import Request, as_usage_error, to_time_ms
 
 FILE_BYTES_MAX: Final = 4 * TRANSACTION_BYTES_MAX
 """Maximum size of a transaction in JSON, which is larger than its binary encoding."""
@@ -76,6 +76,8 @@ class Transaction:
         Raises:
             UsageError: An argument is invalid.
         """
+        from mbi.sdk.conversion import ledger_operations
+
         return cls.from_operations(
             ledger_operations(request, decimals={}),
             memo=request.memo,

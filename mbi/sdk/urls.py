@@ -9,9 +9,10 @@ from __future__ import annotations
 import re
 from base64 import b64encode
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import SplitResult, quote, unquote_to_bytes, urlencode, urlsplit
+
+from msgspec import Struct
 
 from mbi.errors import UsageError
 
@@ -25,15 +26,14 @@ _PATH: Final = re.compile(r"[A-Za-z0-9/._~%+-]*")
 _HOST: Final = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*\.?|[0-9a-f:.]*:[0-9a-f:.]*")
 
 
-@dataclass(frozen=True, eq=False)
-class NodeUrl:
+class NodeUrl(Struct, frozen=True, eq=False):
     """The address of a node's HTTP API, and the headers to send to it."""
 
     base: str
     """The URL without credentials and without a trailing slash. It may have a path."""
-    headers: Mapping[str, str] = field(repr=False)
+    headers: Mapping[str, str]
 
-    def __str__(self) -> str:
+    def __repr__(self) -> str:
         return self.base
 
 

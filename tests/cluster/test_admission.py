@@ -11,7 +11,6 @@ import pytest
 
 from ledger.crypto import SigningKey
 from ledger.values import SIGNATURE_BYTES
-from mbi.client import Client
 from mbi.localnet.genesis import DEV_ASSET
 from tests.cluster.api import MSGPACK
 from tests.cluster.cluster import Cluster
@@ -59,7 +58,7 @@ def test_forged_signature_does_not_change_the_status_of_a_transaction(cluster: C
     forged = signed.wire[:-SIGNATURE_BYTES] + attacker.sign(b"")
     for node in cluster.nodes:
         assert node.api.submit(forged).document["code"] == "invalid_signature"
-        assert Client(node.entry.http).transaction(signed.id).status == "unknown"
+        assert node.api.get(f"/v1/transactions/{signed.id}")["status"] == "unknown"
     cluster.nodes[0].api.submit(signed.wire)
     cluster.wait_final(signed.id)
 

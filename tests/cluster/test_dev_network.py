@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple
 import pytest
 
 from mbi.cli.catalog import RECORD_COMMANDS
-from mbi.client import Client
 from mbi.localnet.processes import child_environment
+from mbi.sdk.client import Client
 from tests.cluster.cluster import free_port
 from tests.cluster.programs import MBI, has_ended
 from tests.cluster.waiting import DEADLINE_S, wait_until
@@ -77,7 +77,7 @@ def test_new_user_starts_a_network_pays_and_stops_it(dev: Dev) -> None:
     assert chambers == ["None", *2 * ["commercial"], *2 * ["government"]]
     for node in nodes:
         assert Client(node["http"]).get("/readyz")["ready"]
-        assert Client(node["http"]).status()["chain_id"] == dev.document["chain_id"]
+        assert Client(node["http"]).get("/v1/status")["chain_id"] == dev.document["chain_id"]
 
     mary = mbi_json("account new mary")["address"]
     payment = mbi_json(f"{PAY} mary")["id"]

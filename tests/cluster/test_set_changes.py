@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from mbi.client import Client
+from mbi.sdk.client import Client
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.load import Load
 from tests.cluster.membership import Membership, epoch, members, wait_members
@@ -91,7 +91,8 @@ def test_removal_requires_a_quorum_of_the_next_set(
     with Load(network, RATE).running() as load:
         witness = network.running[0]
         change = membership.signed(membership.with_members(without=["gov-1"]))
-        simulated = Client(witness.entry.http).simulate(network.wallet().sign([change]).wire)
+        document = {"tx": network.wallet().sign([change]).wire.hex()}
+        simulated = Client(witness.entry.http).post("/v1/transactions/simulate", document)
         assert simulated["code"] == "quorum_missing"
         assert all(node.name in simulated["detail"] for node in down), simulated["detail"]
         assert membership.send(change)["code"] == "quorum_missing"

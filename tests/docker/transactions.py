@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from ledger.crypto import SigningKey
-from ledger.values import Digest
-from mbi.client import Client
-from mbi.wallet import Wallet
+import mbi
 from tests.cluster.waiting import DEADLINE_S, wait_until
 from tests.docker.compose import ComposeNetwork
 
@@ -16,12 +13,11 @@ def finalize_transfer(network: ComposeNetwork) -> str:
     """Submit a transfer to the observer, wait until it is finalized, and return its id."""
     document = network.network_file()
     sender, receiver = document["accounts"][:2]
-    key = SigningKey(bytes.fromhex(sender["private_key"]))
-    wallet = Wallet(Digest(bytes.fromhex(document["chain_id"])), [key])
-    wire = wallet.transfer(sender["asset"], receiver["address"], 1).wire
-    response = Client(f"http://127.0.0.1:{network.port}").submit_and_wait(wire, DEADLINE_S)
-    assert response.status == "finalized", response.document
-    return response.id
+    key = mbi.Key(bytes.fromhex(sender["private_key"]))
+    url = f"http://127.0.0.1:{network.port}"
+    with mbi.Client(url, chain_id=document["chain_id"], timeout=DEADLINE_S) as client:
+        receipt = client.account(key).pay(receiver["address"], mbi.MinorUnits(1), sender["asset"])
+    return str(receipt.id)
 
 
 def is_finalized(network: ComposeNetwork, identifier: str, service: str) -> bool:

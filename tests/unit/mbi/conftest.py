@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mbi.cli.base import Session
-from mbi.client import Client
+from mbi.sdk.client import Client
 from tests.unit.mbi.commands import mbi_json
 from tests.unit.mbi.fake_node import FakeNode, serving
 from tests.unit.waiting import DEADLINE_S
@@ -18,7 +18,9 @@ from tests.unit.waiting import DEADLINE_S
 def node(user: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeNode]:
     """A running fake node that commands connect to by default."""
     # A short --timeout must end a command's wait for an outcome, but not a request to this node.
-    monkeypatch.setattr(Session, "client", lambda self: Client(self.settings.node, DEADLINE_S))
+    monkeypatch.setattr(
+        Session, "client", lambda self: Client(self.settings.node, timeout=DEADLINE_S, retry=False)
+    )
     with serving(FakeNode()) as fake:
         monkeypatch.setenv("MBI_NODE", fake.url)
         yield fake

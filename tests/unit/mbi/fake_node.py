@@ -41,7 +41,7 @@ class FakeNode:
     """The fake node's responses, which tests can change, and the requests that it received."""
 
     def __init__(self, height: int = 7) -> None:
-        self.url = self.last_query = ""
+        self.url = ""
         self.posted: dict[str, list[bytes]] = defaultdict(list)
         self.status = {"chain_id": CHAIN_ID, "height": height, "ready": True, "reason": None}
         self.status |= {"network": "test", "dev": False, "now_ms": time.time_ns() // 1_000_000}
@@ -59,8 +59,10 @@ class FakeNode:
     def respond(self, target: str, body: bytes) -> bytes:
         path, _, query = target.partition("?")
         if body:
-            self.posted[path].append(body)
-            self.last_query = query
+            is_transaction = path == SUBMIT  # A transaction is recorded as its wire bytes.
+            self.posted[path].append(
+                bytes.fromhex(json.loads(body)["tx"]) if is_transaction else body
+            )
         document = self.documents.get(path, problem(404, "not_found"))
         if isinstance(document, bytes):
             return document

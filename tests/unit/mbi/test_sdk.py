@@ -19,7 +19,7 @@ import mbi
 from ledger.json_codec import operation_to_json
 from ledger.registry import OPERATIONS
 from mbi import ops
-from mbi.sdk.requests import ledger_operations
+from mbi.sdk.conversion import ledger_operations
 from mbi.sdk.urls import parse_node_url
 from tests.vectors import build, ops_module
 
@@ -81,7 +81,7 @@ def test_amounts_are_exact_whatever_the_decimal_context(amount: object, expected
 @pytest.mark.parametrize(
     "amount",
     [
-        *(1, 1.5, True, None, "0", "-1", "1.005", "1,000", " 1", "1e2", "١", ""),
+        *(1, 1.5, True, None, "0", "-1", "1.005", "1.000", "1,000", " 1", "1e2", "١", ""),
         *map(Decimal, ("NaN", "Infinity", "1E+999999999", "1E-999999999", "92233720368547758.08")),
         *(mbi.MinorUnits(value) for value in (0, 2**63, 1.0, "1")),  # type: ignore[arg-type]
     ],
@@ -140,8 +140,27 @@ def test_malformed_transaction_file_is_a_usage_error(text: str) -> None:
         mbi.Transaction.from_json(text, chain_id=CHAIN_ID)
 
 
+def test_transactions_have_random_nonces_and_only_the_listed_signers() -> None:
+    def build_burn() -> mbi.Transaction:
+        return mbi.Transaction.build(
+            mbi.Request(BURN),
+            chain_id=CHAIN_ID,
+            sender=KEY.address,
+            signers=[KEY.public_key],
+            until=ops.UNIX_EPOCH,
+        )
+
+    nonces = {build_burn().decoded.transaction.nonce for _ in range(64)}
+    assert len(nonces) == 64
+    assert max(nonces) > 2**60
+    assert build_burn().sign(KEY).missing_signers == []
+    with pytest.raises(mbi.UsageError, match="not a signer"):
+        build_burn().sign(mbi.Key.generate())
+
+
 def test_key_is_saved_and_loaded_but_never_overwritten(tmp_path: Path) -> None:
     key = mbi.Key.generate()
+    assert repr(key) == f"Key(public_key={key.public_key.hex()})"
     key.save(tmp_path / "key.pem")
     assert mbi.Key.load(tmp_path / "key.pem").address == key.address
     with pytest.raises(mbi.UsageError, match="already exists"):
@@ -201,7 +220,7 @@ def test_asynchronous_classes_have_the_same_methods(name: str) -> None:
 def test_public_names_are_imported_only_when_they_are_used() -> None:
     script = (
         "import sys, mbi; assert 'ledger' not in sys.modules; "
-        "mbi.Client; assert not {'aiohttp', 'cryptography', 'node'} & sys.modules.keys()"
+        "mbi.Client; assert not {'aiohttp', 'cryptography', 'node', 'mbi.ops'} & sys.modules.keys()"
     )
     subprocess.run([sys.executable, "-c", script], check=True)
     assert all(getattr(mbi, name) for name in mbi.__all__)

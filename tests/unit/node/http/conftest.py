@@ -15,7 +15,6 @@ import pytest
 from ledger.crypto import SigningKey
 from mbi.localnet.builder import build_network
 from mbi.localnet.network import LocalNetwork, plan_nodes
-from mbi.wallet import Wallet
 from node.config import load_config
 from node.home import OpenHome
 from node.http import server
@@ -24,6 +23,7 @@ from tests.cluster.api import Api, Response
 from tests.cluster.cluster import free_port
 from tests.unit.waiting import DEADLINE_S, wait_until
 from tests.world.node import in_a_thread
+from tests.world.wallet import Wallet
 
 JSON = {"Content_Type": "application/json"}
 

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from mbi.wallet import operation
 from node.core.clock import now_ms
 from node.http.routes import attestations, status
 from tests.unit.mbi.commands import mbi_error, mbi_json
 from tests.unit.node.http.conftest import Served
 from tests.unit.node.http.test_records import all_items
+from tests.world.wallet import operation
 
 HOUR_MS = 3_600_000
 

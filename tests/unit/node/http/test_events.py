@@ -16,8 +16,7 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from ledger.values import Height, format_address
-from mbi.client import Client
-from mbi.wallet import operation
+from mbi.sdk.client import Client
 from node.http import routing
 from node.http.event_ids import END_INDEX, Position
 from node.http.routes import events
@@ -28,6 +27,7 @@ from tests.unit.waiting import DEADLINE_S, wait_until
 from tests.world.chain import Chain
 from tests.world.genesis import address, make_network
 from tests.world.node import make_observer
+from tests.world.wallet import operation
 
 Event = dict[str, Any]
 

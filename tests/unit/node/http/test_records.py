@@ -10,13 +10,13 @@ from ledger.crypto import SigningKey
 from ledger.instruments.accounts import address_of
 from ledger.operation import Operation
 from ledger.values import format_address
-from mbi.wallet import Wallet, operation
 from node.core.clock import now_ms
 from node.http.routes import accounts
 from node.keyfiles import read_key
 from storage.relations import related_ids
 from storage.schema import Topic
 from tests.unit.node.http.conftest import Served
+from tests.world.wallet import Wallet, operation
 
 MYR = "issuer/MYR"
 

@@ -13,7 +13,6 @@ from jsonschema import Draft202012Validator
 
 from ledger.genesis import parse_genesis
 from ledger.values import format_address
-from mbi.wallet import operation
 from node.core.clock import now_ms
 from node.http import docstrings, openapi, wire_schema
 from node.http.problems import problem_kinds
@@ -23,6 +22,7 @@ from tests.unit.node.http.conftest import Served
 from tests.world.chain import Chain
 from tests.world.genesis import make_network
 from tests.world.node import make_observer
+from tests.world.wallet import operation
 
 DOCUMENT: Final = openapi.openapi_document()
 GET_ROUTES: Final = {

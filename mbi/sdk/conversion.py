@@ -1,0 +1,136 @@
+"""Converts the operations of a request to the operations of the ledger.
+
+The classes in :mod:`mbi.ops` hold convenient values, such as decimal amounts and ``datetime``
+objects. They are converted to the protocol's JSON form, which the ledger's own codec then reads and
+validates. The SDK therefore accepts exactly the operations that a node accepts.
+
+Other modules import this one and :mod:`mbi.ops` only when they need them. Creating those classes
+takes 25 ms, and the ``mbi`` command does not use them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import fields, is_dataclass
+from decimal import Decimal
+from typing import Any, Final
+
+from ledger import operation as ledger
+from ledger.idempotency import idempotency_record
+from ledger.json_codec import operation_from_json
+from ledger.transaction import OPERATIONS_MAX
+from ledger.values import TITLE_SEPARATOR, name_of
+from mbi import ops
+from mbi.errors import UsageError
+from mbi.sdk.requests import DecimalsUnknown, Request, as_usage_error, minor_units, to_time_ms
+
+_EXPONENT_MAX: Final = 100
+"""Limit on the exponent of a Decimal, so that formatting a huge number cannot exhaust memory."""
+
+
+def ledger_operations(request: Request, decimals: Mapping[str, int]) -> list[ledger.Operation]:
+    """Return the operations to sign, starting with the record of the idempotency key if any.
+
+    Args:
+        request: The request to convert.
+        decimals: The decimal places of assets, by asset id.
+
+    Raises:
+        DecimalsUnknown: An amount needs the decimals of another asset.
+        UsageError: The request is invalid.
+    """
+    _validate_shape(request)
+    known_decimals = dict(decimals)
+    operations = []
+    with as_usage_error():
+        for operation in request.operations:
+            if isinstance(operation, ops.CreateAsset):
+                known_decimals[operation.asset] = operation.decimals
+            name = type(operation).__name__
+            document = _structure_to_json(operation, name, "", known_decimals)
+            operations.append(operation_from_json(document, name))
+        if request.idempotency_key is not None:
+            record = idempotency_record(request.idempotency_key, operations, request.memo)
+            operations.insert(0, record)
+    return operations
+
+
+def _validate_shape(request: Request) -> None:
+    if not isinstance(request, Request):
+        raise UsageError(f"expected an mbi.Request, got {type(request).__name__}")
+    for operation in request.operations:
+        if not isinstance(operation, ops.Operation):
+            raise UsageError(f"expected an operation from mbi.ops, got {type(operation).__name__}")
+    if not isinstance(request.memo, str) or not isinstance(request.idempotency_key, str | None):
+        raise UsageError("the memo and the idempotency key must be strings")
+    count_max = OPERATIONS_MAX if request.idempotency_key is None else OPERATIONS_MAX - 1
+    if not 1 <= len(request.operations) <= count_max:
+        raise UsageError(f"expected 1 to {count_max} operations, got {len(request.operations)}")
+
+
+def _structure_to_json(
+    structure: Any, path: str, outer_asset: str, decimals: Mapping[str, int]
+) -> dict[str, Any]:
+    """Convert an instance of a class in :mod:`mbi.ops` to the protocol's JSON form."""
+    # An amount counts the `asset` of its own structure, or else that of the enclosing structure.
+    asset = str(getattr(structure, "asset", outer_asset))
+    document: dict[str, Any] = {}
+    if isinstance(structure, ops.Operation | ops.Change):
+        document["type"] = name_of(type(structure))
+    for field in fields(structure):
+        value = getattr(structure, field.name)
+        field_path = f"{path}.{field.name}"
+        if value is None:
+            continue  # The ledger's codec rejects the omission unless the field is optional.
+        # The annotations of a dataclass are strings, such as "Amount | None".
+        match str(field.type).removesuffix(" | None"):
+            case "Amount":
+                document[field.name] = str(_to_minor_units(value, field_path, asset, decimals))
+            case "Shares":
+                document[field.name] = str(_require_integer(value, field_path))
+            case "datetime":
+                document[f"{field.name}_ms"] = to_time_ms(value, field_path)
+            case _:
+                document[field.name] = _value_to_json(value, field_path, asset, decimals)
+    return document
+
+
+def _value_to_json(value: object, path: str, asset: str, decimals: Mapping[str, int]) -> Any:
+    if is_dataclass(value):
+        return _structure_to_json(value, path, asset, decimals)
+    if isinstance(value, list | tuple):
+        return [_value_to_json(item, path, asset, decimals) for item in value]
+    if isinstance(value, bytes):
+        return value.hex()
+    return value
+
+
+def _to_minor_units(amount: object, path: str, asset: str, decimals: Mapping[str, int]) -> int:
+    if isinstance(amount, ops.MinorUnits):
+        return _require_integer(amount.value, path)
+    if isinstance(amount, Decimal):
+        amount = _decimal_text(amount)
+    if not isinstance(amount, str):
+        raise UsageError(
+            f'{path}: expected an amount such as "12.50", Decimal("12.50") or MinorUnits(1250), '
+            f"got the {type(amount).__name__} {amount!r}"
+        )
+    if TITLE_SEPARATOR in asset:  # A title is owned in whole shares.
+        return minor_units(amount, decimals=0)
+    if asset not in decimals:
+        raise DecimalsUnknown(asset)
+    return minor_units(amount, _require_integer(decimals[asset], f"the decimals of {asset}"))
+
+
+def _decimal_text(number: Decimal) -> str:
+    """Format a number without the trailing zeros that arithmetic leaves, and without rounding."""
+    if abs(number.adjusted()) > _EXPONENT_MAX:
+        return str(number)  # This has an exponent, so it will be rejected.
+    whole, _, fraction = f"{number:f}".partition(".")
+    return f"{whole}.{fraction.rstrip('0')}".removesuffix(".")
+
+
+def _require_integer(value: object, path: str) -> int:
+    if type(value) is not int:
+        raise UsageError(f"{path}: expected an integer, got {value!r}")
+    return value
