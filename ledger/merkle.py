@@ -259,6 +259,15 @@ class History:
             node_count = _parent_count(node_count)
         return cls(count, tuple(pages))
 
+    @classmethod
+    def before_leaf(cls, height: Height, path: tuple[bytes, ...]) -> History:
+        """Return a history to which a block's leaf can be appended, from the leaf's verified path.
+
+        The path may belong to any larger tree. ``append`` reads only the digests to the left of the
+        new leaf, and those never change. The ``root`` of the returned history has no meaning.
+        """
+        return cls(height, path)
+
     def append(self, leaf: Digest) -> tuple[History, list[tuple[bytes, bytes]]]:
         """Return the history with one more leaf, and the (page key, page) entries to store."""
         pages: list[bytes] = []
@@ -286,6 +295,45 @@ def _require_page(read_page: ReadPage, level: int, page_number: int) -> bytes:
     if page is None:
         raise InvariantViolation("history_pages", f"page {page_number} of level {level} is missing")
     return page
+
+
+def path_pages(
+    leaf: Digest, height: Height, count: int, path: Sequence[bytes]
+) -> tuple[Digest, list[tuple[bytes, bytes]]]:
+    """Compute the root of the history tree, and the pages along one leaf's untrusted path.
+
+    Args:
+        leaf: The leaf's digest.
+        height: The leaf's index.
+        count: The number of leaves in the tree.
+        path: The concatenated siblings at each level, leaves first.
+
+    Returns:
+        The root, which the caller must compare with a trusted value, and the (page key, page)
+        entries that :func:`history_path` reads to produce this path again.
+
+    Raises:
+        ValueError: The path does not have the shape of that leaf's path in such a tree.
+    """
+    pages = []
+    digest = leaf
+    index = int(height)
+    node_count = count
+    for level, siblings in enumerate(path):
+        position = index % ARITY
+        page_nodes = min(ARITY, node_count - (index - position))
+        if node_count == 1 or len(siblings) != (page_nodes - 1) * DIGEST_BYTES:
+            raise ValueError(f"level {level} of the Merkle path has the wrong size")
+        split = position * DIGEST_BYTES
+        page = siblings[:split] + digest + siblings[split:]
+        pages.append((page_key(level, index // ARITY), page))
+        digest = node_digest(page)
+        index //= ARITY
+        node_count = _parent_count(node_count)
+    if node_count > 1 or height >= count:
+        raise ValueError(f"the Merkle path does not fit leaf {height} in a tree of {count} leaves")
+    pages.append((page_key(len(path), 0), digest))
+    return root_digest(count, digest), pages
 
 
 def history_path(read_page: ReadPage, count: int, height: Height) -> tuple[bytes, ...]:

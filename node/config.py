@@ -30,6 +30,13 @@ PEERS_MAX: Final = 200
 _ORIGIN: Final = re.compile(r"[a-z][a-z0-9+.-]*://[a-z0-9_.:\[\]-]+")
 _HOST_NAME: Final = re.compile(r"[a-z0-9_.-]+")
 
+RETENTION_S_MIN: Final = 24 * 3600
+"""Shortest retention. Clients and peers need the history to recover from an outage."""
+DEV_RETENTION_S_MIN: Final = 15 * 60
+"""Shortest retention on a development network. Every node needs the last 11 minutes of blocks to
+detect replays, so a much shorter retention could not be honoured."""
+RETENTION_S_MAX: Final = 100 * 366 * 24 * 3600
+
 Port = Annotated[int, Meta(ge=0, le=PORT_MAX)]
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
 Text = Annotated[str, Meta(min_length=1, max_length=256)]
@@ -71,6 +78,9 @@ class HttpConfig(Section, frozen=True):
     trusted_clients: tuple[str, ...] = ()
     """The addresses or networks of clients that are exempt from the CPU budgets, from
     ``client_connections_max`` and from ``buffer_mib``."""
+    snapshot_clients: tuple[str, ...] = ()
+    """The addresses or networks of clients that may download snapshots. A development network
+    sends snapshots to every client."""
     cpu_percent: Percent = 50
     """The share of the event loop's time that all untrusted clients may use together."""
     client_cpu_percent: Percent = 20
@@ -101,6 +111,8 @@ class HttpConfig(Section, frozen=True):
             _validate_network("trusted_proxies", text)
         for text in self.trusted_clients:
             _validate_network("trusted_clients", text)
+        for text in self.snapshot_clients:
+            _validate_network("snapshot_clients", text)
 
 
 def _default_port(origin: str) -> str:
@@ -152,10 +164,21 @@ class ConsensusConfig(Section, frozen=True):
 
 
 class StorageConfig(Section, frozen=True):
-    """The memory that the node uses to avoid reading its database."""
+    """The history that the node retains, and the memory with which it avoids database reads."""
 
     state_cache_mib: Annotated[int, Meta(ge=1, le=1_000_000)] = ENCODED_CACHE_BYTES // 2**20
     """Memory for the cache of state records. An account with one holding takes about 600 bytes."""
+    retention_s: Annotated[int, Meta(ge=DEV_RETENTION_S_MIN, le=RETENTION_S_MAX)] | None = None
+    """The age at which blocks are pruned. Without this setting, the node never prunes."""
+
+    def validate_retention(self, *, is_dev: bool) -> None:
+        """Raise ConfigError if the retention is allowed only on a development network."""
+        if not is_dev and self.retention_s is not None and self.retention_s < RETENTION_S_MIN:
+            raise ConfigError(
+                f"storage.retention_s is {self.retention_s}, but must be at least "
+                f"{RETENTION_S_MIN} (one day) outside development networks, so that clients have "
+                "time to learn the outcome of their transactions"
+            )
 
 
 class LogConfig(Section, frozen=True):

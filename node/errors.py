@@ -3,11 +3,12 @@
 ::
 
     NodeError
-    ├── ConfigError    the configuration is invalid
-    ├── HomeError      the home directory is incomplete or damaged
-    ├── KeyFileError   a key file is unusable (``node.keyfiles``)
-    ├── Mismatch       an audit has found an inconsistency (``node.audit``)
-    └── FatalError     the process must stop, for example after a failed disk write
+    ├── ConfigError       the configuration is invalid
+    ├── HomeError         the home directory is incomplete or damaged
+    ├── KeyFileError      a key file is unusable (``node.keyfiles``)
+    ├── InvalidSnapshot   a snapshot is forged, truncated or damaged
+    ├── Mismatch          an audit has found an inconsistency (``node.audit``)
+    └── FatalError        the process must stop, for example after a failed disk write
 
 The ledger's ``InvariantViolation`` is not a ``NodeError``. It indicates a bug and stops the node.
 """
@@ -31,6 +32,12 @@ class HomeError(NodeError):
     """The node's home directory is incomplete, inconsistent or damaged."""
 
     code = "home_invalid"
+
+
+class InvalidSnapshot(NodeError):
+    """A snapshot is forged, truncated or damaged."""
+
+    code = "invalid_snapshot"
 
 
 class FatalError(NodeError):

@@ -115,7 +115,8 @@ class Prover:
         certified = self._newest_covering(Height(0))  # Every header covers the genesis.
         if certified is not None:
             certified_height = certified.header.executed_height
-            if self._chain.require_executed(certified_height).state_root == self._state.root:
+            covered = self._chain.executed(certified_height)
+            if covered is not None and covered.state_root == self._state.root:
                 height = certified_height
         return KeySnapshot(key=key, height=height, proof=self._state.prove(key))
 
@@ -171,7 +172,7 @@ class Prover:
     def _newest_covering(self, height: Height) -> _CertifiedHeader | None:
         """Return the newest certified header, if its history root covers a height."""
         head_height = self._chain.head().height
-        search_floor = max(height, head_height - SEARCHED_HEADERS_MAX)
+        search_floor = max(height, head_height - SEARCHED_HEADERS_MAX, self._chain.first_height)
         for candidate_height in range(head_height, search_floor, -1):
             header = self._chain.require_executed(candidate_height).header
             if header.executed_height < height:

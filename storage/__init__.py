@@ -25,6 +25,7 @@ and is never skipped. A failed write raises ``WriteError``, after which the proc
 Each module imports only modules that are listed below it:
 
 * ``signer``: creates and opens the database, and detects that it has lost votes.
+* ``pruning``: deletes old blocks and frees their disk space.
 * ``votes``: this validator's votes, proposals and recent certificates.
 * ``chain``: blocks, receipts and the ledger state.
 * ``index``: finds transactions by account, holding, object or event type.
@@ -34,7 +35,7 @@ Each module imports only modules that are listed below it:
 * ``leveldb``: the LevelDB implementation of the key-value interface.
 * ``schema``: the layout of every key and value.
 * ``kv``: the key-value interface and its in-memory implementation.
-* ``files``: a check for the existence of a file that does not hide access errors.
+* ``files``: checks whether a file exists without hiding access errors, and syncs files.
 * ``errors``: the exception types.
 
 The package imports ``ledger`` and ``consensus``, and never ``p2p`` or ``node``.

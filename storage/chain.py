@@ -23,6 +23,7 @@ because LevelDB's checksums would not detect a file that was copied from another
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
@@ -33,6 +34,7 @@ from msgspec.structs import replace
 
 from consensus.rules import is_boundary
 from ledger.block import BLOCK_TRANSACTIONS_MAX, Block, Header, block_hash
+from ledger.block_rules import nonce_window_start_ms
 from ledger.merkle import page_digests, path_through_page
 from ledger.movements import movements
 from ledger.operation import Event
@@ -51,6 +53,7 @@ from storage.schema import (
     CERTIFICATES,
     CHUNK_DIGESTS,
     CHUNK_TRANSACTIONS,
+    DELETED_HEIGHT_KEY,
     ENCODED_INDEXES,
     EVIDENCE,
     EXECUTED,
@@ -59,6 +62,7 @@ from storage.schema import (
     HISTORY_PAGE_PREFIX,
     RECEIPTS,
     SCHEDULES,
+    SPAN_HEIGHTS,
     STATE,
     TRANSACTION_PREFIX,
     ChunkDigests,
@@ -188,6 +192,38 @@ class ChainStore:
         """Return whether a transaction with this expiry time could be in a pruned block."""
         earliest_block_ms = until_ms - VALIDITY_WINDOW_MS_MAX
         return self.first_height > 0 and earliest_block_ms <= self.first_time_ms
+
+    def first_required_height(self, height: Height, retention_ms: int = 0) -> Height:
+        """Return the first height that a node must retain if its head is at ``height``.
+
+        A starting node reads the blocks whose nonces may still be in use, and the blocks that the
+        topic index holds in memory. The next block may refer to the roots of any height from the
+        head's ``executed_height`` on.
+
+        Args:
+            height: The height of a retained block.
+            retention_ms: Blocks up to this much older than that block are required too.
+
+        Returns:
+            A multiple of ``SPAN_HEIGHTS``. It is below :attr:`first_height` if required blocks may
+            be missing.
+        """
+        header = self.require_executed(height).header
+        cutoff_ms = min(nonce_window_start_ms(header.time_ms), header.time_ms - retention_ms)
+
+        def block_time_ms(other: int) -> int:
+            return self.require_executed(other).header.time_ms
+
+        inside = bisect_left(range(height), cutoff_ms, lo=self.first_height, key=block_time_ms)
+        # One block from before the cutoff is required too. It shows that no later one is missing.
+        lowest = min(max(inside - 1, 0), first_height_in_memory(height), header.executed_height)
+        return Height(lowest - lowest % SPAN_HEIGHTS)
+
+    def start_history_at(self, batch: Batch, height: Height) -> None:
+        """Prepare a new database for a snapshot, which lacks the pruned blocks below a height."""
+        self.set_first_height(batch, height)
+        batch.put(DELETED_HEIGHT_KEY, encode_height(height))
+        self._topic_index = TopicIndex(self._store, height)
 
     def set_first_height(self, batch: Batch, height: Height) -> None:
         """Raise the first retained height. Reads respect it at once, before the batch is written.
@@ -332,6 +368,15 @@ class ChainStore:
         chunks = self._receipt_chunks(_RECEIPT_IDS, height)
         return [receipt.transaction_id for chunk in chunks for receipt in chunk.receipts]
 
+    def encoded_results(self, height: int) -> tuple[list[Raw], list[Raw]]:
+        """Return a block's receipts, and the balances after each of them, without decoding them."""
+        receipts: list[Raw] = []
+        balances: list[Raw] = []
+        for chunk in self._receipt_chunks(_RAW_RECEIPTS, height):
+            receipts += chunk.receipts
+            balances += chunk.balances
+        return receipts, balances
+
     def receipt(self, height: int, index: int) -> Receipt | None:
         """Return one receipt without decoding the block's other receipts, or None if absent."""
         self.require_retained(height)
@@ -404,11 +449,18 @@ class ChainStore:
 
         Args:
             topic: The account, holding, object or event type.
-            after: The location after which to continue, or None to start at one end of the chain.
+            after: The location after which to continue, or None to start at one end of the
+                retained history.
             newest_first: Whether to go backward through the chain.
+
+        Raises:
+            HistoryPruned: The iteration would go forward through blocks that are not retained.
         """
-        head = self.head().height
-        return self._load_topic_index().find(topic, after, head, newest_first=newest_first)
+        if after is not None and not newest_first:
+            is_end_of_block = after.index == BLOCK_TRANSACTIONS_MAX - 1
+            self.require_retained(after.height + 1 if is_end_of_block else after.height)
+        heights = range(self.first_height, self.head().height + 1)
+        return self._load_topic_index().find(topic, after, heights, newest_first=newest_first)
 
     def _receipt_chunks(self, table: Table[T], height: int) -> Iterator[T]:
         if height < self.first_height:
@@ -522,9 +574,10 @@ class ChainStore:
         # ENCODED_INDEXES holds the encodings of 0, 1, 2, ... for the largest possible block.
         for receipt, index in zip(outcome.receipts, ENCODED_INDEXES, strict=False):
             put(TRANSACTION_PREFIX + receipt.transaction_id, height_key + index)
-        topics = self._load_topic_index()
-        topics.add(height, block.transactions, outcome.receipts)
-        topics.flush(batch, height)
+        if height >= self.first_height:  # A snapshot also has earlier boundary blocks.
+            topics = self._load_topic_index()
+            topics.add(height, block.transactions, outcome.receipts)
+            topics.flush(batch, height)
         self._put_executed(batch, digest, block.header, outcome)
 
     def add_evidence(self, batch: Batch, evidence: Evidence) -> None:
@@ -608,6 +661,7 @@ class ChainStore:
         wires = BODIES.get(self._store, height_key + block.block_hash + chunk_key)
         results = _RAW_RECEIPTS.get(self._store, height_key + chunk_key)
         if wires is None or results is None:
+            self.require_retained(block.height)
             raise self._corrupt(f"transaction {index} of height {block.height}", "it is missing")
         return wires, results
 

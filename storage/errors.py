@@ -60,7 +60,7 @@ class StoreCorrupt(StorageError):
             "store_corrupt",
             f"the database in {path} is corrupt ({location}: {reason}). Move the directory "
             f"elsewhere for inspection and run `{recovery_command(path)}`; the node then "
-            "downloads and verifies the chain again",
+            "downloads and verifies the chain again. On a long chain, `mbi node restore` is faster",
         )
 
 

@@ -1,7 +1,8 @@
-"""File system checks that behave the same on every supported Python version."""
+"""File system helpers that behave the same on every supported Python version."""
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 
@@ -20,3 +21,12 @@ def path_exists(path: Path) -> bool:
     except (FileNotFoundError, NotADirectoryError):
         return False
     return True
+
+
+def sync_path(path: Path) -> None:
+    """Wait until the content of a file, or the list of a directory's entries, is on disk."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

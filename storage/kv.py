@@ -4,8 +4,8 @@ A :class:`KeyValueStore` is an ordered map from bytes to bytes that is changed b
 batch is durable when :meth:`KeyValueStore.write` returns. If a crash interrupts the write, either
 the whole batch or none of it is applied.
 
-``write`` waits for the disk, so the node calls it from a single writer thread. All other methods
-are fast enough to be called from the event loop.
+``write`` waits for the disk, so the node calls it from a single writer thread. ``compact`` needs a
+thread too. All other methods are fast enough to be called from the event loop.
 """
 
 from __future__ import annotations
@@ -69,6 +69,15 @@ class KeyValueStore(Protocol):
             An iterator of ``(key, value)`` pairs. It does not see batches that are written after
             its first entry was read.
         """
+
+    def frozen(self) -> KeyValueStore:
+        """Return a view for reading that no later write changes. The caller must close it."""
+
+    def disk_bytes(self, start: bytes, stop: bytes) -> int:
+        """Estimate the disk space of a range of keys, including that of its deleted values."""
+
+    def compact(self, start: bytes, stop: bytes) -> None:
+        """Free the disk space of the deleted values in a range of keys. This can take seconds."""
 
     def close(self) -> None:
         """Release the store's resources. Calling this again has no effect."""
@@ -142,6 +151,21 @@ class MemoryStore(KeyValueStore):
         if reverse:
             keys.reverse()
         return iter([(key, self._values[key]) for key in keys[:limit]])
+
+    def frozen(self) -> MemoryStore:
+        """Return a copy of the store."""
+        copy = MemoryStore()
+        batch = copy.batch()
+        batch.changes.update(self._values)
+        copy.write(batch)
+        return copy
+
+    def disk_bytes(self, start: bytes, stop: bytes) -> int:
+        """Return 0, since this store uses no disk."""
+        return 0
+
+    def compact(self, start: bytes, stop: bytes) -> None:
+        """Do nothing, since deleting a value has already freed its memory."""
 
     def close(self) -> None:
         """Do nothing, since there are no resources to release."""

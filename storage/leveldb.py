@@ -87,11 +87,18 @@ class LevelDBStore(KeyValueStore):
     def __init__(self, path: Path, database: plyvel.DB) -> None:
         self.path = path
         self._database = database
+        self._reader: plyvel.DB | plyvel.Snapshot = database
+        self._syncs_writes = True
         self._has_failed = False
 
     @classmethod
-    def create(cls, path: Path) -> LevelDBStore:
+    def create(cls, path: Path, *, sync_writes: bool = True) -> LevelDBStore:
         """Create and open a new database in a directory that is empty or absent.
+
+        Args:
+            path: The directory.
+            sync_writes: Whether a write waits for the disk. If not, the caller must sync the
+                directory's files after it has closed the database.
 
         Raises:
             OpenError: The directory is not empty, or this user cannot write to it.
@@ -108,6 +115,7 @@ class LevelDBStore(KeyValueStore):
             detail = f"{path} already exists and is not empty; nothing was changed"
             raise OpenError("store_exists", detail)
         store = cls(path, _open(path, is_new=True))
+        store._syncs_writes = sync_writes
         # These two sentinel keys let `iterate` detect a scan that ends early.
         batch = store.batch()
         batch.put(LOWEST_KEY, b"")
@@ -153,7 +161,7 @@ class LevelDBStore(KeyValueStore):
             found = list(self.iterate(key, key + b"\0", limit=1))
             return found[0][1] if found else None
         try:
-            return self._database.get(key, verify_checksums=True)
+            return self._reader.get(key, verify_checksums=True)
         except (plyvel.Error, RuntimeError) as error:
             raise self._read_error(key, error) from error
 
@@ -162,7 +170,7 @@ class LevelDBStore(KeyValueStore):
 
         The batch is a plyvel object, because a wrapper would add a function call per key.
         """
-        return self._database.write_batch(sync=True)
+        return self._database.write_batch(sync=self._syncs_writes)
 
     def write(self, batch: Batch, /) -> None:
         """Apply a batch and return once it is durable. See :meth:`KeyValueStore.write`."""
@@ -200,9 +208,9 @@ class LevelDBStore(KeyValueStore):
         count = 0
         try:
             if reverse:
-                entries = self._database.iterator(stop=stop, reverse=True, verify_checksums=True)
+                entries = self._reader.iterator(stop=stop, reverse=True, verify_checksums=True)
             else:
-                entries = self._database.iterator(start=start, verify_checksums=True)
+                entries = self._reader.iterator(start=start, verify_checksums=True)
             with entries:
                 for entry in entries:
                     is_past_range = entry[0] < start if reverse else entry[0] >= stop
@@ -219,9 +227,27 @@ class LevelDBStore(KeyValueStore):
             self.path, self._describe_tables(start), "the end of a range cannot be read"
         )
 
+    def frozen(self) -> LevelDBStore:
+        """Return a view for reading that no later write changes. The caller must close it."""
+        view = LevelDBStore(self.path, self._database)
+        view._reader = self._database.snapshot()
+        return view
+
+    def disk_bytes(self, start: bytes, stop: bytes) -> int:
+        """Estimate the size of a range of keys in the table files."""
+        return self._database.approximate_size(start, stop)
+
+    def compact(self, start: bytes, stop: bytes) -> None:
+        """Rewrite the table files of a range of keys without their deleted values.
+
+        The store must not be closed while this runs. If the compaction fails, LevelDB reports the
+        error at the next write.
+        """
+        self._database.compact_range(start=start, stop=stop)
+
     def close(self) -> None:
-        """Close the database and release its lock. Calling this again has no effect."""
-        self._database.close()
+        """Close the database or the frozen view. Calling this again has no effect."""
+        self._reader.close()
 
     def _read_error(self, key: bytes, error: Exception) -> StorageError:
         """Convert a plyvel read error. A RuntimeError is expected only from a closed database."""
@@ -272,8 +298,9 @@ def missing_database_error(path: Path, reason: str) -> OpenError:
     return OpenError(
         "store_missing",
         f"no database in {path}: {reason}. If the database was moved, put it back. If it is lost, "
-        f"run `{recovery_command(path)}`; the node then downloads the chain and does not vote "
-        "until that is safe. For a new node, run `mbi node init`",
+        f"run `{recovery_command(path)}` to download the whole chain, or `mbi node restore` to "
+        "start from a snapshot; the node then does not vote until that is safe. For a new node, "
+        "run `mbi node init`",
     )
 
 

@@ -13,6 +13,7 @@ by the related id. The two queries are:
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -23,21 +24,21 @@ from storage.kv import prefix_end
 from storage.schema import RELATION_PREFIX, Topic
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from ledger.execution import BlockOutcome
+    from ledger.state import StateRecord
     from storage.kv import Batch, KeyValueStore
 
 
 def put_relations(batch: Batch, outcome: BlockOutcome) -> None:
     """Add to a batch the relations that an executed block creates or removes."""
+    if outcome.height == 0:
+        put_record_relations(batch, outcome.state_writes)
+        return
     for key in outcome.new_keys:
         if key.startswith(Holding.prefix):
-            holder = key[len(Holding.prefix) : HOLDING_ASSET_OFFSET]
-            asset = key[HOLDING_ASSET_OFFSET:].decode()
-            batch.put(_key_prefix(Topic.object(f"asset:{asset}")) + holder, b"")
-    if outcome.height == 0:
-        _put_inherited_settlements(batch, outcome)
+            batch.put(_holder_key(key), b"")
     for receipt in outcome.receipts:
         for event in receipt.events:
             if type(event) is Locked:
@@ -46,14 +47,15 @@ def put_relations(batch: Batch, outcome: BlockOutcome) -> None:
                 batch.delete(_key_prefix(Topic.account(event.giver)) + event.settlement)
 
 
-def _put_inherited_settlements(batch: Batch, genesis: BlockOutcome) -> None:
-    """Index the settlements that are already open in the genesis.
+def put_record_relations(batch: Batch, records: Iterable[tuple[bytes, StateRecord]]) -> None:
+    """Add to a batch the relations of the state records of a genesis or a snapshot.
 
-    A genesis from ``mbi genesis export`` carries over the state of an earlier chain. Its open
-    settlements have no ``Locked`` events on this chain, so they are read from the state.
+    The events that created such records are not available, so the records themselves are read.
     """
-    for key, leaf in genesis.state_writes:
-        if key.startswith(Settlement.prefix):
+    for key, leaf in records:
+        if key.startswith(Holding.prefix):
+            batch.put(_holder_key(key), b"")
+        elif key.startswith(Settlement.prefix):
             settlement_id = key.removeprefix(Settlement.prefix)
             settlement = msgspec.msgpack.decode(leaf.value, type=Settlement)
             for leg in settlement.locked_legs():
@@ -89,3 +91,14 @@ def related_ids(
 def _key_prefix(topic: Topic) -> bytes:
     # The final zero byte lets `prefix_end` work even if the topic ends in 0xff.
     return RELATION_PREFIX + topic + b"\0"
+
+
+def _holder_key(holding_key: bytes) -> bytes:
+    """Return the key of the relation from a holding's asset to its account."""
+    holder = holding_key[len(Holding.prefix) : HOLDING_ASSET_OFFSET]
+    return _asset_key_prefix(holding_key[HOLDING_ASSET_OFFSET:]) + holder
+
+
+@lru_cache(maxsize=1024)  # A restore needs the prefix once for each of millions of holdings.
+def _asset_key_prefix(asset: bytes) -> bytes:
+    return _key_prefix(Topic.object(f"asset:{asset.decode()}"))

@@ -88,6 +88,8 @@ HEAD_KEY: Final = b"m/head"
 """Key of the height (8 bytes) of the *head*, which is the last executed block."""
 FIRST_HEIGHT_KEY: Final = b"m/first-height"
 """Key of the first retained height (8 bytes). The key is absent if the history is complete."""
+DELETED_HEIGHT_KEY: Final = b"m/deleted-height"
+"""Key of the height (8 bytes) below which the pruned blocks have been deleted."""
 SIGN_FLOOR_KEY: Final = b"m/sign-floor"
 """Key of the round (epoch 8 bytes, view 8 bytes) at or below which the validator never signs."""
 

@@ -24,8 +24,11 @@ check cannot detect the loss. ADR 0008 explains the design.
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import secrets
+import shutil
+from contextlib import closing, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -35,12 +38,12 @@ from msgspec import Meta, Struct
 from ledger.values import Digest
 from storage.chain import ChainStore
 from storage.errors import OpenError, StoreCorrupt, WriteError, recovery_command
-from storage.files import path_exists
+from storage.files import path_exists, sync_path
 from storage.leveldb import LevelDBStore, missing_database_error
 from storage.schema import HEAD_KEY, IDENTITY_KEY, QUARANTINE_KEY, SCHEMA_VERSION, encode
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
     from ledger.block import Header
@@ -52,7 +55,10 @@ MARKER_BYTES: Final = 256
 a sector atomically, so the file can be overwritten in place."""
 
 REJOIN_REASON: Final = "the database was recreated, so earlier votes may be lost"
-"""The reason for the quarantine after ``mbi node rejoin``."""
+"""The reason for the quarantine after ``mbi node rejoin`` or ``mbi node restore``."""
+
+STAGING_SUFFIX: Final = ".restoring"
+"""Suffix of the directory in which a database is built from a snapshot."""
 
 _DISK_FULL_ERRNOS: Final = (errno.ENOSPC, errno.EFBIG, errno.EDQUOT)
 
@@ -150,6 +156,88 @@ def create_database(
         identity = initialize_store(store, chain_id, genesis, outcome, rejoin=rejoin)
     finally:
         store.close()
+    # This deletes the remains of a restore that was killed.
+    shutil.rmtree(_staging_path(path), ignore_errors=True)
+    _replace_marker(marker_path, identity)
+
+
+@contextmanager
+def staged_database(path: Path, marker_path: Path, chain_id: Digest) -> Iterator[LevelDBStore]:
+    """Build a database beside its final directory, and rename it when the ``with`` block succeeds.
+
+    After an error, the unfinished database is deleted. If the process is killed, the next attempt
+    to create the database deletes it.
+
+    Args:
+        path: Directory for the finished database. It must be empty or absent.
+        marker_path: Path of the signer marker, which is replaced on success.
+        chain_id: Id of the network.
+
+    Yields:
+        An empty store, which the caller must pass to :func:`initialize_store` and then fill.
+
+    Raises:
+        OpenError: ``path`` is unusable, or another process is building a database for it.
+        WriteError: A write failed.
+    """
+    staging = _staging_path(path)
+    with _exclusive_restore(staging.parent):
+        require_no_database(path)
+        shutil.rmtree(staging, ignore_errors=True)
+        try:
+            # One sync at the end is enough, because an unfinished database is never used.
+            with closing(LevelDBStore.create(staging, sync_writes=False)) as store:
+                yield store
+                identity = read_identity(store, chain_id)
+            for entry in (*staging.iterdir(), staging):
+                sync_path(entry)
+            staging.rename(path.resolve())
+            sync_path(staging.parent)
+        finally:
+            shutil.rmtree(staging, ignore_errors=True)
+        _replace_marker(marker_path, identity)
+
+
+def require_no_database(path: Path) -> None:
+    """Raise OpenError unless a finished database can be renamed to ``path``."""
+    if not path_exists(path):
+        return
+    if not path.is_dir() or any(path.iterdir()):
+        raise OpenError(
+            "store_exists",
+            f"{path} already exists and is not empty; nothing was changed. To replace the "
+            "database, stop the node and move the directory elsewhere",
+        )
+    if path.resolve().is_mount():
+        raise OpenError(
+            "store_is_mount_point",
+            f"{path} is a mount point, so a directory cannot be renamed to it. Mount the volume "
+            "elsewhere, and make this path a symbolic link to a directory on the volume",
+        )
+
+
+def _staging_path(path: Path) -> Path:
+    # Following a symbolic link keeps both directories on one file system, as a rename requires.
+    target = path.resolve()
+    return target.with_name(target.name + STAGING_SUFFIX)
+
+
+@contextmanager
+def _exclusive_restore(directory: Path) -> Iterator[None]:
+    """Lock a directory against other restores. The lock ends with the process at the latest."""
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            detail = f"another restore into {directory} is running; wait for it, or stop it"
+            raise OpenError("store_locked", detail) from error
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _replace_marker(marker_path: Path, identity: DatabaseIdentity) -> None:
     marker_path.unlink(missing_ok=True)
     write_marker(marker_path, identity, sync_directory=True)
 
@@ -340,11 +428,7 @@ def write_marker(path: Path, identity: DatabaseIdentity, *, sync_directory: bool
         finally:
             os.close(file)
         if sync_directory:
-            directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-            try:
-                os.fsync(directory)
-            finally:
-                os.close(directory)
+            sync_path(path.parent)
     except OSError as error:
         raise WriteError(path, str(error), is_disk_full=error.errno in _DISK_FULL_ERRNOS) from error
 

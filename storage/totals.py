@@ -21,7 +21,8 @@ from ledger.instruments.assets import Burned, Minted, Transferred
 from ledger.instruments.settlements import Delivered, Locked, Settlement
 from ledger.records import Asset
 from ledger.values import UINT64_MAX
-from storage.schema import TOTALS, Topic, encode_height
+from storage.kv import prefix_end
+from storage.schema import LOCKED_PREFIX, SUPPLY_PREFIX, TOTALS, Topic, encode_height
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -102,3 +103,27 @@ def add_to_totals(
             batch.delete(total + CURRENT)
         else:
             TOTALS.put(batch, total + CURRENT, before + change)
+
+
+def rebase_totals(batch: Batch, store: KeyValueStore, current: Mapping[Topic, int]) -> None:
+    """Correct the totals of a restored database, whose blocks were added before its state.
+
+    Those blocks changed each total as if it had started at zero. All rows of a total are therefore
+    wrong by the same amount, which is the difference between its true and its stored current value.
+
+    Args:
+        batch: The batch to add to.
+        store: The store with the uncorrected rows.
+        current: The true current value of every total that is not zero.
+    """
+    for prefix in (SUPPLY_PREFIX, LOCKED_PREFIX):
+        for key, value in TOTALS.scan(store, prefix, prefix_end(prefix)):
+            total = Topic(key[: -len(CURRENT)])
+            if key.endswith(CURRENT):
+                batch.delete(key)
+            else:
+                stored_current = TOTALS.get(store, total + CURRENT) or 0
+                TOTALS.put(batch, key, value + current.get(total, 0) - stored_current)
+    for total, value in current.items():
+        if value != 0:
+            TOTALS.put(batch, total + CURRENT, value)

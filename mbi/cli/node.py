@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 
 from mbi.cli.base import EXISTING_DIRECTORY, MbiGroup, Session
+from mbi.cli.restore import restore
 
 _home_option = click.option(
     "--home",
@@ -24,6 +25,9 @@ _home_option = click.option(
 @click.group(cls=MbiGroup)
 def node() -> None:
     """Run and inspect a single node."""
+
+
+node.add_command(restore)
 
 
 @node.command()

@@ -70,8 +70,8 @@ class Progress:
         return len(self._transaction_events)
 
     def roots_at(self, height: Height) -> tuple[Digest, Digest] | None:
-        """Return the state root and history root after a block, or None if it is not executed."""
-        if height > self.height:
+        """Return the state root and history root after a block, or None if it is not stored."""
+        if not self._chain.first_height <= height <= self.height:
             return None
         executed = self._chain.require_executed(height)
         return Digest(executed.state_root), Digest(executed.history_root)

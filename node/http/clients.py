@@ -42,6 +42,8 @@ class Client(Consumer):
         """The CPU budget. It is None for a trusted client and for a proxy's idle connections."""
         self.is_trusted = is_trusted
         """Whether the client is listed in ``http.trusted_clients``."""
+        self.is_snapshot_client = False
+        """Whether the client is listed in ``http.snapshot_clients``."""
         self.requests = 0
         """The number of requests in progress, including event streams."""
 
@@ -54,6 +56,7 @@ class ClientTable:
         """A placeholder client that owns the idle connections from trusted proxies."""
         self._client_share = config.client_cpu_percent / 100
         self._trusted_networks = [ip_network(text) for text in config.trusted_clients]
+        self._snapshot_networks = [ip_network(text) for text in config.snapshot_clients]
         self._proxy_networks = [ip_network(text) for text in config.trusted_proxies]
         self._by_name: WeakValueDictionary[str, Client] = WeakValueDictionary()
         """Every client that has a connection or is in ``_recent``."""
@@ -69,7 +72,8 @@ class ClientTable:
     def client_at(self, address: IpAddress) -> Client:
         """Return the client that an address belongs to."""
         is_trusted = any(address in network for network in self._trusted_networks)
-        if is_trusted or isinstance(address, IPv4Address):
+        is_snapshot_client = any(address in network for network in self._snapshot_networks)
+        if is_trusted or is_snapshot_client or isinstance(address, IPv4Address):
             name = str(address)
         else:
             name = str(IPv6Network((int(address), IPV6_PREFIX_BITS), strict=False))
@@ -77,6 +81,7 @@ class ClientTable:
         if client is None:
             budget = None if is_trusted else ClientBudget(self._client_share)
             client = Client(name, budget, is_trusted=is_trusted)
+            client.is_snapshot_client = is_snapshot_client
             self._by_name[name] = client
             self._recent.append(client)
         return client

@@ -198,6 +198,15 @@ class ForbiddenOrigin(Problem):
     status = 403
 
 
+class SnapshotForbidden(Problem):
+    """This client may not download snapshots.
+
+    Ask the node's operator to add your address to the http.snapshot_clients setting.
+    """
+
+    status = 403
+
+
 class NotFound(Problem):
     """Not found.
 
@@ -358,6 +367,15 @@ class NotReady(Problem):
     """The node is not ready.
 
     The checks field of the response shows the cause. Retry later, or use another node.
+    """
+
+    status = 503
+
+
+class SnapshotUnavailable(Problem):
+    """The node cannot send a snapshot now.
+
+    Retry after the number of seconds in the Retry-After header, or use another node.
     """
 
     status = 503

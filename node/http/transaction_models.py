@@ -74,10 +74,10 @@ class Outcome(ResponseModel):
     """The number of seconds to wait before submitting the same transaction again. It is set only
     for a temporary rejection."""
     first_height: Height | None = None
-    """For the status `unknown`, the first height that this node retains. If it is above 0, the
+    """The first height that this node retains, if the status is `unknown`. If it is above 0, the
     transaction may have been executed in an earlier block."""
     first_time_ms: TimeMs | None = None
-    """For the status `unknown`, the time of the block at `first_height`. No block contains a
+    """The time of the block at `first_height`, if the status is `unknown`. No block contains a
     transaction more than 10 minutes before its `until_ms`."""
 
 

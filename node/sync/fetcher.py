@@ -27,7 +27,7 @@ from node.sync.fetches import (
     TransactionFetch,
 )
 from p2p.errors import RequestError
-from p2p.messages import Request, Response
+from p2p.messages import ChainResponse, GetChain, Request, Response
 
 GOSSIP_GRACE_S: Final = 0.03
 """Time to wait for gossip before fetching a proposal's transactions. A proposal can overtake the
@@ -74,6 +74,9 @@ class Fetcher:
         self._send_request = send_request
         self._spawn = spawn
         self._charging = charging
+        self.pruned_peers: set[PeerId] = set()
+        """The connected peers whose last response showed that they have pruned the blocks that this
+        node needs next."""
         self._chain_fetch: ChainFetch | None = None
         """The latest chain fetch, which may be done."""
         self._proposals: list[_ProposalWork] = []
@@ -170,6 +173,12 @@ class Fetcher:
             response = await self._send_request(peer, request.message, REQUEST_TIMEOUT_S)
         except RequestError:
             response = None
+        if isinstance(request.message, GetChain) and isinstance(response, ChainResponse):
+            has_pruned = not response.blocks and response.head >= request.message.first
+            if has_pruned:
+                self.pruned_peers.add(peer)
+            else:
+                self.pruned_peers.discard(peer)
         with self._charging(peer):
             fetched_blocks = fetch.on_response(peer, response, _monotonic_ms())
         if fetched_blocks is not None:

@@ -375,7 +375,7 @@ class BlockFetch(Fetch):
     ) -> list[FetchedBlock] | None:
         if not isinstance(response, messages.BlockResponse) or response.block is None:
             return None
-        fetched = _decode_and_match(self._core.chain_id, response.block)
+        fetched = decode_and_match(self._core.chain_id, response.block)
         if fetched.block_hash != self._block_hash:
             raise BadResponse(f"expected block {self._block_hash.hex()}, got another block")
         return [fetched]
@@ -483,7 +483,7 @@ class ChainFetch(Fetch):
         if not isinstance(response, messages.ChainResponse) or not response.blocks:
             return None
         for data in response.blocks:
-            segment.append(_decode_and_match(self._core.chain_id, data))
+            segment.append(decode_and_match(self._core.chain_id, data))
             self._validate_last_link(segment)
         if response.certificate is None:
             self._segment.page_count += 1
@@ -560,7 +560,7 @@ class ChainFetch(Fetch):
         self._core.post(ports.Received(peer, CertificateMessage((certificate,))))
 
 
-def _decode_and_match(chain_id: Digest, data: bytes) -> FetchedBlock:
+def decode_and_match(chain_id: Digest, data: bytes) -> FetchedBlock:
     """Decode a block, and check that its body matches the hashes in its header.
 
     Raises:

@@ -71,6 +71,8 @@ class SyncServer:
         Only some blocks have a finalization certificate of their own, which also proves that their
         ancestors are final. The response is cut after the last block that has one, and includes
         that certificate. If no block has one, all the blocks are sent without a certificate.
+
+        If the first requested block is pruned, the response has no blocks.
         """
         chain = self._core.chain
         head_height = chain.head().height

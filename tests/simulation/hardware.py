@@ -24,7 +24,7 @@ from ledger.values import encode
 from p2p.errors import P2PError
 from p2p.messages import Message, decode_message
 from storage.errors import StoreCorrupt
-from storage.kv import Batch, MemoryBatch
+from storage.kv import Batch, KeyValueStore, MemoryBatch
 from tests.simulation.checker import Violation
 
 # --- Time -----------------------------------------------------------------------------------------
@@ -284,6 +284,17 @@ class Disk:
         if self.damaged and key in self.damaged:
             raise StoreCorrupt(self.path, f"the record {key[:9].hex()}", "checksum mismatch")
         return self.live.get(key)
+
+    def frozen(self) -> KeyValueStore:
+        """Fail, because simulated nodes serve no snapshots."""
+        raise NotImplementedError
+
+    def disk_bytes(self, start: bytes, stop: bytes) -> int:
+        """Return 0, because disk space is not simulated."""
+        return 0
+
+    def compact(self, start: bytes, stop: bytes) -> None:
+        """Do nothing, because disk space is not simulated."""
 
     def batch(self) -> MemoryBatch:
         """Return an empty batch."""

@@ -320,7 +320,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "fetched bodies unchecked",
-        (fetches, "_decode_and_match", decode_without_checking_body),
+        (fetches, "decode_and_match", decode_without_checking_body),
         "CRASH",
         applies_to=lambda options: has_actor("false server", options) and is_cheap(options),
     ),

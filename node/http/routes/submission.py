@@ -134,11 +134,7 @@ async def submit_transaction(
     timeout_s = WAIT_S if timeout is None else timeout
     (result,) = await submit_for_client(node, request, [body])
     if result.status == "pruned":
-        raise Pruned(
-            PRUNED_DETAIL,
-            first_height=node.chain.first_height,
-            first_time_ms=node.chain.first_time_ms,
-        )
+        raise _pruned_problem(node)
     outcome = _to_outcome(node, result)
     if result.id is None or outcome.status == "rejected":
         raise rejection_problem(outcome)
@@ -240,6 +236,12 @@ def _to_outcome(node: Node, result: SubmitResult) -> Outcome:
     )
 
 
+def _pruned_problem(node: Node) -> Pruned:
+    """Return the error for a transaction that could be in a block that this node has pruned."""
+    chain = node.chain
+    return Pruned(PRUNED_DETAIL, first_height=chain.first_height, first_time_ms=chain.first_time_ms)
+
+
 def rejection_problem(rejection: Outcome | SubmitResult) -> Problem:
     """Return the error for a transaction that was rejected."""
     return Problem(
@@ -331,12 +333,18 @@ def to_simulation(
 
 
 def duplicate_simulation(node: Node, transaction: DecodedTransaction) -> Simulation | None:
-    """Return the result for a transaction whose id or nonce is taken, or None if both are free."""
+    """Return the result for a transaction whose id or nonce is taken, or None if both are free.
+
+    Raises:
+        Pruned: The transaction is too old for this node to know whether it was executed.
+    """
     location = node.chain.locate_transaction(transaction.id)
     pending = node.mempool.get_by_nonce_key(transaction.nonce_key)
     if location is not None:
         code = "already_final"
         detail = f"it is already final in block {location.height}, and cannot be executed again"
+    elif node.chain.may_have_pruned(transaction.transaction.until_ms):
+        raise _pruned_problem(node)
     elif transaction.nonce_key in node.used_nonces:
         code = NonceUsed.code
         detail = "the sender has used its nonce in a final transaction"

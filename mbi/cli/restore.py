@@ -1,0 +1,244 @@
+"""``mbi node restore``: create a node's database from a snapshot."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import signal
+import sys
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from mbi.cli.base import EXISTING_DIRECTORY, MbiCommand, Session
+from mbi.cli.output import Output
+from mbi.errors import ApiProblem, IntegrityViolation, Unreachable, UsageError, command_line
+
+if TYPE_CHECKING:
+    from node.snapshots.format import Readable
+
+SNAPSHOT_PATH: Final = "/v1/snapshot"
+READ_TIMEOUT_S: Final = 60.0
+"""Longest silence of the node. It may wait 20 s for a certified header before it responds."""
+BUSY_TIMEOUT_S: Final = 600.0
+"""Default time for which the command retries while the node cannot send a snapshot."""
+RETRY_INTERVAL_S: Final = 5.0
+TEMPORARY_STATUSES: Final = (429, 503)
+PROBLEM_BYTES_MAX: Final = 16 * 1024
+PROGRESS_INTERVAL_S: Final = 2.0
+
+
+class CheckpointRequired(UsageError):
+    """The validators have changed, so the genesis alone cannot authenticate the snapshot."""
+
+    code = "checkpoint_required"
+
+
+class SnapshotRejected(IntegrityViolation):
+    """The snapshot is forged, truncated or damaged."""
+
+    code = "invalid_snapshot"
+
+
+@click.command(cls=MbiCommand)
+@click.argument("source", metavar="URL|FILE|-")
+@click.option(
+    "--home",
+    type=EXISTING_DIRECTORY,
+    required=True,
+    help="The node's home directory, with its genesis file and without a database.",
+)
+@click.option(
+    "--checkpoint",
+    "checkpoints",
+    multiple=True,
+    metavar="EPOCH:HASH",
+    help="Trusted hash of the block that opened an epoch; see `mbi audit checkpoints`. Repeatable.",
+)
+@click.option(
+    "--trust-validator-changes",
+    is_flag=True,
+    help="Accept changes of the validator set without a checkpoint. Use it only for a source that "
+    "you trust, because former validators could have forged the snapshot.",
+)
+def restore(
+    session: Session,
+    source: str,
+    home: Path,
+    checkpoints: tuple[str, ...],
+    trust_validator_changes: bool,
+) -> None:
+    r"""Create a node's database from a snapshot.
+
+    The source is the URL of a running node, a file that was downloaded from /v1/snapshot, or - for
+    standard input. The snapshot is verified against the genesis file in the home directory. If the
+    validator set has changed since the genesis, a checkpoint from after the last change is needed
+    too. While the node is busy with another snapshot, the command retries for 10 minutes, or for
+    the time given with --timeout.
+
+    The database appears only when it is complete. A restored validator starts in quarantine, as
+    after `mbi node rejoin`. Exits with code 5 if the snapshot fails verification.
+
+    \b
+    Examples:
+      mbi node restore --home HOME http://10.0.0.7:26101
+      mbi node restore --home HOME --checkpoint 3:9f2c... backup.snapshot
+    """
+    from ledger.genesis import chain_id
+    from mbi.cli.audit import PROOF_BYTES_MAX, parse_checkpoints, verify_proof
+    from node.errors import InvalidSnapshot
+    from node.home import DATA, REJOIN_ADVICE, read_genesis
+    from node.snapshots.format import FrameReader
+    from node.snapshots.restore import ProvenHead, restore_home
+    from storage.signer import require_no_database
+
+    genesis = read_genesis(home)
+    trusted_hashes = parse_checkpoints(checkpoints)
+    require_no_database(home / DATA)
+    try:
+        with _interrupt_on_sigterm(), _open_source(session, source) as file:
+            reader = FrameReader(file)
+            proof = reader.read_bytes(PROOF_BYTES_MAX)
+            verify_proof(proof, genesis, trusted_hashes)
+            head = ProvenHead(genesis, proof)
+            if head.last_set_change > max(trusted_hashes, default=0):
+                _report_missing_checkpoint(session, head.last_set_change, trust_validator_changes)
+            session.output.note(f"restoring the state at height {head.header.height:,}")
+            first_height = restore_home(home, genesis, head, reader, _Progress(session.output))
+    except (InvalidSnapshot, IntegrityViolation) as error:
+        raise SnapshotRejected(
+            f"the snapshot was rejected: {error}. No database was created; download the snapshot "
+            "again, or use another node"
+        ) from error
+    result = {
+        "home": str(home),
+        "chain_id": chain_id(genesis).hex(),
+        "height": head.header.height,
+        "hash": head.block_hash.hex(),
+        "time_ms": head.header.time_ms,
+        "epoch": head.validators.epoch,
+        "first_height": first_height,
+        "records": head.record_count,
+    }
+    session.output.result(
+        result, f"restored {home / DATA} at height {head.header.height}; {REJOIN_ADVICE}"
+    )
+
+
+def _report_missing_checkpoint(session: Session, epoch: int, is_overridden: bool) -> None:
+    """Raise CheckpointRequired, or only warn if the operator has accepted the risk."""
+    problem = f"the validator set changed in epoch {epoch}, and no checkpoint confirms that change"
+    if is_overridden:
+        session.output.warn(problem)
+        return
+    raise CheckpointRequired(
+        f"{problem}, so former validators could have forged this snapshot. Ask an operator whom "
+        f"you trust for the last line of `{command_line('audit', 'checkpoints')}`, and pass it "
+        "with --checkpoint EPOCH:HASH. If you trust the source, use --trust-validator-changes"
+    )
+
+
+class _Progress:
+    """Prints progress as lines on stderr, so that it also appears in the log of a container."""
+
+    def __init__(self, output: Output) -> None:
+        self._output = output
+        self._printed_s = time.monotonic()
+
+    def __call__(self, items: str, done: int, total: int) -> None:
+        now_s = time.monotonic()
+        if done == total or now_s >= self._printed_s + PROGRESS_INTERVAL_S:
+            self._printed_s = now_s
+            self._output.note(f"{items}: {done:,} of {total:,}")
+
+
+@contextmanager
+def _interrupt_on_sigterm() -> Iterator[None]:
+    """Treat SIGTERM like Ctrl-C, so that the unfinished database is deleted."""
+    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+
+
+@contextmanager
+def _open_source(session: Session, source: str) -> Iterator[Readable]:
+    if source == "-":
+        yield sys.stdin.buffer
+    elif source.startswith(("http://", "https://")):
+        with _download(session, source) as response:
+            yield response
+    else:
+        with Path(source).open("rb") as file:
+            yield file
+
+
+@contextmanager
+def _download(session: Session, node_url: str) -> Iterator[Readable]:
+    """Yield the body of a node's snapshot, and report a broken connection as Unreachable."""
+    from mbi.sdk.urls import parse_node_url
+
+    node = parse_node_url(node_url.removesuffix(SNAPSHOT_PATH))
+    request = urllib.request.Request(node.base + SNAPSHOT_PATH)
+    for name, value in node.headers.items():
+        request.add_unredirected_header(name, value)  # A redirect must not receive credentials.
+    with _request_until_available(session, request) as response:
+        yield _Download(request.full_url, response)
+
+
+def _request_until_available(
+    session: Session, request: urllib.request.Request
+) -> http.client.HTTPResponse:
+    url = request.full_url
+    deadline_s = time.monotonic() + session.wait_timeout_s(BUSY_TIMEOUT_S)
+    # Like the other commands, this one ignores the environment's proxy settings.
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    while True:
+        try:
+            response: http.client.HTTPResponse = opener.open(request, timeout=READ_TIMEOUT_S)
+        except urllib.error.HTTPError as error:
+            with error:
+                problem = _read_problem(error)
+        except (OSError, http.client.HTTPException) as error:
+            raise Unreachable(f"no response from {url}: {error}") from error
+        else:
+            return response
+        if problem.status not in TEMPORARY_STATUSES:
+            raise problem
+        if time.monotonic() + RETRY_INTERVAL_S > deadline_s:
+            raise Unreachable(f"{url} cannot send a snapshot now: {problem}")
+        session.output.note(f"{problem.detail}; retrying in {RETRY_INTERVAL_S:g} s")
+        time.sleep(RETRY_INTERVAL_S)
+
+
+def _read_problem(error: urllib.error.HTTPError) -> ApiProblem:
+    try:
+        document = json.loads(error.read(PROBLEM_BYTES_MAX))
+        return ApiProblem(error.code, str(document["code"]), str(document["detail"]))
+    except (OSError, http.client.HTTPException, ValueError, LookupError, TypeError):
+        # A reverse proxy responds with its own error page.
+        return ApiProblem(error.code, "http_error", f"the server responded with {error.code}")
+
+
+class _Download:
+    """An HTTP response body that distinguishes a broken connection from an invalid snapshot."""
+
+    def __init__(self, url: str, response: http.client.HTTPResponse) -> None:
+        self._url = url
+        self._response = response
+
+    def read(self, size: int, /) -> bytes:
+        try:
+            return self._response.read(size)
+        except (OSError, http.client.HTTPException) as error:
+            raise Unreachable(
+                f"the download from {self._url} was interrupted ({error!r}). No database was "
+                "created; run the command again"
+            ) from error

@@ -1,0 +1,96 @@
+"""The route from which ``mbi node restore`` downloads a snapshot (protocol section 11)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from time import perf_counter
+from typing import Final
+
+from aiohttp import web
+
+from node.http.connection import CONNECTION
+from node.http.problems import COMMON_HEADERS, SnapshotForbidden, SnapshotUnavailable
+from node.http.routing import get
+from node.node import Node
+from node.snapshots.export import Export, can_export
+
+MEDIA_TYPE: Final = "application/octet-stream"
+
+CERTIFICATION_TIMEOUT_S: Final = 20.0
+"""Longest wait for a height at which a snapshot can be taken, and for a header that certifies it.
+Both normally take a fraction of a second."""
+RETRY_AFTER_S: Final = 5
+SLICE_S: Final = 0.001
+"""Time after which the export pauses. It limits how long votes and payments are delayed."""
+PAUSE_FACTOR: Final = 1.5
+"""Length of a pause as a multiple of the preceding work. The export thus takes at most 40% of the
+event loop's time, even for a trusted client."""
+
+EXPORT_LOCK: Final = web.AppKey[asyncio.Lock]("export_lock")
+"""The key of the lock that is held while a snapshot is being sent. Requests never wait for it."""
+
+
+@get("/v1/snapshot", media_type=MEDIA_TYPE)
+async def snapshot(node: Node, request: web.Request) -> web.StreamResponse:
+    """Download a snapshot, from which `mbi node restore` creates a node's database.
+
+    The file contains the current state, about ten minutes of blocks, and the proofs that link both
+    to the genesis. A node sends one snapshot at a time. Outside development networks, it sends them
+    only to the addresses in its `http.snapshot_clients` setting.
+    """
+    client = request[CONNECTION].client
+    if not client.is_snapshot_client and not node.genesis.dev:
+        raise SnapshotForbidden(f"{client.name} is not listed in this node's http.snapshot_clients")
+    lock = request.app[EXPORT_LOCK]
+    if lock.locked():
+        raise SnapshotUnavailable(
+            "this node is already sending a snapshot", retry_after_s=RETRY_AFTER_S
+        )
+    async with lock:
+        with ExitStack() as cleanup:
+            parts = await _prepare_export(node, cleanup)
+            # X-Accel-Buffering keeps a reverse proxy from copying the whole file to its own disk.
+            response = web.StreamResponse(headers=COMMON_HEADERS | {"X-Accel-Buffering": "no"})
+            response.content_type = MEDIA_TYPE
+            await response.prepare(request)
+            await _send(request, response, parts)
+    return response
+
+
+async def _prepare_export(node: Node, cleanup: ExitStack) -> Iterator[bytes]:
+    """Capture the state, wait until a header certifies it, and return the parts of the file."""
+    try:
+        async with asyncio.timeout(CERTIFICATION_TIMEOUT_S):
+            while not can_export(node.core):
+                await node.progress.wait_above(node.progress.height)
+            export = cleanup.enter_context(closing(Export(node.core, node.prover)))
+            while (proof := export.proof()) is None:
+                await node.progress.wait_above(node.progress.height)
+    except TimeoutError as error:
+        raise SnapshotUnavailable(
+            "no finalized header certifies this node's state yet", retry_after_s=RETRY_AFTER_S
+        ) from error
+    if not export.has_required_blocks:
+        raise SnapshotUnavailable(
+            "this node's history is still too short", retry_after_s=RETRY_AFTER_S
+        )
+    return cleanup.enter_context(closing(export.parts(proof)))
+
+
+async def _send(request: web.Request, response: web.StreamResponse, parts: Iterator[bytes]) -> None:
+    """Send the file in slices, with a pause after each."""
+    while True:
+        started_s = perf_counter()
+        data = bytearray()
+        for part in parts:
+            data += part
+            if perf_counter() - started_s >= SLICE_S:
+                break
+        if not data:
+            return
+        resume_s = started_s + (perf_counter() - started_s) * (1 + PAUSE_FACTOR)
+        await response.write(data)
+        await request.writer.drain()  # This bounds the memory that a slow client occupies.
+        await asyncio.sleep(max(resume_s - perf_counter(), 0))

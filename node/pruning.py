@@ -1,0 +1,91 @@
+"""The background task that prunes a node's history to the configured retention (ADR 0045).
+
+Retention is measured in block time, back from the latest block. The task shares the event loop with
+consensus, so it works in short slices with pauses between them. ``storage.pruning`` describes the
+steps.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from functools import partial
+from time import perf_counter
+from typing import Final
+
+from ledger.values import Height
+from node.core.shared import Core
+from node.core.threads import Worker, Writer
+from storage.pruning import Pruner
+from storage.schema import SPAN_HEIGHTS
+
+SLICE_S: Final = 0.002
+"""Time after which the deletion pauses. It limits how long votes and payments are delayed."""
+PAUSE_S: Final = 0.006
+"""Length of a pause. Deleting a backlog thus takes about a quarter of the event loop's time."""
+
+
+class Pruning:
+    """Prunes the chain of one node."""
+
+    def __init__(self, core: Core, writer: Writer, retention_s: int | None) -> None:
+        """Prepare the task. Nothing is pruned until :meth:`run` is started.
+
+        Args:
+            core: The shared state of the node.
+            writer: Writes the deletions.
+            retention_s: The age up to which blocks are retained. With None, the task only completes
+                a deletion that an earlier run of the node began.
+        """
+        self._core = core
+        self._writer = writer
+        self._retention_s = retention_s
+        self._store = core.database.store
+        self._pruner = Pruner(self._store, core.chain)
+        # A compaction takes seconds, so it must not run in the thread that writes the votes.
+        self._compactor = Worker(core.cpu_timers, stage="write")
+
+    async def run(self) -> None:
+        """Prune at start-up, and then once per span of blocks, until cancelled."""
+        progress = self._core.progress
+        while True:
+            height = progress.height
+            await self.prune()
+            await progress.wait_above(Height(height + SPAN_HEIGHTS - 1))
+
+    async def prune(self) -> None:
+        """Delete the blocks that are now older than the retention, and free their disk space."""
+        await self._raise_first_height()
+        while self._pruner.backlog:
+            batch = self._store.batch()
+            await self._run_with_pauses(self._pruner.delete_steps(batch))
+            await self._writer.write(batch)
+            for start, stop in self._pruner.compaction_ranges():
+                await self._compactor.run(partial(self._store.compact, start, stop))
+
+    def close(self) -> None:
+        """Wait for a running compaction. Call this before the database is closed."""
+        self._compactor.close()
+
+    async def _raise_first_height(self) -> None:
+        if self._retention_s is None:
+            return
+        chain = self._core.chain
+        # The age is measured from the latest height that a header certifies, so that this node can
+        # always provide a snapshot of that height.
+        certified_height = chain.head().header.executed_height
+        first_height = chain.first_required_height(certified_height, self._retention_s * 1000)
+        if first_height > chain.first_height:
+            batch = self._store.batch()
+            chain.set_first_height(batch, first_height)
+            await self._writer.write(batch)
+
+    async def _run_with_pauses(self, steps: Iterator[None]) -> None:
+        while self._run_slice(steps):  # noqa: ASYNC110 - this paces work, and awaits no event
+            await asyncio.sleep(PAUSE_S)
+
+    def _run_slice(self, steps: Iterator[None]) -> bool:
+        """Run steps for one slice of time, and return whether more may remain."""
+        deadline_s = perf_counter() + SLICE_S
+        with self._core.cpu_timers.measure("write"):
+            return any(perf_counter() >= deadline_s for _ in steps)

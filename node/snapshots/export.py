@@ -1,0 +1,104 @@
+"""Reads a snapshot from the database of a running node.
+
+The node keeps executing and pruning blocks meanwhile. The snapshot is therefore read from a
+*frozen* view of the database, which no later write changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from typing import Final
+
+from msgspec import Raw
+
+from ledger.merkle import history_path
+from ledger.records import ValidatorsRecord
+from ledger.values import Epoch, Height, encode
+from node.core.shared import Core
+from node.proofs import Prover
+from node.snapshots.format import FRAME_RECORDS_MAX, SNAPSHOT_TAG, SnapshotBlock, frame
+from storage.chain import ChainStore, StateStore
+from storage.kv import prefix_end
+from storage.schema import STATE
+
+RECORDS_FRAME_BYTES: Final = 64 * 1024
+"""Size at which a frame of state records ends. Reading such a frame takes about half a
+millisecond."""
+
+
+def can_export(core: Core) -> bool:
+    """Return whether a snapshot can be taken at this moment. If not, try again after a block."""
+    is_between_blocks = core.state.height == core.progress.height
+    # Consensus needs every validator set that was scheduled in the current epoch, but the state
+    # holds only the latest. The epoch ends within a few blocks.
+    is_change_pending = core.epochs.next_set(core.progress.height) is not None
+    return is_between_blocks and not is_change_pending
+
+
+class Export:
+    """One snapshot. Create it while :func:`can_export` is true, and close it after use."""
+
+    def __init__(self, core: Core, prover: Prover) -> None:
+        """Capture the current state."""
+        self._prover = prover
+        self._validators = prover.snapshot_key(ValidatorsRecord.key())
+        self.height = self._validators.height
+        """The height of the block after which the state was captured."""
+        self._store = core.database.store.frozen()
+        self._chain = ChainStore(self._store, core.chain_id)
+        self._first_height = self._chain.first_required_height(self.height)
+        epochs = (core.state.epoch(Epoch(epoch)) for epoch in range(core.state.validators.epoch))
+        self._boundary_heights = [epoch.closed_height for epoch in epochs if epoch is not None]
+
+    @property
+    def has_required_blocks(self) -> bool:
+        """Whether this node retains all blocks that the snapshot needs.
+
+        On an idle chain the snapshot's height is a few blocks below the head. A node that was just
+        restored may therefore lack the snapshot's first blocks until the chain has grown.
+        """
+        return self._first_height >= self._chain.first_height
+
+    def proof(self) -> bytes | None:
+        """Return the first frame's proof file, or None if no header certifies the height yet."""
+        return self._prover.key_proof(self._validators)
+
+    def parts(self, proof: bytes) -> Generator[bytes, None, None]:
+        """Yield the snapshot file in parts, each of which takes a bounded time to read."""
+        yield SNAPSHOT_TAG + frame(proof) + frame(encode(self._first_height))
+        for height in self._boundary_heights:
+            if height < self._first_height:
+                yield self._block_frame(height)
+        # The receiver computes the genesis block from its own genesis file.
+        for height in map(Height, range(max(self._first_height, 1), self.height + 1)):
+            yield self._block_frame(height)
+        yield from self._record_frames()
+
+    def close(self) -> None:
+        """Release the frozen view, which keeps LevelDB from dropping overwritten data."""
+        self._store.close()
+
+    def _block_frame(self, height: Height) -> bytes:
+        receipts, balances = self._chain.encoded_results(height)
+        entry = SnapshotBlock(
+            block=encode(self._chain.block(height)),
+            certificate=self._chain.certificate(height),
+            receipts=receipts,
+            balances=balances,
+            state_root=self._chain.require_executed(height).state_root,
+            path=history_path(StateStore(self._store).history_page, self.height + 1, height),
+        )
+        return frame(encode(entry))
+
+    def _record_frames(self) -> Iterator[bytes]:
+        key_start = len(STATE.prefix)
+        records: list[tuple[bytes, Raw]] = []
+        size_bytes = 0
+        for key, value in self._store.iterate(STATE.prefix, prefix_end(STATE.prefix)):
+            if size_bytes >= RECORDS_FRAME_BYTES or len(records) == FRAME_RECORDS_MAX:
+                yield frame(encode(records))
+                records = []
+                size_bytes = 0
+            records.append((key[key_start:], Raw(value)))
+            size_bytes += len(value)
+        yield frame(encode(records))

@@ -1,0 +1,105 @@
+"""The layout of a snapshot file (protocol section 11.1).
+
+The file is a tag followed by *frames*. A frame is a length of four bytes and one msgpack value.
+
+1. The first frame is a proof file for the state's validators record. It links the snapshot's
+   height, its state root and its number of records to the genesis.
+2. The second frame is the first height from which the snapshot has all blocks.
+3. Each block has a frame, in order of height: first the earlier boundary blocks, and then all
+   blocks from that first height to the snapshot's height.
+4. The remaining frames are lists of state records, in order of their keys.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, Protocol
+
+import msgspec
+from msgspec import Meta, Raw
+
+from consensus.messages import Certificate
+from ledger.block import BLOCK_TRANSACTIONS_MAX
+from ledger.crypto import tag
+from ledger.values import DECODING_ERRORS, Digest, Wire
+from node.errors import InvalidSnapshot
+
+SNAPSHOT_TAG: Final = tag("MBI-SNAP-v1")
+LENGTH_BYTES: Final = 4
+
+FRAME_BYTES_MAX: Final = 16 * 1024 * 1024
+"""Size limit of a frame other than the proof. The largest block with its receipts is below half of
+this size."""
+FRAME_RECORDS_MAX: Final = 1_024
+"""Limit on the state records in a frame, which bounds the memory of the decoded frame."""
+PATH_LEVELS_MAX: Final = 16
+"""A tree with 16 children per node needs no more levels for 2**64 leaves."""
+
+
+class SnapshotBlock(Wire, frozen=True):
+    """A finalized block, the results of its execution, and their path in the history tree."""
+
+    block: bytes
+    """The encoded block with its transactions."""
+    certificate: Certificate | None
+    """The block's own finalization, if it has one."""
+    receipts: Annotated[list[Raw], Meta(max_length=BLOCK_TRANSACTIONS_MAX)]
+    balances: Annotated[list[Raw], Meta(max_length=BLOCK_TRANSACTIONS_MAX)]
+    """The balances after the movements of each receipt (``ledger.movements``)."""
+    state_root: Digest
+    path: Annotated[tuple[bytes, ...], Meta(max_length=PATH_LEVELS_MAX)]
+    """The block's Merkle path in the history tree that ends at the snapshot's height."""
+
+
+def frame(payload: bytes) -> bytes:
+    """Return an encoded value with its length in front."""
+    return len(payload).to_bytes(LENGTH_BYTES, "big") + payload
+
+
+class Readable(Protocol):
+    """A binary file or an HTTP response."""
+
+    def read(self, size: int, /) -> bytes:
+        """Return the next ``size`` bytes. Fewer bytes are returned only at the end."""
+
+
+class FrameReader:
+    """Reads the frames of an untrusted snapshot. Every method may raise ``InvalidSnapshot``."""
+
+    def __init__(self, source: Readable) -> None:
+        """Read the tag at the start of the file."""
+        self._source = source
+        self.offset = 0
+        """The number of bytes that were read so far."""
+        if self._read(len(SNAPSHOT_TAG)) != SNAPSHOT_TAG:
+            raise InvalidSnapshot("it does not start with the tag MBI-SNAP-v1")
+
+    def read_bytes(self, bytes_max: int) -> bytes:
+        """Return the next frame without decoding it."""
+        size = int.from_bytes(self._read(LENGTH_BYTES), "big")
+        if size > bytes_max:
+            raise InvalidSnapshot(
+                f"the frame at byte {self.offset:,} has {size:,} bytes, above the limit of "
+                f"{bytes_max:,}"
+            )
+        return self._read(size)
+
+    def read_value(self, value_type: Any) -> Any:
+        """Decode the next frame as a value of a type."""
+        start = self.offset
+        payload = self.read_bytes(FRAME_BYTES_MAX)
+        try:
+            return msgspec.msgpack.decode(payload, type=value_type)
+        except DECODING_ERRORS as error:
+            raise InvalidSnapshot(f"the frame at byte {start:,} is malformed: {error}") from error
+
+    def require_end(self) -> None:
+        """Check that no data follows the frames that were read."""
+        if self._source.read(1):
+            raise InvalidSnapshot(f"unexpected data follows its end at byte {self.offset:,}")
+
+    def _read(self, size: int) -> bytes:
+        data = self._source.read(size)
+        self.offset += len(data)
+        if len(data) < size:
+            raise InvalidSnapshot(f"it is truncated after {self.offset:,} bytes")
+        return data

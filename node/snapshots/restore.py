@@ -1,0 +1,340 @@
+"""Verifies a snapshot and builds a node's database from it (protocol section 11.2).
+
+The caller first verifies the snapshot's proof file with the light client, which gives a trusted
+state root and history root. Each block is checked against the history root before it is stored.
+The state is stored as it arrives, and is checked against the state root at the end. Until then, the
+database is in a temporary directory that no node opens.
+
+The memory that a restore needs is one digest per state record, and one balance per holding that
+changed in the snapshot's blocks.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
+from msgspec import Meta
+
+from consensus.errors import ConsensusError
+from consensus.messages import Certificate
+from ledger.block import Header, block_hash
+from ledger.errors import InvariantViolation, LedgerError
+from ledger.execution import BlockOutcome, execute_genesis
+from ledger.genesis import Genesis, chain_id, genesis_block
+from ledger.merkle import History, dense_root, history_leaf, path_pages
+from ledger.movements import movements
+from ledger.records import Holding, ValidatorsRecord
+from ledger.state import StateProof, StateRecord, build_tree
+from ledger.transaction import Receipt, receipt_leaf, wire_hash
+from ledger.validators import Validator, ValidatorSet
+from ledger.values import DECODING_ERRORS, STATE_KEY_BYTES_MAX, Digest, Height, encode
+from node.audit import Mismatch, verify_finalization
+from node.errors import InvalidSnapshot
+from node.home import DATA, MARKER
+from node.snapshots.format import FRAME_RECORDS_MAX, FrameReader, SnapshotBlock
+from node.sync.fetches import BadResponse, decode_and_match
+from storage.chain import ChainStore
+from storage.kv import KeyValueStore
+from storage.relations import put_record_relations
+from storage.schema import SPAN_HEIGHTS, STATE, Topic
+from storage.signer import initialize_store, staged_database
+from storage.totals import rebase_totals, totals_in_records
+
+Progress = Callable[[str, int, int], None]
+"""Receives the kind of item that is being restored, the number that is done, and the total."""
+
+_StateKey = Annotated[bytes, Meta(max_length=STATE_KEY_BYTES_MAX)]
+_RecordsFrame: Final = Annotated[
+    list[tuple[_StateKey, StateRecord]], Meta(min_length=1, max_length=FRAME_RECORDS_MAX)
+]
+
+_decode_receipt: Final = msgspec.msgpack.Decoder(Receipt).decode
+_decode_balances: Final = msgspec.msgpack.Decoder(list[int]).decode
+_decode_holding: Final = msgspec.msgpack.Decoder(Holding).decode
+
+
+class _SetChange(NamedTuple):
+    header: Header
+    certificate: Certificate
+    next_validators: tuple[Validator, ...]
+
+
+class _StateClaim(NamedTuple):
+    tag: int
+    key: bytes
+    leaf: StateProof
+    state_root: Digest
+    receipts_root: Digest
+
+
+class _ProofFile(NamedTuple):
+    """The fields of a proof file for a state key (protocol section 10.3)."""
+
+    version: int
+    chain_id: Digest
+    set_changes: list[_SetChange]
+    certified_header: Header
+    certificate: Certificate
+    history_path: tuple[bytes, ...]
+    header: Header
+    claim: _StateClaim
+    checksum: Digest
+
+
+class ProvenHead:
+    """The facts that a snapshot's proof file establishes about the snapshot's last block."""
+
+    def __init__(self, genesis: Genesis, verified_proof: bytes) -> None:
+        """Read a proof file that the light client has already verified against the genesis.
+
+        Raises:
+            InvalidSnapshot: The file proves something other than the validators record.
+        """
+        try:
+            proof = msgspec.msgpack.decode(verified_proof, type=_ProofFile)
+        except DECODING_ERRORS as error:
+            raise InvalidSnapshot(f"its proof is not a proof of the state: {error}") from error
+        claim = proof.claim
+        if claim.leaf.key != ValidatorsRecord.key():
+            raise InvalidSnapshot("its proof is not a proof of the validators record")
+        self.header = proof.header
+        self.block_hash = block_hash(proof.chain_id, proof.header)
+        self.state_root = claim.state_root
+        self.record_count = claim.leaf.count
+        self.validators = msgspec.msgpack.decode(claim.leaf.value, type=ValidatorsRecord)
+        self.sets = [ValidatorSet(genesis.validators)]
+        """The validator set of each epoch, up to the epoch of the proof's certified header."""
+        self.sets += [ValidatorSet(change.next_validators) for change in proof.set_changes]
+        leaf = history_leaf(self.block_hash, claim.state_root, claim.receipts_root)
+        history, _ = History.before_leaf(proof.header.height, proof.history_path).append(leaf)
+        self.history_root = history.root
+        """The root of the history tree that ends with this block."""
+
+    @property
+    def last_set_change(self) -> int:
+        """The latest epoch whose validators differ from those before it, or 0 if there is none."""
+        hashes = [validators.hash for validators in self.sets]
+        changes = [epoch for epoch in range(1, len(hashes)) if hashes[epoch] != hashes[epoch - 1]]
+        return max(changes, default=0)
+
+
+def restore_home(
+    home: Path, genesis: Genesis, head: ProvenHead, reader: FrameReader, on_progress: Progress
+) -> Height:
+    """Create a node's database from a snapshot. It appears complete, or not at all.
+
+    Args:
+        home: The node's home directory, which must not have a database.
+        genesis: The trusted genesis of the network.
+        head: The result of verifying the snapshot's first frame.
+        reader: The snapshot, positioned after its first frame.
+        on_progress: Called after each frame.
+
+    Returns:
+        The first retained height of the new database.
+
+    Raises:
+        InvalidSnapshot: The snapshot is forged, truncated or damaged.
+        OpenError: A database exists, another restore is running, or the home is not writable.
+        WriteError: A write failed, for example because the disk is full.
+    """
+    with staged_database(home / DATA, home / MARKER, chain_id(genesis)) as store:
+        return restore_store(store, genesis, head, reader, on_progress)
+
+
+def restore_store(
+    store: KeyValueStore,
+    genesis: Genesis,
+    head: ProvenHead,
+    reader: FrameReader,
+    on_progress: Progress,
+) -> Height:
+    """Fill an empty store from a snapshot. After an error, the store must be discarded.
+
+    Args:
+        store: The empty store.
+        genesis: The trusted genesis of the network.
+        head: The result of verifying the snapshot's first frame.
+        reader: The snapshot, positioned after its first frame.
+        on_progress: Called after each frame.
+
+    Returns:
+        The first retained height.
+
+    Raises:
+        InvalidSnapshot: The snapshot is forged, truncated or damaged.
+        WriteError: A write failed.
+    """
+    # The snapshot's state replaces the genesis state, so only the genesis block itself is stored.
+    outcome = execute_genesis(genesis)._replace(state_writes=[], new_keys=())
+    initialize_store(store, chain_id(genesis), genesis_block(genesis), outcome, rejoin=True)
+    restore = _Restore(store, chain_id(genesis), head, reader, on_progress)
+    first_height = restore.add_blocks()
+    restore.add_state()
+    reader.require_end()
+    return first_height
+
+
+class _Restore:
+    """Verifies and stores the blocks and the state of one snapshot."""
+
+    def __init__(
+        self,
+        store: KeyValueStore,
+        chain_id: Digest,
+        head: ProvenHead,
+        reader: FrameReader,
+        on_progress: Progress,
+    ) -> None:
+        self._store = store
+        self._chain_id = chain_id
+        self._chain = ChainStore(store, chain_id)
+        self._head = head
+        self._reader = reader
+        self._on_progress = on_progress
+        self._epoch = 0
+        """The epoch to which the next block must belong."""
+        self._balances: dict[bytes, int] = {}
+        """The balance after the latest movement of each holding, by the holding's state key."""
+        self._totals: Counter[Topic] = Counter()
+        """The supplies and locked amounts in the records that were read so far."""
+
+    # --- Blocks -----------------------------------------------------------------------------------
+
+    def add_blocks(self) -> Height:
+        """Read all blocks, and return the first height from which none is missing."""
+        last_height = self._head.header.height
+        first_height = Height(self._reader.read_value(int))
+        if not 0 <= first_height <= last_height or first_height % SPAN_HEIGHTS:
+            raise InvalidSnapshot(f"its blocks cannot start at height {first_height}")
+        batch = self._store.batch()
+        self._chain.start_history_at(batch, first_height)
+        self._store.write(batch)
+
+        height = 0
+        while height < last_height:
+            entry = self._reader.read_value(SnapshotBlock)
+            try:
+                height = self._add_block(entry, previous_height=height)
+            except (BadResponse, Mismatch, LedgerError, ConsensusError, *DECODING_ERRORS) as error:
+                raise InvalidSnapshot(f"the block after height {height}: {error}") from error
+            self._on_progress("blocks", max(height - first_height, 0), last_height - first_height)
+
+        if self._chain.first_required_height(last_height) < first_height:
+            raise InvalidSnapshot(f"it lacks blocks before height {first_height} that a node needs")
+        validators = self._head.validators
+        base = self._chain.require_executed(validators.opened_height).header
+        if validators.scheduled_height > base.executed_height:
+            raise InvalidSnapshot("it was taken while a change of the validators was pending")
+        return first_height
+
+    def _add_block(self, entry: SnapshotBlock, previous_height: int) -> Height:
+        """Verify and store the next block, and return its height."""
+        digest, block = decode_and_match(self._chain_id, entry.block)
+        header = block.header
+        height = header.height
+        receipt_leaves = [receipt_leaf(bytes(receipt)) for receipt in entry.receipts]
+        receipts_root = dense_root(receipt_leaves)
+        leaf = history_leaf(digest, entry.state_root, receipts_root)
+        root, pages = path_pages(leaf, height, self._head.header.height + 1, entry.path)
+        if root != self._head.history_root:
+            raise InvalidSnapshot(f"block {height} or its results are not part of this chain")
+        self._validate_position(header, previous_height, is_boundary=bool(block.next_validators))
+        if entry.certificate is not None:
+            validators = self._head.sets[header.epoch]
+            verify_finalization(self._chain_id, header, entry.certificate, validators)
+        elif block.next_validators:
+            raise InvalidSnapshot(f"boundary block {height} has no certificate")
+
+        receipts = [_decode_receipt(receipt) for receipt in entry.receipts]
+        balances = [_decode_balances(item) for item in entry.balances]
+        self._follow_balances(height, receipts, balances)
+        history, _ = History.before_leaf(height, entry.path).append(leaf)
+        outcome = BlockOutcome(
+            height=height,
+            receipts=receipts,
+            receipts_root=receipts_root,
+            state_root=entry.state_root,
+            history_root=history.root,
+            state_writes=[],
+            history_writes=pages,
+            balances=balances,
+            wire_hashes=[wire_hash(wire) for wire in block.transactions],
+            receipt_leaves=receipt_leaves,
+        )
+        batch = self._store.batch()
+        self._chain.add_finalized(batch, digest, block, outcome, entry.certificate)
+        self._store.write(batch)
+        if block.next_validators:
+            self._epoch += 1
+        return height
+
+    def _validate_position(
+        self, header: Header, previous_height: int, *, is_boundary: bool
+    ) -> None:
+        """Check that no block before this one was left out, unless it may be pruned."""
+        first_height = self._chain.first_height
+        if header.height < first_height:
+            is_next = is_boundary and header.height > previous_height
+        else:
+            is_next = header.height == max(previous_height + 1, first_height)
+        if not is_next:
+            raise InvalidSnapshot(f"block {header.height} cannot follow block {previous_height}")
+        if header.epoch != self._epoch:
+            raise InvalidSnapshot(f"the boundary block of epoch {self._epoch} is missing")
+
+    def _follow_balances(
+        self, height: Height, receipts: list[Receipt], balances: list[list[int]]
+    ) -> None:
+        """Check that each balance follows from the holding's previous balance.
+
+        No root commits to these balances. They are nevertheless proven once the last balance of
+        each holding has matched the state, because the receipts prove every difference.
+        """
+        latest = self._balances
+        for receipt, balances_after in zip(receipts, balances, strict=True):
+            for movement, after in zip(movements(receipt.events), balances_after, strict=True):
+                key = Holding.key(movement.account, movement.asset)
+                before = after - movement.amount
+                if latest.get(key, before) != before:
+                    raise InvalidSnapshot(f"a balance in block {height} contradicts the receipts")
+                latest[key] = after
+
+    # --- State ------------------------------------------------------------------------------------
+
+    def add_state(self) -> None:
+        """Read all state records, and rebuild the indexes that depend on them."""
+        try:
+            tree = build_tree(self._store_records(), self._head.record_count)
+        except (InvariantViolation, LedgerError, *DECODING_ERRORS) as error:
+            raise InvalidSnapshot(f"a state record is malformed: {error}") from error
+        if tree.root != self._head.state_root:
+            raise InvalidSnapshot("its records do not match the certified state root")
+        if self._balances:
+            raise InvalidSnapshot("the balances in its blocks do not lead to those in its state")
+        batch = self._store.batch()
+        rebase_totals(batch, self._store, self._totals)
+        self._store.write(batch)
+
+    def _store_records(self) -> Iterator[tuple[bytes, StateRecord]]:
+        """Store and yield the records. Remove each balance that matches from ``_balances``."""
+        unconfirmed = self._balances
+        prefix = STATE.prefix
+        count = 0
+        while count < self._head.record_count:
+            records: list[tuple[bytes, StateRecord]] = self._reader.read_value(_RecordsFrame)
+            batch = self._store.batch()
+            for key, record in records:
+                batch.put(prefix + key, encode(record))
+                if key in unconfirmed and unconfirmed[key] == _decode_holding(record.value).amount:
+                    del unconfirmed[key]
+            put_record_relations(batch, records)
+            self._totals.update(totals_in_records(records))
+            self._store.write(batch)
+            yield from records
+            count += len(records)
+            self._on_progress("state records", count, self._head.record_count)

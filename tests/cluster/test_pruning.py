@@ -1,0 +1,133 @@
+"""A network in which every node prunes: nobody pays twice, and a lost disk needs a snapshot."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from threading import Thread
+from typing import Any, Final
+
+import pytest
+
+from mbi import Client, IdempotencyConflict, Key, MinorUnits, OutcomeUnknown
+from mbi.localnet.genesis import DEV_ASSET
+from storage.schema import SPAN_HEIGHTS
+from tests.cluster.api import Api
+from tests.cluster.cluster import Cluster, Node
+from tests.cluster.waiting import DEADLINE_S, wait_until
+from tests.unit.mbi.commands import mbi, mbi_json
+
+SETTINGS: Final = {"MBI_STORAGE__RETENTION_S": "900", "MBI_CONSENSUS__MIN_BLOCK_INTERVAL_MS": "0"}
+
+
+def prune_the_history_so_far(cluster: Cluster) -> None:
+    """Move the clock and add blocks, until every node has pruned all that happened before."""
+    first = cluster.nodes[0]
+    cluster.wait_converged()
+    assert first.api.height() < SPAN_HEIGHTS
+    carol = Client(first.entry.http, timeout=DEADLINE_S).account(key_of(cluster, "carol"))
+
+    def add_blocks_until(condition: Callable[[], bool]) -> None:
+        while not condition():
+            carol.pay(cluster.address("dave"), MinorUnits(1), DEV_ASSET)
+
+    # Whole spans are pruned, and only if a later block is older than the retention too.
+    add_blocks_until(lambda: first.api.height() > SPAN_HEIGHTS)
+    mbi(f"localnet advance {cluster.network.directory} --hours 1")
+    add_blocks_until(lambda: all(node.api.status()["first_height"] for node in cluster.nodes))
+
+
+def key_of(cluster: Cluster, name: str) -> Key:
+    return Key.load(cluster.network.accounts_directory / f"{name}.pem")
+
+
+@contextmanager
+def losing_proxy(node: Node, on_lost: Callable[[], None]) -> Iterator[str]:
+    """Yield the URL of a proxy that loses the response to the first POST, after a callback."""
+    api = Api(node.entry.http)
+    callbacks = [on_lost]
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0))) or None
+            headers = {"Content_Type": self.headers["Content-Type"]} if body else {}
+            response = api.request(self.command, self.path, body, **headers)
+            if body and callbacks:
+                callbacks.pop()()
+                return
+            self.send_response(response.status)
+            self.send_header("Content-Type", response.content_type)
+            self.send_header("Content-Length", str(len(response.body)))
+            self.end_headers()
+            self.wfile.write(response.body)
+
+        do_POST = do_GET  # noqa: N815 - the base class chooses the name
+
+        def log_message(self, *_: Any) -> None:
+            pass
+
+    with closing(api), HTTPServer(("127.0.0.1", 0), Handler) as server:
+        Thread(target=server.serve_forever, args=[0.01]).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.slow
+def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_path: Path) -> None:
+    with Cluster.build(tmp_path / "net", observers=0) as cluster:
+        cluster.start(**SETTINGS)
+        source, wiped, *_ = cluster.nodes
+        bob = cluster.address("bob")
+        opening_balance = cluster.balance(source, "bob")
+
+        def pay(url: str, amount: int, key: str | None = None) -> Any:
+            alice = Client(url, timeout=DEADLINE_S).account(key_of(cluster, "alice"))
+            return alice.pay(bob, MinorUnits(amount), DEV_ASSET, idempotency_key=key)
+
+        def assert_no_second_payment(node: Node) -> None:
+            replay = pay(node.entry.http, 1_000_000, key="invoice-1")
+            assert (replay.replayed, replay.id) == (True, None)
+            with pytest.raises(IdempotencyConflict):
+                pay(node.entry.http, 2_000_000, key="invoice-1")
+            with pytest.raises(OutcomeUnknown):
+                Client(node.entry.http).receipt(original.id)
+            received = cluster.balance(node, "bob") - opening_balance
+            assert received == 1_000_000 + 100_000
+
+        # A payment is executed, but its response is lost. The SDK retries after it was pruned.
+        original = pay(source.entry.http, 1_000_000, key="invoice-1")
+        with (
+            losing_proxy(source, lambda: prune_the_history_so_far(cluster)) as url,
+            pytest.raises(OutcomeUnknown, match="pruned"),
+        ):
+            pay(url, 100_000)
+        assert_no_second_payment(source)
+
+        # No peer can provide the chain from the genesis any more.
+        wiped.kill()
+        wiped.rejoin()
+        wait_until(
+            "the node asks for a snapshot",
+            lambda: "needs a snapshot" in wiped.why_not_ready("history"),
+        )
+        assert "catching up" not in wiped.api.status()["reason"]
+        wiped.kill()
+
+        shutil.rmtree(wiped.home / "data")
+        result = mbi_json(f"node restore --home {wiped.home} {source.entry.http}")
+        wiped.start(**SETTINGS)
+        wiped.wait_ready()
+        assert "quarantined" in wiped.log()
+        assert wiped.api.status()["first_height"] >= result["first_height"] > original.height
+        cluster.wait_converged()
+        assert_no_second_payment(wiped)
+        assert mbi_json(f"audit verify {wiped.entry.http}")["replayed"] is False
+
+        # Without another validator, a block needs the vote of the restored one.
+        cluster.nodes[-1].terminate()
+        assert pay(wiped.entry.http, 1).height > result["height"]

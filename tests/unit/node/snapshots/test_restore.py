@@ -1,0 +1,351 @@
+"""A snapshot gives the same database as pruning, and every change to a snapshot is detected."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec import Raw
+from msgspec.structs import replace
+
+from ledger.genesis import DEFAULT_PARAMETERS, genesis_json
+from ledger.instruments.governance import SetParameters
+from ledger.state import StateRecord
+from ledger.values import ZERO_DIGEST, Height, encode
+from mbi.errors import IntegrityViolation
+from node.errors import InvalidSnapshot
+from node.home import DATA, MARKER, Database, init_home
+from node.proofs import Prover
+from node.snapshots import export as export_module
+from node.snapshots.export import Export, can_export
+from node.snapshots.format import LENGTH_BYTES, SNAPSHOT_TAG, SnapshotBlock, frame
+from storage.chain import ChainStore
+from storage.schema import VOTES
+from storage.signer import open_database
+from tests.cluster.programs import MBI
+from tests.unit.mbi.commands import mbi, mbi_json
+from tests.unit.node.snapshots.conftest import (
+    contents,
+    core_of,
+    export,
+    make_genesis_with_everything,
+    restore,
+)
+from tests.unit.waiting import DEADLINE_S, wait_until
+from tests.world.chain import Chain, write_batch
+from tests.world.genesis import validator
+from tests.world.operations import pay
+
+
+def test_a_restored_database_equals_a_pruned_one(restored: Database, pruned: Database) -> None:
+    """This shows both that a restore rebuilds every index and that pruning leaves nothing."""
+
+    def is_compared(key: bytes) -> bool:
+        # Metadata, past schedules and the history tree's unneeded pages may differ.
+        return key[:1] not in (b"m", b"u", b"p")
+
+    assert restored.chain.first_height == pruned.chain.first_height == 64
+    assert contents(restored.store, is_compared) == contents(pruned.store, is_compared)
+
+
+def test_pruned_and_restored_nodes_export_the_same_snapshot_as_an_archive(
+    parts: list[bytes], restored: Database, pruned: Database
+) -> None:
+    assert export(restored) == export(pruned) == parts
+
+
+def test_a_restored_node_knows_every_nonce_that_is_in_use(
+    archive: Chain, restored: Database
+) -> None:
+    reloaded = Database(archive.store, archive.chain_id)
+    wires = [wire for step in archive.steps for wire in step.block.transactions]
+    nonce_keys = [transaction.nonce_key for transaction in archive.decoded(wires)]
+    in_use = [key for key in nonce_keys if key in reloaded.used_nonces]
+    assert in_use
+    assert [key for key in nonce_keys if key in restored.used_nonces] == in_use
+
+
+@pytest.mark.parametrize("payments", [0, 1])
+def test_a_young_chain_is_restored_with_its_complete_history(payments: int) -> None:
+    chain = Chain(make_genesis_with_everything())
+    chain.block(*(chain.wire("alice", pay("bob", 1)) for _ in range(payments)))
+    chain.blocks(1 + 2 * payments)
+    database = Database(restore(chain.genesis, b"".join(export(chain.records))), chain.chain_id)
+    assert (database.chain.first_height, database.state.height) == (0, payments)
+    assert database.state.root == chain.state.root
+
+
+def test_a_snapshot_is_not_affected_by_later_blocks_and_has_no_votes() -> None:
+    chain = Chain(make_genesis_with_everything())
+    chain.block(chain.wire("alice", pay("bob", 1)))
+    vote, _ = chain.double_vote()
+    with write_batch(chain.store) as batch:
+        VOTES.put(batch, bytes(17), vote)
+    root = chain.state.root
+    with closing(Export(core_of(chain.records), Prover(chain.chain, chain.state))) as snapshot:
+        assert snapshot.proof() is None  # No header certifies the payment yet.
+        for _ in range(3):
+            chain.block(chain.wire("alice", pay("carol", 1)))
+        data = b"".join(snapshot.parts(snapshot.proof() or b""))
+    store = restore(chain.genesis, data)
+    assert Database(store, chain.chain_id).state.root == root != chain.state.root
+    assert data.find(vote.signature) < 0
+    assert list(VOTES.values(store)) == []
+
+
+def test_a_snapshot_during_a_set_change_is_neither_taken_nor_accepted() -> None:
+    chain = Chain(make_genesis_with_everything())
+    chain.schedule_set_change(validator("gov-8"))
+    core = core_of(chain.records)
+    assert not can_export(core)
+    with closing(Export(core, Prover(chain.chain, chain.state))) as snapshot:
+        chain.advance_to_next_epoch()
+        data = b"".join(snapshot.parts(snapshot.proof() or b""))
+    with pytest.raises(InvalidSnapshot, match="a change of the validators was pending"):
+        restore(chain.genesis, data)
+
+
+# --- Forged and damaged snapshots -----------------------------------------------------------------
+
+OLD_BOUNDARY = 1
+"""The index, among a snapshot's parts, of the boundary block from before the first height."""
+
+
+def with_block(parts: list[bytes], index: int, **changes: Any) -> list[bytes]:
+    """Return the parts with some fields of one block's frame replaced."""
+    entry = replace(block_at(parts, index), **changes)
+    return [*parts[:index], frame(encode(entry)), *parts[index + 1 :]]
+
+
+def block_at(parts: list[bytes], index: int) -> SnapshotBlock:
+    return msgspec.msgpack.decode(parts[index][LENGTH_BYTES:], type=SnapshotBlock)
+
+
+def payments_index(parts: list[bytes]) -> int:
+    """Return the index of the first part that is a block of payments."""
+    return next(index for index in range(1, len(parts)) if len(block_at(parts, index).receipts) > 9)
+
+
+def without_last_receipt(parts: list[bytes]) -> list[bytes]:
+    index = payments_index(parts)
+    return with_block(parts, index, receipts=block_at(parts, index).receipts[:-1])
+
+
+def with_one_false_balance(parts: list[bytes]) -> list[bytes]:
+    index = payments_index(parts)
+    return with_block(parts, index, balances=[[1, 1], *block_at(parts, index).balances[1:]])
+
+
+def with_all_balances_raised(parts: list[bytes]) -> list[bytes]:
+    """The balances then agree with each other, and contradict only the state."""
+    for index in range(1, len(parts) - 1):
+        balances = map(msgspec.msgpack.decode, block_at(parts, index).balances)
+        raised = [[balance + 1 for balance in item] for item in balances]
+        parts = with_block(parts, index, balances=raised)
+    return parts
+
+
+def with_records(change: Callable[[list[Any]], list[Any]]) -> Callable[[list[bytes]], list[bytes]]:
+    """Return a forgery that changes the list of state records, which fits into one frame."""
+
+    def forge(parts: list[bytes]) -> list[bytes]:
+        payload = parts[-1][LENGTH_BYTES:]
+        records = msgspec.msgpack.decode(payload, type=list[tuple[bytes, StateRecord]])
+        return [*parts[:-1], frame(encode(change(records)))]
+
+    return forge
+
+
+def last_record_with(**changes: Any) -> Callable[[list[bytes]], list[bytes]]:
+    return with_records(
+        lambda records: [*records[:-1], (records[-1][0], replace(records[-1][1], **changes))]
+    )
+
+
+FORGERIES: dict[str, Callable[[list[bytes]], list[bytes]]] = {
+    "does not start with the tag": lambda parts: [b"<html>" * 9],
+    "above the limit": lambda parts: [parts[0], b"\xff" * 4],
+    "unexpected data follows": lambda parts: [*parts, b"\0"],
+    "boundary block of epoch 0 is missing": lambda parts: [parts[0], *parts[2:]],
+    "block 66 cannot follow block 64": lambda parts: [*parts[:3], *parts[4:]],
+    "block 64 cannot follow block 64": lambda parts: [*parts[:3], *parts[2:]],
+    "has no certificate": lambda parts: with_block(parts, OLD_BOUNDARY, certificate=None),
+    "expected a finalization": lambda parts: with_block(
+        parts, 3, certificate=block_at(parts, 2).certificate
+    ),
+    "block 64 or its results": lambda parts: with_block(parts, 2, state_root=ZERO_DIGEST),
+    "Merkle path": lambda parts: with_block(parts, 2, path=()),
+    "not part of this chain": without_last_receipt,
+    "contradicts the receipts": with_one_false_balance,
+    "do not lead to those in its state": with_all_balances_raised,
+    "do not match the certified state root": last_record_with(next_key=b"x"),
+    "index 1099511627776 is repeated or not below": last_record_with(index=2**40),
+    "is repeated": with_records(lambda records: [*records, records[0]]),
+    "is truncated": with_records(lambda records: records[1:]),
+    "is malformed": with_records(lambda records: [(b"k" * 256, Raw(encode(records[0][1])))]),
+}
+
+
+@pytest.mark.parametrize("reason", FORGERIES)
+def test_a_forged_snapshot_is_rejected(archive: Chain, parts: list[bytes], reason: str) -> None:
+    with pytest.raises(InvalidSnapshot, match=reason):
+        restore(archive.genesis, b"".join(FORGERIES[reason](parts)))
+
+
+def test_a_snapshot_without_the_whole_nonce_window_is_rejected(
+    archive: Chain, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A validator that lacked those nonces would vote for a block that replays a payment."""
+    with monkeypatch.context() as patched:
+        patched.setattr(ChainStore, "first_required_height", lambda *_: Height(96))
+        data = b"".join(export(archive.records))
+    with pytest.raises(InvalidSnapshot, match="lacks blocks before height 96"):
+        restore(archive.genesis, data)
+
+
+def test_a_proof_of_anything_else_does_not_start_a_snapshot(archive: Chain) -> None:
+    prover = Prover(archive.chain, archive.state)
+    for proof in (
+        prover.transaction_proof(archive.ids[0]),
+        prover.key_proof(prover.snapshot_key(b"\x01")),
+    ):
+        with pytest.raises(InvalidSnapshot, match="its proof is not a proof of"):
+            restore(archive.genesis, SNAPSHOT_TAG + frame(proof or b""))
+
+
+def test_any_flipped_bit_and_any_truncation_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(export_module, "RECORDS_FRAME_BYTES", 256)
+    chain = Chain(make_genesis_with_everything())
+    chain.block(chain.wire("alice", pay("bob", 1)))
+    chain.blocks(3)
+    parts = export(chain.records)
+    data = b"".join(parts)
+    restore(chain.genesis, data)
+    random = Random(1)
+    block_offsets = range(len(parts[0]), len(parts[0]) + len(parts[1]))
+    for offset in [*random.sample(block_offsets, 60), *random.sample(range(len(data)), 40)]:
+        flipped = bytearray(data)
+        flipped[offset] ^= 1 << random.randrange(8)
+        for damaged in (bytes(flipped), data[:offset]):
+            with pytest.raises((InvalidSnapshot, IntegrityViolation)):
+                restore(chain.genesis, damaged)
+
+
+# --- The command ----------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def home(tmp_path: Path, archive: Chain) -> Path:
+    """A home directory that has only the archive's genesis file."""
+    (tmp_path / "home").mkdir()
+    (tmp_path / "home" / "genesis.json").write_bytes(genesis_json(archive.genesis))
+    return tmp_path / "home"
+
+
+@pytest.fixture
+def file(tmp_path: Path, parts: list[bytes]) -> Path:
+    (tmp_path / "snapshot").write_bytes(b"".join(parts))
+    return tmp_path / "snapshot"
+
+
+def checkpoint(chain: Chain, epoch: int) -> str:
+    boundaries = [step for step in chain.steps if step.block.next_validators]
+    return f"--checkpoint {epoch}:{[chain.steps[0], *boundaries][epoch].digest.hex()}"
+
+
+def names_in(home: Path) -> set[str]:
+    return {path.name for path in home.iterdir()}
+
+
+def test_restore_needs_a_checkpoint_from_after_the_last_set_change(
+    archive: Chain, home: Path, file: Path
+) -> None:
+    command = f"node restore --home {home} {file}"
+    for too_old in ("", checkpoint(archive, 0), checkpoint(archive, 1)):
+        assert mbi_json(f"{command} {too_old}", 2)["error"]["code"] == "checkpoint_required"
+    for wrong in (f"2:{ZERO_DIGEST.hex()}", f"3:{ZERO_DIGEST.hex()}"):
+        error = mbi_json(f"{command} --trust-validator-changes --checkpoint {wrong}", 5)["error"]
+        assert "light_checkpoint_mismatch" in error["detail"]
+    assert names_in(home) == {"genesis.json"}
+
+    result = mbi_json(f"{command} {checkpoint(archive, 2)}")
+    assert (result["epoch"], result["first_height"]) == (2, 64)
+    assert result["hash"] == archive.steps[result["height"]].digest.hex()
+    assert names_in(home) == {"genesis.json", DATA, MARKER}
+    store, session = open_database(home / DATA, home / MARKER, archive.chain_id)
+    store.close()
+    assert session.quarantine_reason is not None
+    assert mbi_json(f"{command} {checkpoint(archive, 2)}", 2)["error"]["code"] == "store_exists"
+
+
+def test_the_override_warns_and_the_audit_knows_where_the_history_begins(
+    home: Path, file: Path
+) -> None:
+    printed = mbi(f"node restore --home {home} {file} --trust-validator-changes").err
+    assert "warning: the validator set changed in epoch 2" in printed
+    assert "blocks: " in printed
+    assert "state records: " in printed
+    assert "INTACT FROM HEIGHT 64" in mbi(f"audit verify {home}").out
+
+
+def test_a_change_of_parameters_alone_needs_no_checkpoint(home: Path, file: Path) -> None:
+    chain = Chain(make_genesis_with_everything())
+    chain.submit_change(SetParameters(replace(DEFAULT_PARAMETERS, block_transactions_max=99)))
+    chain.blocks(8)
+    file.write_bytes(b"".join(export(chain.records)))
+    assert mbi_json(f"node restore --home {home} {file}")["epoch"] == 1
+
+
+def test_a_rejected_snapshot_leaves_nothing_behind(home: Path, file: Path) -> None:
+    data = file.read_bytes()
+    foreign = Chain(replace(make_genesis_with_everything(), network="another"))
+    foreign.blocks(2)
+    for rejected in (data[:-1], data[:-1] + b"?", b"", b"".join(export(foreign.records))):
+        file.write_bytes(rejected)
+        error = mbi_json(f"node restore --home {home} {file} --trust-validator-changes", 5)["error"]
+        assert error["code"] == "invalid_snapshot"
+        assert names_in(home) == {"genesis.json"}
+
+
+def test_the_database_is_built_where_a_symbolic_link_points(home: Path, file: Path) -> None:
+    volume = home.parent / "volume"
+    volume.mkdir()
+    (home / DATA).symlink_to(volume / "chain")
+    mbi(f"node restore --home {home} {file} --trust-validator-changes")
+    assert names_in(volume) == {"chain"}
+    assert (home / DATA / "CURRENT").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("signal_number", [signal.SIGKILL, signal.SIGTERM])
+def test_a_killed_restore_leaves_no_database_and_can_be_repeated(
+    home: Path, file: Path, signal_number: signal.Signals
+) -> None:
+    arguments = ["node", "restore", "--home", str(home), "--trust-validator-changes"]
+    with subprocess.Popen([*MBI, *arguments, "-"], stdin=subprocess.PIPE) as process:
+        assert process.stdin is not None
+        process.stdin.write(file.read_bytes()[:-100])
+        process.stdin.flush()
+        wait_until((home / "data.restoring").exists)
+        command = " ".join([*arguments, str(file)])
+        assert mbi_json(command, 2)["error"]["code"] == "store_locked"
+        process.send_signal(signal_number)
+        process.wait(DEADLINE_S)
+    remains = {"data.restoring"} if signal_number == signal.SIGKILL else set()
+    assert names_in(home) == {"genesis.json", *remains}
+    mbi(command)
+    assert names_in(home) == {"genesis.json", DATA, MARKER}
+
+
+def test_rejoin_deletes_the_remains_of_a_killed_restore(home: Path) -> None:
+    (home / "data.restoring").mkdir()
+    (home / "data.restoring" / "000003.log").touch()
+    init_home(home, rejoin=True)
+    assert names_in(home) == {"genesis.json", DATA, MARKER}
