@@ -1,0 +1,56 @@
+"""The command line of the aged chain. The package's docstring lists the commands."""
+
+from __future__ import annotations
+
+import json
+import time
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+import click
+
+from node.tuning import tune_garbage_collector
+from tests.aged_chain.builder import AgedChain, open_network
+
+PROGRESS_INTERVAL_S: Final = 10.0
+
+_directory_argument = click.argument("directory", type=click.Path(path_type=Path))
+
+
+@click.group(context_settings={"show_default": True})
+def main() -> None:
+    """Build a large, old chain, and measure nodes on it."""
+
+
+@main.command()
+@_directory_argument
+@click.option("--accounts", default=1_000_000, help="Total number of accounts.")
+@click.option("--payments", default=100_000, help="Number of payments to add.")
+@click.option("--rate", default=1000.0, help="Payments per second of block time.")
+@click.option("--validators", default=4, help="Number of validators of a new network.")
+@click.option("--port", default=26100, help="First port of a new network.")
+def build(
+    directory: Path, accounts: int, payments: int, rate: float, validators: int, port: int
+) -> None:
+    """Create a network with an old chain, or extend one that has never been started."""
+    with closing(AgedChain(open_network(directory, validators, port))) as chain:
+        tune_garbage_collector()
+        reported_s = time.monotonic()
+
+        def report() -> None:
+            click.echo(json.dumps({"height": chain.head.height, "accounts": chain.accounts}))
+
+        def on_block() -> None:
+            nonlocal reported_s
+            if time.monotonic() >= reported_s + PROGRESS_INTERVAL_S:
+                reported_s = time.monotonic()
+                report()
+
+        chain.register_accounts(accounts, on_block)
+        chain.add_payments(payments, rate, on_block=on_block)
+        report()
+
+
+if __name__ == "__main__":
+    main()
