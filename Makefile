@@ -127,7 +127,7 @@ compose-test: setup ## test the Docker Compose network (needs a running Docker e
 	$(BIN)/pytest -m "docker and not slow" tests/docker $(ARGS)
 
 .PHONY: web-test
-web-test: setup ## test the explorer in Chromium, the JavaScript client and generated clients (may install Chromium)
+web-test: setup ## test the explorer, the other languages and nginx (may install Chromium, nginx and Go)
 	MBI=$(BIN)/mbi tests/web/run $(ARGS)
 
 .PHONY: deploy-test

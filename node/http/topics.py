@@ -53,5 +53,5 @@ ID_VALIDATORS: Final[dict[str, Callable[[str], None]]] = {
     "settlement": _validate_hash,
     "event": _validate_event_type,
 }
-"""For each kind of topic ``KIND:ID``, a function that raises a LedgerError or ValueError unless an
+"""The validator of each kind of topic ``KIND:ID``. It raises a LedgerError or ValueError unless an
 object of that kind can have the id."""

@@ -31,8 +31,9 @@ test("a generated TypeScript client submits and reads a payment", async () => {
   await assertPaysAndReads((tx) => payAndRead(url, tx));
 });
 
-const hasGo = spawnSync("go", ["version"]).status === 0;
-const goOptions = { skip: hasGo ? false : "Go is not installed" };
+// A Go that is too old for go/go.mod, such as Debian 12's, cannot load that file.
+const hasGo = spawnSync("go", ["list", "-m"], { cwd: "go" }).status === 0;
+const goOptions = { skip: hasGo ? false : "Go is missing or too old" };
 
 test("a generated Go client submits and reads a payment", goOptions, async () => {
   await run(

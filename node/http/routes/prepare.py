@@ -59,6 +59,12 @@ class PreparedTransaction(ResponseModel):
     """The encoded transaction without its last 64 bytes, which are the signature."""
     until_ms: TimeMs
     """The time at which the transaction expires."""
+    sender: Address
+    """The sending account, to which the idempotency key belongs."""
+    request_hash: Digest | None
+    """The hash that is recorded under the idempotency key, or null if there is no key. If the
+    transaction fails with `anchor_exists` and the anchor's `document` equals this hash, the same
+    request has already succeeded. Otherwise the key was used for a different request."""
 
 
 _EXAMPLE: Final = {
@@ -82,7 +88,9 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
     `mbi tx decode --chain-id ID`, read the operations, and compare the printed id with the SHA-256
     hash of `message`.
     """
+    sender = body.sender or address_of(body.public_key)
     operations = body.operations
+    request_hash = None
     if body.idempotency_key is not None:
         if len(operations) == OPERATIONS_MAX:
             raise InvalidBody(
@@ -94,6 +102,7 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
         except LedgerError as error:
             raise InvalidBody(f"$.idempotency_key: {error}") from error
         operations = (record, *operations)
+        request_hash = record.document
 
     # Half of the validity window leaves room for the slower clock of another node.
     valid_for_ms = min(VALID_FOR_MS, node.state.parameters.validity_window_ms // 2)
@@ -101,7 +110,7 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
     wire = encode(
         Transaction(
             version=TRANSACTION_VERSION,
-            sender=body.sender or address_of(body.public_key),
+            sender=sender,
             nonce=Nonce(secrets.randbits(64)),
             until_ms=until_ms,
             operations=operations,
@@ -118,4 +127,6 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
         message=decoded.preimage,
         prefix=wire.removesuffix(NO_SIGNATURE),
         until_ms=until_ms,
+        sender=sender,
+        request_hash=request_hash,
     )

@@ -1,0 +1,50 @@
+// Tests the examples that pay without a client library.
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+
+const { accounts, nodes } = JSON.parse(readFileSync(process.env.NETWORK));
+const bob = accounts.find((account) => account.name === "bob").address;
+const url = nodes[0].http;
+const keyFile = `${nodes[0].home}/../../accounts/alice.pem`;
+
+const PROGRAMS = {
+  shell: ["../../examples/pay.sh"],
+  go: ["go", "run", "../../examples/pay.go"],
+};
+
+async function bobsBalance() {
+  // The connection is not kept, because the node may close it while a program blocks this process.
+  const response = await fetch(`${url}/v1/accounts/${bob}`, { headers: { Connection: "close" } });
+  const { balances } = await response.json();
+  return BigInt(balances.find((balance) => balance.asset === "issuer/MYR").amount);
+}
+
+for (const [name, [program, ...args]] of Object.entries(PROGRAMS)) {
+  const pay = (amount, key) =>
+    spawnSync(program, [...args, url, keyFile, bob, amount, key], { encoding: "utf8" });
+
+  test(`the ${name} example pays once for each idempotency key`, async () => {
+    const before = await bobsBalance();
+    const key = `${name}/../invoice-1`;
+    const first = pay("500", key);
+    assert.match(first.stdout, /^paid in [0-9a-f]{64}\n$/, first.stderr);
+    const repeated = pay("500", key);
+    assert.equal(repeated.stdout, first.stdout.replace("paid", "paid earlier"), repeated.stderr);
+    assert.deepEqual([first.status, repeated.status], [0, 0]);
+    const conflicting = pay("501", key);
+    assert.equal(conflicting.status, 1);
+    assert.match(conflicting.stderr, /different request/);
+    assert.equal(await bobsBalance(), before + 500n);
+  });
+
+  test(`the ${name} example reports a rejected and a failed payment`, () => {
+    const codes = { "5.00": /invalid_body/, 1000000000000000: /insufficient_balance/ };
+    for (const [amount, code] of Object.entries(codes)) {
+      const { status, stdout, stderr } = pay(amount, `${name}-invoice-2`);
+      assert.deepEqual([status, stdout], [1, ""]);
+      assert.match(stderr, code);
+    }
+  });
+}
