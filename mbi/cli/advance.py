@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import os
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
 
 import click
 
-from ledger.values import UNIX_EPOCH, time_text
+from ledger.values import time_text
 from mbi.cli.base import PATH, MbiCommand, Session
+from mbi.cli.units import parse_time
 from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.localnet import processes
 from mbi.localnet.network import NETWORK_FILE, load_network
 
 DEFAULT_DIRECTORIES: Final = (Path(), Path("localnet"))
-COUNT: Final = click.IntRange(min=0)
+COUNT: Final = click.IntRange(min=0, max=10**10)
 
 
 @click.command(cls=MbiCommand)
@@ -25,7 +25,7 @@ COUNT: Final = click.IntRange(min=0)
 @click.option("--days", type=COUNT, default=0, help="Days to add.")
 @click.option("--hours", type=COUNT, default=0, help="Hours to add.")
 @click.option("--seconds", type=COUNT, default=0, help="Seconds to add.")
-@click.option("--to", metavar="TIME", help="Move to this ISO 8601 time, in UTC by default.")
+@click.option("--to", metavar="TIME", help="Move to this ISO 8601 time, with a time zone.")
 def advance(
     session: Session,
     directory: Path | None,
@@ -46,7 +46,7 @@ def advance(
     \b
     Examples:
       mbi localnet advance --days 366
-      mbi localnet advance demo --to 2040-01-01
+      mbi localnet advance demo --to 2040-01-01T00:00Z
     """
     duration_s = (days * 24 + hours) * 3600 + seconds
     if (to is None) == (duration_s == 0):
@@ -57,7 +57,9 @@ def advance(
 
     client = session.client()
     now_ms = client.get("/v1/status")["now_ms"]
-    target_ms = now_ms + duration_s * 1000 if to is None else _parse_time_ms(to)
+    target_ms = (
+        now_ms + duration_s * 1000 if to is None else parse_time(to, "--to", now_ms, is_start=True)
+    )
     if target_ms < now_ms:
         raise UsageError(f"the clock cannot move back, and it already shows {time_text(now_ms)}")
     state = client.post("/dev/clock", {"now_ms": target_ms})
@@ -82,15 +84,3 @@ def _select_node(session: Session, directory: Path | None) -> None:
             f"start this one with: {command_line('localnet', 'start', directory)}"
         )
     session.flags["node"] = running[0].http
-
-
-def _parse_time_ms(text: str) -> int:
-    try:
-        moment = datetime.fromisoformat(text)
-    except ValueError as error:
-        raise UsageError(
-            f"--to {text[:80]!r}: expected a time such as 2040-01-01 or 2040-01-01T09:00+08:00"
-        ) from error
-    if moment.tzinfo is None:
-        moment = moment.replace(tzinfo=UTC)
-    return (moment - UNIX_EPOCH) // timedelta(milliseconds=1)

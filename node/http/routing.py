@@ -30,7 +30,7 @@ import asyncio
 import inspect
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from enum import EnumType
 from functools import cache, partial
 from hashlib import sha256
@@ -521,9 +521,11 @@ class Route:
 
     def _parse_parameters(self, request: web.Request) -> dict[str, Any]:
         """Return the function arguments that come from the path and the query."""
-        texts = {**request.query, **request.match_info}
+        # The query of a web page belongs to the browser. Other sites append to the links they show.
+        query: Mapping[str, str] = {} if self.media_type == "text/html" else request.query
+        texts = {**query, **request.match_info}
         # A repeated name counts once in `texts`, but every time in the query and the path.
-        if len(texts) < len(request.query) + len(request.match_info):
+        if len(texts) < len(query) + len(request.match_info):
             raise InvalidParameter("a parameter is repeated; give each parameter only once")
         arguments: dict[str, Any] = {}
         if self._page_argument is not None:

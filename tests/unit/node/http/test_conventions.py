@@ -175,6 +175,10 @@ def test_own_pages_work_behind_a_proxy_that_replaces_the_host(
     assert response.status == status
 
 
+def test_a_shared_link_to_the_explorer_may_have_a_query(served: Served) -> None:
+    assert served.api.request("GET", "/block/1?utm_source=mail").content_type == "text/html"
+
+
 def test_urls_in_responses_keep_the_prefix_of_a_proxy(served: Served) -> None:
     base = "https://example.org/ledger/"
     response = served.api.submit(served.alice.transfer("issuer/MYR", served.bob, 1).wire)
