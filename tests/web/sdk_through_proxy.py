@@ -27,13 +27,15 @@ def main(url: str, certificate_file: str, key_directory: str) -> None:
         alice = client.account(alice_key)
         bob = client.account(mbi.Key.load(f"{key_directory}/bob.pem")).address
         balance = client.balance(bob, ASSET)
+        ids = []
         for number in range(PAYMENTS):
             receipt = alice.pay(bob, "0.01", ASSET, idempotency_key=f"sdk/../{number}")
+            ids.append(receipt.id)
             balance += Decimal("0.01")
             # Consecutive requests go to different nodes.
             assert [client.balance(bob, ASSET), client.balance(bob, ASSET)] == [balance, balance]
         with closing(client.deposits(bob, after=None)) as deposits:
-            assert any(deposit.transaction_id == receipt.id for deposit in deposits)
+            assert any(deposit.transaction_id == ids[-1] for deposit in deposits)
         sys.stdout.write(f"{client!r}\n")
 
     async def repeat_last_payment() -> mbi.Receipt:
@@ -44,7 +46,7 @@ def main(url: str, certificate_file: str, key_directory: str) -> None:
             )
 
     repeated = asyncio.run(repeat_last_payment())
-    assert (repeated.replayed, repeated.id) == (True, receipt.id)
+    assert (repeated.replayed, repeated.id) == (True, ids[-1])
 
     with pytest.raises(mbi.MbiError) as rejection:
         mbi.Client(url.replace("@", "-wrong@"), ssl_context=tls, retry=False).chain_id()

@@ -22,10 +22,10 @@ func main() {
 	wait := SubmitTransactionParamsWait("finalized")
 	signed := SignedTransaction{Tx: os.Args[2]}
 	paid := must(client.SubmitTransactionWithResponse(ctx, &SubmitTransactionParams{Wait: &wait}, signed)).JSON200
-	found := must(client.TransactionWithResponse(ctx, *paid.Id)).JSON200
+	found := must(client.TransactionWithResponse(ctx, *paid.Id, nil)).JSON200
 	statement := must(client.AccountTransactionsWithResponse(ctx, *found.Sender, nil)).JSON200
-	block := must(client.BlockWithResponse(ctx, fmt.Sprint(*found.Height))).JSON200
-	genesis := must(client.GenesisWithResponse(ctx)).JSON200
+	block := must(client.BlockWithResponse(ctx, fmt.Sprint(*found.Height), nil)).JSON200
+	genesis := must(client.GenesisWithResponse(ctx, nil)).JSON200
 	fmt.Println(string(must(json.Marshal(map[string]any{
 		"amount":       must(found.Operations[0].ValueByDiscriminator()).(Transfer).Amount,
 		"last":         statement.Items[0].Id,
