@@ -34,7 +34,8 @@ class Movement(NamedTuple):
     amount: int
     """The change in minor units. It is negative for a debit."""
     counterparty: Address | None = None
-    """The other account of a transfer, the issuer of a mint, or the giver of a delivery."""
+    """The other account of a transfer, the issuer of a mint, the intended receiver of a lock, or
+    the giver of a delivery."""
     settlement: Digest | None = None
     """The settlement or court order of a lock, a delivery or a release."""
 
@@ -54,8 +55,8 @@ def _event_movements(event: Event) -> list[Movement]:
             return [Movement("mint", to, asset, amount, counterparty=issuer)]
         case Burned(asset=asset, issuer=issuer, amount=amount):
             return [Movement("burn", issuer, asset, -amount)]
-        case Locked(settlement=settlement, giver=giver, asset=asset, amount=amount):
-            return [Movement("lock", giver, asset, -amount, settlement=settlement)]
+        case Locked(settlement=settlement, giver=giver, receiver=to, asset=asset, amount=amount):
+            return [Movement("lock", giver, asset, -amount, to, settlement)]
         case Delivered(settlement=settlement, giver=giver, to=to, asset=asset, amount=amount):
             if to == giver:
                 return [Movement("release", giver, asset, amount, settlement=settlement)]

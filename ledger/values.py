@@ -156,8 +156,9 @@ def units_text(amount: int, decimals: int) -> str:
     """Format minor units as a decimal number: 1250 with two decimals is ``12.50``."""
     if decimals == 0:
         return str(amount)
-    digits = str(amount).rjust(decimals + 1, "0")
-    return f"{digits[:-decimals]}.{digits[-decimals:]}"
+    sign = "-" if amount < 0 else ""
+    digits = str(abs(amount)).rjust(decimals + 1, "0")
+    return f"{sign}{digits[:-decimals]}.{digits[-decimals:]}"
 
 
 def time_text(time_ms: int) -> str:
@@ -226,6 +227,7 @@ def _polymod(values: list[int]) -> int:
 
 
 @lru_cache(maxsize=_FORMATTED_ADDRESSES_MAX)
+@lru_cache(maxsize=4096)  # The checksum takes 20 microseconds, and a response repeats addresses.
 def format_address(address: Address) -> str:
     """Return the text form of an address, ``mbi1...``."""
     if len(address) != ADDRESS_BYTES:

@@ -423,9 +423,9 @@ class ChainStore:
             height: The height of an executed block.
 
         Raises:
-            HistoryPruned: The height is not retained.
+            HistoryPruned: The blocks above that height are not all retained.
         """
-        self.require_retained(height)
+        self.require_retained(height + 1)
         # The writer thread may store a block at any moment. The state is read before the index, so
         # that the index includes every change that the state includes.
         current = STATE.get(self._store, Holding.key(address, asset))

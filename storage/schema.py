@@ -211,7 +211,7 @@ class ChunkResults(Wire, frozen=True):
 
     receipts: Sequence[Receipt]
     balances: Sequence[Sequence[int]]
-    """For each receipt, the balance after each of its movements (``ledger.movements``)."""
+    """The balance after each movement (``ledger.movements``), in one list per receipt."""
 
 
 class ChunkDigests(Wire, frozen=True):

@@ -159,7 +159,13 @@ class OrderHold(Operation, frozen=True, tag=20):
             second=self.second,
             document=self.document,
         )
-        locked = Locked(settlement=order_id, giver=self.owner, asset=self.asset, amount=amount)
+        locked = Locked(
+            settlement=order_id,
+            giver=self.owner,
+            receiver=self.beneficiary,
+            asset=self.asset,
+            amount=amount,
+        )
         return ordered, locked
 
 

@@ -32,8 +32,8 @@ class RecordCommand(NamedTuple):
 # This table is not derived from the ledger's record classes: importing them would slow down
 # `mbi --help`, and some record types are internal and need no command.
 RECORD_COMMANDS: Final = {
-    "account": RecordCommand("Create accounts; show their balances and history.", "id", "alice"),
-    "asset": RecordCommand("Show assets, such as currencies and securities.", "id", "issuer/MYR"),
+    "account": RecordCommand("Create accounts; show their balances and statements.", "id", "alice"),
+    "asset": RecordCommand("Show assets, such as money, and their holders.", "id", "issuer/MYR"),
     "organisation": RecordCommand("Show the member organisations.", "id", "issuer"),
     "licence": RecordCommand("Show the licences that organisations hold.", "holder", "issuer"),
     "title": RecordCommand(

@@ -20,6 +20,13 @@ from mbi.cli.catalog import RECORD_COMMANDS
 from mbi.cli.effects import describe_fields
 from mbi.cli.keys import new_account
 from mbi.cli.operation_options import resolve_hash
+from mbi.cli.statements import (
+    account_balances,
+    account_statement,
+    asset_holders,
+    complete_account,
+    print_balances,
+)
 from mbi.errors import Unreachable, UsageError
 from mbi.results import Json
 
@@ -186,8 +193,12 @@ def make_record_group(kind: str) -> click.Group:
     collection = SHARED_COLLECTIONS.get(kind, ApiCollection(f"{kind}s"))
     path = f"/v1/{collection.name}"
     is_account = kind == "account"
-    extra_commands = [new_account, account_history] if is_account else []
-    group = MbiGroup(kind, help=entry.summary, commands=extra_commands)
+    extra_commands = {
+        "account": [new_account, account_history, account_statement, account_balances],
+        "asset": [asset_holders],
+        "title": [asset_holders],
+    }
+    group = MbiGroup(kind, help=entry.summary, commands=extra_commands.get(kind, []))
 
     @group.command("list", help=f"List {kind}s.")
     @_limit_option
@@ -230,10 +241,12 @@ def make_record_group(kind: str) -> click.Group:
         response = session.client().get(f"{path}/{_resolve_id(session, path, identifier)}")
         # Some routes wrap the record, as in {"account": {...}, "balances": [...]}.
         record = response.get(collection.name.removesuffix("s"), response)
+        if is_account:
+            complete_account(session, response)
         session.output.document(response)
         print_record(session, record)
-        if "balances" in response:
-            _print_table(session, response["balances"], ("asset", "amount"))
+        if is_account:
+            print_balances(session, response["balances"])
 
     return group
 

@@ -159,6 +159,7 @@ function createLoader(path, load, onResult) {
  * @returns {{items?: object[], error?: ApiError, loadMore: ?Function, refresh: ?Function}} `items`
  *   is undefined until the first page arrives. `loadMore` appends the next page, and is null at
  *   the end of the list. `refresh` returns to the first page, and is null while the list is current.
+ *   `firstPage` is the whole first response, for the fields that describe the list.
  */
 export function usePagedList(path, refreshKey) {
   // Once there is a second page, `loaded` holds all pages, their path and their refresh key.
@@ -178,6 +179,7 @@ export function usePagedList(path, refreshKey) {
   const isOutdated = isExtended && loaded.refreshKey !== refreshKey;
   return {
     items: pages.flatMap((page) => page.items),
+    firstPage: pages[0],
     loadMore: cursor ? loadMore : null,
     refresh: isOutdated ? () => setLoaded({}) : null,
   };

@@ -53,7 +53,7 @@ export function Expiry({ ms }) {
  */
 export function Account({ address, parties }) {
   const party = parties?.[address];
-  const tooltip = party ? `${address} (${party.organisation_name})` : address;
+  const tooltip = party?.organisation_name ? `${address} (${party.organisation_name})` : address;
   const name = party?.name ?? shortAddress(address);
   return html`<a href="account/${address}" title=${tooltip}>${name}</a>`;
 }

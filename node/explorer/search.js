@@ -7,15 +7,12 @@ const ARROW_STEPS = { ArrowDown: 1, ArrowUp: -1 };
 /** The results stay open this long after the field loses focus, so that a click can reach them. */
 const CLOSE_DELAY_MS = 200;
 
-/** The number of results at which /v1/search stops. */
-const RESULTS_MAX = 8;
-
 /** Return the `items` that match a query, and a `note` if they are not the whole answer. */
 async function fetchResults(query, status) {
   if (!query) return null;
   try {
-    const { items } = await request(`/v1/search?q=${encodeURIComponent(query)}`);
-    if (items.length === RESULTS_MAX) return { items, note: "There may be more. Keep typing." };
+    const { items, has_more: hasMore } = await request(`/v1/search?q=${encodeURIComponent(query)}`);
+    if (hasMore) return { items, note: "There may be more. Type the whole id." };
     if (items.length > 0) return { items };
     const firstHeight = status?.first_height;
     return { items, note: firstHeight ? `No results since block ${firstHeight}` : "No results" };

@@ -1,47 +1,56 @@
-// The statement on an account's page: a table of its transactions, with filters and a CSV export.
+// The statement on an account's page: its debits and credits, with filters and a CSV download.
 import { html, useState } from "./vendor/preact-htm.js";
-import { request, usePagedList } from "./api.js";
+import { usePagedList } from "./api.js";
 import { nowMs } from "./clock.js";
-import { Account, LoadMore, Section } from "./components.js";
+import { Account, ListEnd, Section } from "./components.js";
 import { formatAmount, formatChange, formatDate } from "./format.js";
-import { Sentence } from "./sentences.js";
+import { TransactionList, dateColumn } from "./lists.js";
 
 const SELECTABLE_MONTHS = 12;
-/** The export stops after about this many lines. Selecting a period gives a shorter file. */
-const CSV_LINES_MAX = 10_000;
+const ALL_ASSETS = "";
+/** The choice that lists transactions instead, including those that failed or moved nothing. */
+const ALL_TRANSACTIONS = "transactions";
+
+/** The words for each kind of line. A transfer needs none. */
+const KIND_LABELS = {
+  mint: "Issued",
+  burn: "Burned",
+  lock: "Locked for delivery",
+  delivery: "Delivered",
+  release: "Released from a settlement or an order",
+};
 
 /**
- * The transactions of an account, newest first. When one asset is selected, only the transactions
- * that changed the account's balance of that asset are listed, each with the resulting balance.
+ * The statement of an account, newest first. The node computes the lines and the CSV file.
  * A change of `height` refreshes the list.
  */
 export function Statement({ address, height, balances }) {
-  const [asset, setAsset] = useState(balances[0]?.asset ?? "");
+  const [choice, setChoice] = useState(balances[0]?.asset ?? ALL_TRANSACTIONS);
   const [monthStartMs, setMonthStartMs] = useState("");
-  const query = buildQuery(asset, monthStartMs);
-  const { items, loadMore } = usePagedList(`/v1/accounts/${address}/transactions?${query}`, height);
+  const showsTransactions = choice === ALL_TRANSACTIONS;
+  const query = buildQuery(showsTransactions ? ALL_ASSETS : choice, monthStartMs);
+  const route = showsTransactions ? "transactions" : "statement";
+  const list = usePagedList(`/v1/accounts/${address}/${route}?limit=20&${query}`, height);
 
   const assetOptions = [
     ...balances.map((balance) => ({ value: balance.asset, label: balance.asset })),
-    { value: "", label: "All activity" },
+    { value: ALL_ASSETS, label: "All assets" },
+    { value: ALL_TRANSACTIONS, label: "All activity" },
   ];
   const periodOptions = [{ value: "", label: "All dates" }, ...recentMonths()];
-  const emptyText = monthStartMs ? "No transactions in this month." : "No transactions yet.";
-  const downloadButton = html`
-    <button class="button quiet" type="button" onClick=${() => downloadCsv(address, query)}>
+  const isEmpty = list.items?.length === 0 && !list.loadMore;
+  const emptyText = monthStartMs ? "Nothing was found in this month." : "Nothing was found.";
+  const downloadLink = html`
+    <a class="button quiet" href="v1/accounts/${address}/statement.csv?${query}" download>
       Download CSV
-    </button>`;
-  const renderEntry = (entry) =>
-    html`<${Entry} key=${entry.id} transaction=${entry} address=${address} asset=${asset} />`;
-  const renderDay = ([date, entries]) => html`
-    <tbody key=${date}>
-      <tr class="group"><th scope="rowgroup" colspan=${asset ? 5 : 4}>${date}</th></tr>
-      ${entries.map(renderEntry)}
-    </tbody>`;
+    </a>`;
+  const content = showsTransactions
+    ? html`<${TransactionList} transactions=${list.items} lastColumn=${dateColumn} />`
+    : html`<${Lines} lines=${list.items ?? []} namesAssets=${choice === ALL_ASSETS} />`;
 
-  return html`<${Section} title="Statement" note=${downloadButton}>
+  return html`<${Section} title="Statement" note=${downloadLink}>
     <form class="filters">
-      <${Select} label="Asset" options=${assetOptions} value=${asset} onSelect=${setAsset} />
+      <${Select} label="Asset" options=${assetOptions} value=${choice} onSelect=${setChoice} />
       <${Select}
         label="Period"
         options=${periodOptions}
@@ -49,26 +58,16 @@ export function Statement({ address, height, balances }) {
         onSelect=${setMonthStartMs}
       />
     </form>
-    <table class="statement">
-      <thead>
-        <tr>
-          <th scope="col">Time</th>
-          <th scope="col">Counterparty</th>
-          <th scope="col" class="number">Out</th>
-          <th scope="col" class="number">In</th>
-          ${asset && html`<th scope="col" class="number">Balance</th>`}
-        </tr>
-      </thead>
-      ${groupByDate(items ?? []).map(renderDay)}
-    </table>
-    ${items?.length === 0 && html`<p>${emptyText}</p>`}
-    <${LoadMore} onClick=${loadMore} label="Show earlier" />
+    ${monthStartMs && list.firstPage?.opening_balance && html`<${Totals} page=${list.firstPage} />`}
+    ${content}
+    ${isEmpty && html`<p>${emptyText}</p>`}
+    <${ListEnd} list=${list} label="Show earlier" isHistory=${!monthStartMs} />
   <//>`;
 }
 
 /** Build the query for the two filters. An empty string means that a filter is not set. */
 function buildQuery(asset, monthStartMs) {
-  const query = new URLSearchParams({ limit: 20 });
+  const query = new URLSearchParams();
   if (asset) query.set("asset", asset);
   if (monthStartMs) {
     const start = new Date(Number(monthStartMs));
@@ -89,13 +88,13 @@ function recentMonths() {
   });
 }
 
-/** Return [date, transactions] pairs, keeping the order of the transactions. */
-function groupByDate(transactions) {
+/** Return [date, lines] pairs, keeping the order of the lines. */
+function groupByDate(lines) {
   const groups = new Map();
-  for (const transaction of transactions) {
-    const date = formatDate(transaction.time_ms);
+  for (const line of lines) {
+    const date = formatDate(line.time_ms);
     if (!groups.has(date)) groups.set(date, []);
-    groups.get(date).push(transaction);
+    groups.get(date).push(line);
   }
   return [...groups];
 }
@@ -107,108 +106,54 @@ function Select({ label, options, value, onSelect }) {
   </select>`;
 }
 
-const isDebit = (change) => change.amount.startsWith("-");
-
-/** Return the payee of a debit or the payer of a credit, or undefined if there is none. */
-function findCounterparty(transaction, change) {
-  for (const event of transaction.events) {
-    const isMovement = event.type === "transferred" || event.type === "delivered";
-    if (!isMovement || event.asset !== change.asset) continue;
-    // A transfer names its payer `source`, and a settlement's delivery names it `giver`.
-    const payer = event.source ?? event.giver;
-    const payee = event.to;
-    if (payer === payee) continue; // A cancelled settlement returns the assets to their owner.
-    if (isDebit(change) && payer === change.account) return payee;
-    if (!isDebit(change) && payee === change.account) return payer;
-  }
-  return undefined;
+function Totals({ page }) {
+  const opening = formatAmount(page.opening_balance, page.decimals);
+  const closing = formatAmount(page.closing_balance, page.decimals);
+  return html`<p class="muted">Opening balance ${opening}, closing balance ${closing}</p>`;
 }
 
-/** One row of the statement. `asset` is the selected asset, or "" for all activity. */
-function Entry({ transaction, address, asset }) {
-  const { decimals, parties } = transaction;
-  const changes = transaction.changes.filter(
-    (change) => change.account === address && (!asset || change.asset === asset),
-  );
-  const debits = changes.filter(isDebit);
-  const credits = changes.filter((change) => !isDebit(change));
-  const counterparty = changes.length > 0 && findCounterparty(transaction, changes[0]);
-  const description = counterparty
-    ? html`<${Account} address=${counterparty} parties=${parties} />`
-    : html`<${Sentence} transaction=${transaction} />`;
-  const hoursAndMinutes = new Date(transaction.time_ms).toTimeString().slice(0, 5);
-  const balance = transaction.balance && formatAmount(transaction.balance, decimals[asset]);
-  const hasFailed = transaction.status === "failed";
-
-  function renderChange(change) {
-    const amount = formatChange(change.amount, decimals[change.asset]);
-    return html`<div>${asset ? amount : `${amount} ${change.asset}`}</div>`;
+/** The table of lines. If it has several assets, `namesAssets` must be set. */
+function Lines({ lines, namesAssets }) {
+  function renderLine(line) {
+    const key = `${line.height}-${line.index}-${line.line}`;
+    return html`<${Line} key=${key} line=${line} namesAsset=${namesAssets} />`;
   }
+  const renderDay = ([date, linesOfDay]) => html`
+    <tbody key=${date}>
+      <tr class="group"><th scope="rowgroup" colspan="5">${date}</th></tr>
+      ${linesOfDay.map(renderLine)}
+    </tbody>`;
+  return html`<table class="statement">
+    <thead>
+      <tr>
+        <th scope="col">Time</th>
+        <th scope="col">Counterparty</th>
+        <th scope="col" class="number">Out</th>
+        <th scope="col" class="number">In</th>
+        <th scope="col" class="number">Balance</th>
+      </tr>
+    </thead>
+    ${groupByDate(lines).map(renderDay)}
+  </table>`;
+}
+
+function Line({ line, namesAsset }) {
+  const { counterparty, decimals } = line;
+  const hoursAndMinutes = new Date(line.time_ms).toTimeString().slice(0, 5);
+  const amount = formatChange(line.amount, decimals);
+  const isDebit = line.amount.startsWith("-");
+  const parties = { [counterparty]: { name: line.counterparty_name } };
+  const label = KIND_LABELS[line.kind];
+  const notes = [namesAsset && line.asset, counterparty && label, line.memo].filter(Boolean);
 
   return html`<tr>
-    <td><a class="row-link" href="tx/${transaction.id}"><time>${hoursAndMinutes}</time></a></td>
+    <td><a class="row-link" href="tx/${line.transaction_id}"><time>${hoursAndMinutes}</time></a></td>
     <td>
-      ${description}
-      ${transaction.memo && html`<span class="memo">${transaction.memo}</span>`}
-      ${hasFailed && html`<span class="memo bad">Failed: ${transaction.code}</span>`}
+      ${counterparty ? html`<${Account} address=${counterparty} parties=${parties} />` : label}
+      ${notes.map((note) => html`<span class="memo">${note}</span>`)}
     </td>
-    <td class="number">${debits.map(renderChange)}</td>
-    <td class="number credit">${credits.map(renderChange)}</td>
-    ${asset && html`<td class="number balance">${balance}</td>`}
+    <td class="number">${isDebit && amount}</td>
+    <td class="number credit">${!isDebit && amount}</td>
+    <td class="number balance">${formatAmount(line.balance, decimals)}</td>
   </tr>`;
-}
-
-// --- CSV export ----------------------------------------------------------------------------------
-
-const CSV_COLUMNS = ["time", "transaction", "asset", "change", "balance", "with", "name", "memo"];
-
-/** Download the statement with its current filters, with one line per balance change. */
-async function downloadCsv(address, filters) {
-  const lines = [CSV_COLUMNS];
-  const query = new URLSearchParams(filters);
-  query.set("limit", 100);
-  while (lines.length < CSV_LINES_MAX) {
-    const page = await request(`/v1/accounts/${address}/transactions?${query}`);
-    for (const transaction of page.items) {
-      const changes = transaction.changes.filter((change) => change.account === address);
-      lines.push(...changes.map((change) => csvLine(transaction, change)));
-    }
-    if (page.next_cursor === null) break;
-    query.set("cursor", page.next_cursor);
-  }
-
-  const text = lines.map((line) => line.map(csvCell).join(",")).join("\r\n");
-  const link = document.createElement("a");
-  link.href = URL.createObjectURL(new Blob([text], { type: "text/csv" }));
-  link.download = "statement.csv";
-  link.click();
-  // Give the browser a second to start the download before the data is released.
-  setTimeout(() => URL.revokeObjectURL(link.href), 1000);
-}
-
-/** Return the values of CSV_COLUMNS for one balance change. */
-function csvLine(transaction, change) {
-  const decimals = transaction.decimals[change.asset];
-  const plainAmount = (minorUnits) => formatAmount(minorUnits, decimals).replaceAll(",", "");
-  const sign = isDebit(change) ? "-" : "";
-  const counterparty = findCounterparty(transaction, change);
-  return [
-    new Date(transaction.time_ms).toISOString(),
-    transaction.id,
-    change.asset,
-    sign + plainAmount(change.amount.replace("-", "")),
-    transaction.balance && plainAmount(transaction.balance),
-    counterparty,
-    transaction.parties[counterparty]?.name,
-    transaction.memo,
-  ];
-}
-
-/** Matches text that a spreadsheet would run as a formula. A negative number is not a formula. */
-const FORMULA_START = /^[=+@\t\r]|^-(?![\d.]+$)/;
-
-/** Quote a value. Prefix a formula with an apostrophe, to prevent CSV injection through a memo. */
-function csvCell(value) {
-  const text = String(value ?? "").replaceAll('"', '""');
-  return FORMULA_START.test(text) ? `"'${text}"` : `"${text}"`;
 }

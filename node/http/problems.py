@@ -216,15 +216,6 @@ class NotFound(Problem):
     status = 404
 
 
-class TooLongAgo(Problem):
-    """The account has too many transactions after the requested height.
-
-    Request a later height, or compute the balance from the account's transactions.
-    """
-
-    status = 422
-
-
 class NotProvableYet(Problem):
     """Proof not available yet.
 

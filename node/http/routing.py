@@ -329,6 +329,8 @@ class Page(NamedTuple, Generic[T]):
     items: Sequence[T]
     last_position: bytes | None
     """The position after which the next page starts, or None if this is the last page."""
+    summary: ResponseModel | None = None
+    """Fields that describe the whole list. The response has them beside `items`."""
 
 
 def encode_position(*numbers: int) -> bytes:
@@ -423,6 +425,7 @@ class Route:
         body: RequestBody | None = None,
         media_type: str = JSON_TYPE,
         may_return_202: bool = False,
+        summary_type: type[ResponseModel] | None = None,
     ) -> None:
         """Inspect the function's signature.
 
@@ -432,6 +435,7 @@ class Route:
             body: The format of the request body of a POST route, or None for a GET route.
             media_type: The media type of a successful response.
             may_return_202: Whether the route can respond with status 202 as well as 200.
+            summary_type: The type of ``Page.summary``, if the route's pages have one.
         """
         self.method = "GET" if body is None else "POST"
         self.path = path
@@ -439,6 +443,7 @@ class Route:
         self.body = body
         self.media_type = media_type
         self.may_return_202 = may_return_202
+        self.summary_type = summary_type
 
         hints = get_type_hints(function, include_extras=True)
         self.return_type = hints["return"]
@@ -510,8 +515,10 @@ class Route:
             (value,) = serialize([item])
             items.append(msgspec.Raw(msgspec.json.encode(value)))
             await asyncio.sleep(0)
+        summary = serializer_for(self.summary_type)(result.summary) if self.summary_type else {}
         return JsonResponse(
             {
+                **summary,
                 "items": items,
                 "next_cursor": None if position is None else _encode_cursor(request, position),
                 "first_height": node.chain.first_height,
@@ -559,16 +566,19 @@ ROUTES: Final[list[Route]] = []
 """All routes, in order of registration. If two paths match a request, the earlier route wins."""
 
 
-def get(path: str, media_type: str = JSON_TYPE) -> Callable[[F], F]:
+def get(
+    path: str, media_type: str = JSON_TYPE, summary_type: type[ResponseModel] | None = None
+) -> Callable[[F], F]:
     """Return a decorator that registers a GET route.
 
     Args:
         path: An aiohttp path pattern, such as ``/v1/blocks/{block}``.
         media_type: The media type of the response, if the function builds its own response.
+        summary_type: The type of ``Page.summary``, if the route's pages have one.
     """
 
     def register(function: F) -> F:
-        ROUTES.append(Route(path, function, media_type=media_type))
+        ROUTES.append(Route(path, function, media_type=media_type, summary_type=summary_type))
         return function
 
     return register

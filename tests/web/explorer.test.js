@@ -172,10 +172,11 @@ test("assets returned by a cancelled settlement are shown as returned, not as de
   await account.getByText("Locked", { exact: true }).waitFor();
   const { id } = await send(alice, { type: "cancel_settlement", settlement: events[0].settlement });
   await account.getByText("Locked", { exact: true }).waitFor({ state: "detached" });
-  const button = account.getByRole("button", { name: "Download CSV" });
+  const button = account.getByRole("link", { name: "Download CSV" });
   const [file] = await Promise.all([account.waitForEvent("download"), button.click()]);
   const lines = readFileSync(await file.path(), "utf8").split("\r\n");
-  assert.match(lines[1], new RegExp(`^"[^"]+","${id}","issuer/MYR","1.00","\\d+.\\d\\d",`));
+  assert.match(lines.at(-3), new RegExp(`,${id},release,issuer/MYR,1.00,\\d+.\\d\\d,`));
+  assert.match(lines.at(-2), /,end,.*End of statement/);
   await account.close();
   const page = await openPage(`${nodeUrl}/tx/${id}`);
   await page.locator("h1").waitFor();
@@ -273,7 +274,7 @@ test("changing a statement's filter discards the pages that were already loaded"
   await page.getByRole("button", { name: "Show earlier" }).click();
   await page.locator(".statement .row-link").nth(20).waitFor();
   await page.getByLabel("Period").selectOption({ index: 6 });
-  await waitForText(page, /No transactions in this month/);
+  await waitForText(page, /Nothing was found in this month/);
   await page.close();
 });
 

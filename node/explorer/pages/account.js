@@ -1,26 +1,43 @@
 // The page of one account: its balances, its statement and its keys.
 import { html } from "../vendor/preact-htm.js";
-import { useResource } from "../api.js";
-import { Amount, BlockLink, Expiry, Facts, Id, LoadingOrError, Section } from "../components.js";
-import { assetPath, formatCount, formatNumber, isTitle } from "../format.js";
+import { usePagedList, useResource } from "../api.js";
+import {
+  Amount,
+  AssetLink,
+  BlockLink,
+  Expiry,
+  Facts,
+  Id,
+  ListEnd,
+  LoadingOrError,
+  Section,
+} from "../components.js";
+import { formatCount, formatNumber, isTitle } from "../format.js";
 import { useRefreshKey } from "../live.js";
 import { Statement } from "../statement.js";
 
 export default function AccountPage({ id }) {
   const { data, error } = useResource(`/v1/accounts/${id}`, useRefreshKey());
+  // The account's own response has only the start of a long list, which is then loaded separately.
+  const useLongList = (isLong, path) =>
+    usePagedList(isLong ? `/v1/accounts/${id}/${path}` : null, data?.height);
+  const balanceList = useLongList(data?.has_more_balances, "balances?type=fungible&limit=100");
+  const titleList = useLongList(data?.has_more_balances, "balances?type=title&limit=20");
+  const lockedList = useLongList(data?.has_more_locked, "locked?limit=20");
   if (!data) return html`<${LoadingOrError} error=${error} />`;
 
   const { account, height } = data;
-  const balances = data.balances
+  const balances = (balanceList.items ?? data.balances)
     .filter((balance) => !isTitle(balance.asset))
-    .sort((a, b) => b.amount - a.amount);
+    .sort((a, b) => inAssetUnits(b) - inAssetUnits(a));
   // The API lists the shares in a title, such as a plot of land, among the balances.
-  const titles = data.balances.filter(
-    (balance) => isTitle(balance.asset) && balance.amount !== "0",
+  const titles = (data.has_more_balances ? (titleList.items ?? []) : data.balances).filter(
+    (balance) => isTitle(balance.asset) && (balance.amount !== "0" || balance.locked !== "0"),
   );
-  // The largest balance and the first locked amount are shown at the top, and the rest at the side.
+  const lockedAmounts = data.has_more_locked ? (lockedList.items ?? []) : data.locked;
+  // The largest balance is shown at the top, and the rest at the side.
   const [mainBalance, ...otherBalances] = balances;
-  const [firstLocked, ...otherLocked] = data.locked;
+  const mayHaveBalance = data.has_more_balances && (!balanceList.items || balanceList.loadMore);
   const isSuspended = account.status === "suspended";
 
   return html`
@@ -32,16 +49,22 @@ export default function AccountPage({ id }) {
         ${data.is_frozen && html`<${FreezeNotice} account=${account} />`}
       </div>
       <dl class="figures">
-        <${BalanceFigure} balance=${mainBalance} height=${height} />
-        ${firstLocked && html`<${LockedFigure} locked=${firstLocked} />`}
+        ${mainBalance && html`<${BalanceFigures} balance=${mainBalance} height=${height} />`}
+        ${!mainBalance && !mayHaveBalance && html`<div><dt>Balance</dt><dd>No funds</dd></div>`}
       </dl>
     </div>
     <div class="columns">
       <${Statement} address=${id} height=${height} balances=${balances} />
       <aside>
-        ${otherLocked.length > 0 && html`<${OtherLockedAmounts} amounts=${otherLocked} />`}
-        ${otherBalances.length > 0 && html`<${OtherBalances} balances=${otherBalances} />`}
-        ${titles.length > 0 && html`<${Titles} titles=${titles} />`}
+        <${SideList} title="Locked amounts" list=${lockedList} isEmpty=${!lockedAmounts.length}>
+          ${lockedAmounts.map(renderLockedAmount)}
+        <//>
+        <${SideList} title="Other balances" list=${balanceList} isEmpty=${!otherBalances.length}>
+          <${Facts} rows=${otherBalances.map((balance) => [balance.name, renderAmount(balance)])} />
+        <//>
+        <${SideList} title="Titles" list=${titleList} isEmpty=${!titles.length}>
+          <${Facts} rows=${titles.map(titleRow)} />
+        <//>
         <${Keys} account=${account} />
         <${Section} title="Sponsoring organisation">
           <p><a href="organisations#${account.organisation}">${data.organisation_name}</a></p>
@@ -66,46 +89,43 @@ function renderAmount({ amount, asset, decimals }) {
   return html`<${Amount} amount=${amount} asset=${asset} decimals=${{ [asset]: decimals }} />`;
 }
 
-function renderLockReason(locked) {
-  const cause = locked.is_order ? "a court order" : "a settlement";
-  const link = html`<a href="settlement/${locked.settlement}">${cause}</a>`;
-  return html`by ${link}, expiry <${Expiry} ms=${locked.until_ms} />`;
-}
+/** The approximate value of a balance, which is good enough for sorting. */
+const inAssetUnits = ({ amount, decimals }) => Number(amount) / 10 ** decimals;
 
-function BalanceFigure({ balance, height }) {
-  if (!balance) return html`<div><dt>Balance</dt><dd>No funds</dd></div>`;
-  return html`<div>
-    <dt>${balance.name}</dt>
-    <dd><strong>${renderAmount(balance)}</strong></dd>
-    <dd>available at block ${formatNumber(height)}</dd>
-  </div>`;
-}
-
-function LockedFigure({ locked }) {
-  return html`<div>
+function BalanceFigures({ balance, height }) {
+  const lockedFigure = html`<div>
     <dt>Locked</dt>
-    <dd><strong>${renderAmount(locked)}</strong></dd>
-    <dd>${renderLockReason(locked)}</dd>
+    <dd><strong>${renderAmount({ ...balance, amount: balance.locked })}</strong></dd>
+    <dd>in addition to the available balance</dd>
   </div>`;
+  return html`
+    <div>
+      <dt>${balance.name}</dt>
+      <dd><strong>${renderAmount(balance)}</strong></dd>
+      <dd>available at block ${formatNumber(height)}</dd>
+    </div>
+    ${balance.locked !== "0" && lockedFigure}`;
 }
 
-function OtherLockedAmounts({ amounts }) {
-  return html`<${Section} title="Other locked amounts">
-    ${amounts.map((locked) => html`<p>${renderAmount(locked)} ${renderLockReason(locked)}</p>`)}
+/** A section that is shown if it has entries, or if its paged `list` is not known to have none. */
+function SideList({ title, list, isEmpty, children }) {
+  if (isEmpty && !list.loadMore && !list.error) return null;
+  return html`<${Section} title=${title}>
+    ${children}
+    <${ListEnd} list=${list} label="Show more ${title.toLowerCase()}" />
   <//>`;
 }
 
-function OtherBalances({ balances }) {
-  const rows = balances.map((balance) => [balance.name, renderAmount(balance)]);
-  return html`<${Section} title="Other balances"><${Facts} rows=${rows} /><//>`;
+function renderLockedAmount(locked) {
+  const cause = locked.is_order ? "a court order" : "a settlement";
+  const link = html`<a href="settlement/${locked.settlement}">${cause}</a>`;
+  return html`<p>${renderAmount(locked)} by ${link}, expiry <${Expiry} ms=${locked.until_ms} /></p>`;
 }
 
-function Titles({ titles }) {
-  const rows = titles.map(({ asset, amount }) => [
-    "Title",
-    html`<a class="asset" href=${assetPath(asset)}>${asset}</a>, ${formatCount(amount, "share")}`,
-  ]);
-  return html`<${Section} title="Titles"><${Facts} rows=${rows} /><//>`;
+function titleRow({ asset, amount, locked }) {
+  const shares = formatCount(BigInt(amount) + BigInt(locked), "share");
+  const lockedPart = locked === "0" ? "" : ` (${formatNumber(locked)} locked)`;
+  return ["Title", html`<${AssetLink} id=${asset} />, ${shares}${lockedPart}`];
 }
 
 function Keys({ account }) {

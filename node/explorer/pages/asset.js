@@ -9,11 +9,11 @@ import { hashFile, hex } from "../client/mbi.js";
 import {
   Account,
   AssetLink,
+  BlockLink,
   Expiry,
   Facts,
   Id,
   ListEnd,
-  LoadMore,
   LoadingOrError,
   ProofSection,
   Section,
@@ -40,8 +40,9 @@ export default function AssetPage({ id }) {
   const encodedId = encodeURIComponent(id);
   const { data, error } = useResource(`/v1/assets/${encodedId}`, refreshKey);
   const history = usePagedList(`/v1/history/asset/${encodedId}?limit=20`, refreshKey);
-  const holders = usePagedList(`/v1/assets/${encodedId}/holders?limit=20`, refreshKey);
-  if (!data || !holders.items) return html`<${LoadingOrError} error=${error} />`;
+  const holders = usePagedList(`/v1/assets/${encodedId}/holders?limit=100`, refreshKey);
+  const isLoadingHolders = !holders.items && !holders.error;
+  if (!data || isLoadingHolders) return html`<${LoadingOrError} error=${error} />`;
 
   const { asset, parties } = data;
   const isTitle = asset.document !== null; // Only a title has a registered document.
@@ -94,13 +95,15 @@ function describeTitleStatus(title, encumbrances, holders) {
     return { tone: "bad", text: `Sale restricted by a caveat${period}` };
   }
 
-  // Locked shares are not counted in the owners' balances. If the balances add up to less than the
-  // supply, the missing shares are therefore locked.
-  const heldShares = holders.items.reduce((sum, holder) => sum + BigInt(holder.amount), 0n);
-  const areAllHoldersLoaded = holders.loadMore === null;
-  if (areAllHoldersLoaded && heldShares < BigInt(title.supply)) {
-    const extent = heldShares > 0n ? "Partly locked" : "Locked";
+  const owners = holders.items ?? [];
+  const lockedShares = owners.reduce((sum, owner) => sum + BigInt(owner.locked), 0n);
+  const areAllOwnersLoaded = holders.items !== undefined && holders.loadMore === null;
+  if (lockedShares > 0n) {
+    const extent = lockedShares < BigInt(title.supply) ? "Partly locked" : "Locked";
     return { tone: "", text: `${extent} by a settlement or a court order` };
+  }
+  if (!areAllOwnersLoaded) {
+    return { tone: "", text: "Not all owners are loaded, so some shares may be locked" };
   }
 
   if (encumbrances.length > 0)
@@ -119,25 +122,42 @@ function RegisterTitles({ register, refreshKey }) {
   <//>`;
 }
 
-/** The owners of a title or the holders of an asset. Locked amounts are not included. */
+/** The owners of a title or the holders of an asset, as of one block and with locked amounts. */
 function Holders({ asset, isTitle, holders }) {
-  if (holders.items.length === 0) return null;
+  const title = isTitle ? "Owners" : "Holders";
+  const listEnd = html`<${ListEnd} list=${holders} label="Show more ${title.toLowerCase()}" />`;
+  if (!holders.items) return html`<${Section} title=${title}>${listEnd}<//>`;
+  const { height, supply } = holders.firstPage;
+  if (supply === "0") return null;
+
   const columns = isTitle ? ["Owner", "Share"] : ["Account", asset.id];
+  const format = (amount) =>
+    isTitle ? formatShare(amount, supply) : formatAmount(amount, asset.decimals);
+  function renderAmount({ amount, available, locked }) {
+    const note = available === "0" ? "all locked" : `including ${format(locked)} locked`;
+    return html`<span>
+      ${format(amount)} ${locked !== "0" && html`<span class="memo">${note}</span>`}
+    </span>`;
+  }
   const rows = holders.items.map((holder) => ({
     cells: [
       html`<span>
         <${Account} address=${holder.account} parties=${{ [holder.account]: holder }} />
         <span class="memo">${holder.organisation_name}</span>
       </span>`,
-      isTitle
-        ? formatShare(holder.amount, asset.supply)
-        : formatAmount(holder.amount, asset.decimals),
+      renderAmount(holder),
     ],
   }));
-  return html`<${Section} title=${isTitle ? "Owners" : "Holders"}>
-    ${isTitle && html`<${ShareBar} owners=${holders.items} supply=${asset.supply} />`}
-    <${Table} columns=${columns} rows=${rows} alignLastRight />
-    <${LoadMore} onClick=${holders.loadMore} label="Show more" />
+  const listed = holders.items.reduce((sum, holder) => sum + BigInt(holder.amount), 0n);
+  const totalText = holders.loadMore
+    ? `The holders listed so far have ${format(listed)} of ${format(supply)}.`
+    : `These are all holders. Together they have the supply of ${format(listed)}.`;
+
+  return html`<${Section} title=${title} note=${html`as of <${BlockLink} height=${height} />`}>
+    ${isTitle && html`<${ShareBar} owners=${holders.items} supply=${supply} />`}
+    ${rows.length > 0 && html`<${Table} columns=${columns} rows=${rows} alignLastRight />`}
+    ${!isTitle && html`<p class="muted">${totalText}</p>`}
+    ${listEnd}
   <//>`;
 }
 

@@ -1,27 +1,35 @@
-"""Routes for accounts: their keys, their balances and their statements.
-
-The ledger stores only current balances. A past balance is computed by subtracting the later changes
-from the current balance, so it is available only if the number of later transactions is small.
-"""
+"""Routes for accounts: their keys, their current and past balances, and their transactions."""
 
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_left
-from collections import Counter
-from itertools import islice
-from typing import Final, NamedTuple
+from collections.abc import Iterator
+from itertools import chain, islice
+from typing import Final, Literal
 
-from msgspec.structs import asdict
-
-from ledger.block import BLOCK_TRANSACTIONS_MAX
-from ledger.errors import InvariantViolation
 from ledger.instruments.settlements import Settlement
-from ledger.movements import movements
-from ledger.records import Account, Holding
-from ledger.values import AMOUNT_MAX, Address, Amount, Digest, Height, TimeMs, format_address
+from ledger.records import EMPTY_HOLDING, Account, Asset, Holding
+from ledger.values import (
+    DIGEST_BYTES,
+    TITLE_SEPARATOR,
+    Address,
+    Amount,
+    Digest,
+    Height,
+    TimeMs,
+    format_address,
+)
 from node.core.clock import now_ms
-from node.http.problems import InvalidCursor, NotFound, TooLongAgo
+from node.http.periods import (
+    AsOf,
+    EndTime,
+    Moment,
+    StartTime,
+    history_in_period,
+    period_heights,
+    pin_block,
+)
+from node.http.problems import InvalidCursor, InvalidParameter, NotFound
 from node.http.routes.transactions import cursor_location
 from node.http.routing import (
     INVALID_CURSOR_DETAIL,
@@ -35,17 +43,19 @@ from node.http.routing import (
 )
 from node.http.transaction_models import (
     Transaction,
-    asset_decimals,
     final_transaction,
     is_page_full,
     organisation_name,
 )
 from node.node import Node
 from storage.relations import related_ids
-from storage.schema import Location, Topic
+from storage.schema import Topic
+from storage.totals import total_at
 
-SCAN_TRANSACTIONS_MAX: Final = 1000
-"""Maximum number of transactions in one scan of an account's history: about 0.1 s of CPU time."""
+SCAN_HOLDINGS_MAX: Final = 200
+"""Maximum number of holdings examined for one page of balances, including those of another type."""
+
+AssetType = Literal["fungible", "title"]
 
 
 class Balance(ResponseModel):
@@ -59,6 +69,8 @@ class Balance(ResponseModel):
     """The number of decimal places of the asset. With 2, the amount 1250 means 12.50."""
     amount: Amount
     """The available amount in minor units. It does not include locked amounts."""
+    locked: Amount
+    """The total that the account has locked in settlements and under court orders."""
     is_authorised: bool
     """Whether the issuer currently authorises the account to hold the asset. This matters only if
     the asset's policy requires authorisation."""
@@ -95,183 +107,228 @@ class AccountDetail(ResponseModel):
     """Whether an enforcement agency has frozen the account, which can then receive assets but
     cannot act. The freeze ends when this node's clock passes `account.frozen_until_ms`."""
     balances: tuple[Balance, ...]
-    """The first 100 balances. `/v1/accounts/{address}/balances` lists all of them."""
+    """Up to 100 balances, with the fungible assets before the titles."""
+    has_more_balances: bool
+    """Whether `balances` may be incomplete. `/v1/accounts/{address}/balances` lists all of them."""
     locked: tuple[LockedAmount, ...]
-    """The amounts that are locked in the account's first 100 open settlements and orders. They are
-    not part of `balances`, and will be either delivered or returned."""
+    """Up to 100 amounts that are locked in open settlements and orders. They are not available to
+    the account, and will be either delivered or returned."""
+    has_more_locked: bool
+    """Whether `locked` is incomplete. `/v1/accounts/{address}/locked` lists all such amounts."""
+
+
+def require_account(node: Node, address: Address) -> Account:
+    """Return an account, or raise NotFound."""
+    record = node.state.account(address)
+    if record is None:
+        raise NotFound(
+            f"account {format_address(address)} is not registered; ask a member organisation to "
+            "register it, or use the faucet on a development network"
+        )
+    return record
+
+
+def require_asset(node: Node, asset_id: str) -> Asset:
+    """Return an asset or a title, or raise NotFound."""
+    record = node.state.asset(asset_id)
+    if record is None:
+        raise NotFound(f"there is no asset or title with the id {asset_id}")
+    return record
 
 
 @get("/v1/accounts/{address}")
 async def account(node: Node, address: Address) -> AccountDetail:
-    """Get an account with its keys and balances."""
+    """Get an account with its keys and its first balances."""
     await _wait_durable(node)
-    record = node.state.account(address)
-    address_text = format_address(address)
-    if record is None:
-        raise NotFound(
-            f"account {address_text} is not registered; ask a member organisation to register it, "
-            "or use the faucet on a development network"
-        )
+    record = require_account(node, address)
+    height = node.progress.height
+    first_page = PageRequest(limit=PAGE_ITEMS_MAX)
+    locked = _read_locked_amounts(node, address, first_page)
+    asset_ids, position = await _find_held_assets(node, address, None, first_page)
+    if position is not None:
+        # Other accounts can send titles to this one. They must not push its money off the list.
+        fungible_ids, _ = await _find_held_assets(node, address, "fungible", first_page)
+        asset_ids = list(dict.fromkeys(fungible_ids + asset_ids))
+    asset_ids.sort(key=lambda asset_id: TITLE_SEPARATOR in asset_id)
+    balances = await _read_balances(node, address, asset_ids[:PAGE_ITEMS_MAX], height)
     return AccountDetail(
         address=address,
-        name=node.home.config.http.names.get(address_text),
+        name=node.home.config.http.names.get(format_address(address)),
         organisation_name=organisation_name(node, record.organisation),
-        height=node.progress.height,
+        height=height,
         account=record,
         is_frozen=record.is_frozen(now_ms()),
-        balances=tuple(_read_balances(node, address, PageRequest(), PAGE_ITEMS_MAX)),
-        locked=tuple(_read_locked_amounts(node, address)),
+        balances=tuple(balances),
+        has_more_balances=position is not None,
+        locked=tuple(locked.items),
+        has_more_locked=locked.last_position is not None,
     )
 
 
-@get("/v1/accounts/{address}/balances")
-async def account_balances(
-    node: Node, address: Address, page: PageRequest, height: Height | None = None
-) -> Page[Balance]:
-    """List the balances of an account, ordered by asset id.
-
-    Args:
-        height: Return the amounts as they were after this block. The request fails with
-            `too_long_ago` if the account has had about 1,000 or more transactions since then.
-    """
-    await _wait_durable(node)
-    latest = node.progress.height
-    if height is not None and height > latest:
-        raise NotFound(f"block {height} does not exist yet; the latest block has height {latest}")
-    # Reading one extra balance shows whether another page follows.
-    balances = _read_balances(node, address, page, page.limit + 1)
-    has_more = len(balances) > page.limit
-    del balances[page.limit :]
-    if height is not None:
-        later_changes = await _changes_since(node, address, Height(height + 1))
-        if later_changes is None:
-            raise TooLongAgo(
-                f"the account has at least {SCAN_TRANSACTIONS_MAX} transactions after block "
-                f"{height}; request a later height"
-            )
-        for balance in balances:
-            balance.amount = Amount(balance.amount - later_changes[balance.asset])
-    return Page(balances, balances[-1].asset.encode() if has_more else None)
-
-
 async def _wait_durable(node: Node) -> None:
-    """Wait until the block that produced the current state is stored.
-
-    Until then, the balances include transactions that the stored history does not list yet, so past
-    balances would be computed wrongly.
-    """
+    """Wait until the block that produced the current state is stored, so that the indexes agree."""
     # `state.height` is the latest executed block, and `progress.height` is the latest stored one.
     while node.state.height > node.progress.height:
         await node.progress.wait_above(node.progress.height)
 
 
-def _read_balances(node: Node, address: Address, page: PageRequest, limit: int) -> list[Balance]:
+# --- Balances -------------------------------------------------------------------------------------
+
+
+@get("/v1/accounts/{address}/balances", summary_type=AsOf)
+async def account_balances(
+    node: Node,
+    address: Address,
+    page: PageRequest,
+    height: Height | None = None,
+    at: Moment | None = None,
+    asset: str | None = None,
+    type: AssetType | None = None,
+) -> Page[Balance]:
+    """List the current or past balances of an account, ordered by asset id.
+
+    All pages refer to the same block. The list has every asset that the account has ever held, so
+    an amount can be zero.
+
+    Args:
+        height: Return the amounts as they were after this block. The default is the latest block.
+        asset: Return only the balance of this asset or title.
+        type: Return only the balances of fungible assets, such as money, or only those of titles.
+    """
+    require_account(node, address)
+    as_of, after = pin_block(node, page, height, at)
+    if asset is None:
+        asset_ids, last = await _find_held_assets(node, address, type, page._replace(after=after))
+    elif type is None:
+        asset_ids = [require_asset(node, asset).id]
+        last = None
+    else:
+        raise InvalidParameter("give either asset or type, but not both")
+    balances = await _read_balances(node, address, asset_ids, as_of.height)
+    return Page(balances, None if last is None else encode_position(as_of.height) + last, as_of)
+
+
+async def _find_held_assets(
+    node: Node, address: Address, asset_type: AssetType | None, page: PageRequest
+) -> tuple[list[str], bytes | None]:
+    """Return a page of the ids of an account's holdings, and the position for the next page."""
     prefix = Holding.prefix + address
+    asset_ids: list[str] = []
+    after = page.after
+    for _ in range(SCAN_HOLDINGS_MAX):
+        key = next(node.state.keys(prefix, after, descending=page.descending), None)
+        if key is None:
+            return asset_ids, None
+        asset_id = key.removeprefix(prefix).decode()
+        register, separator, _reference = asset_id.partition(TITLE_SEPARATOR)
+        is_wanted = asset_type in (None, "title" if separator else "fungible")
+        if is_wanted and len(asset_ids) == page.limit:
+            break
+        after = asset_id.encode()
+        if is_wanted:
+            asset_ids.append(asset_id)
+        elif separator:
+            # The titles of a register are adjacent, so one step skips all of them.
+            first_title = (register + separator).encode()
+            after = first_title if page.descending else first_title + b"\xff"
+        await asyncio.sleep(0)
+    return asset_ids, after
+
+
+async def _read_balances(
+    node: Node, address: Address, asset_ids: list[str], height: Height
+) -> list[Balance]:
     balances = []
-    for key in islice(node.state.keys(prefix, page.after, descending=page.descending), limit):
-        asset = node.state.asset(key.removeprefix(prefix).decode())
-        holding = node.state.record(key)
-        if asset is None or not isinstance(holding, Holding):
-            raise InvariantViolation("holding", f"{key.hex()} is not a holding of a known asset")
-        balances.append(
-            Balance(
-                asset=asset.id,
-                name=asset.name,
-                decimals=asset.decimals,
-                amount=holding.amount,
-                is_authorised=holding.is_authorised,
-            )
-        )
+    for asset_id in asset_ids:
+        balances.append(read_balance(node, address, require_asset(node, asset_id), height))
+        await asyncio.sleep(0)
     return balances
 
 
-def _read_locked_amounts(node: Node, address: Address) -> list[LockedAmount]:
-    settlement_ids = related_ids(node.home.store, Topic.account(address))
-    locked = []
-    for settlement_id in islice(settlement_ids, PAGE_ITEMS_MAX):
+def read_balance(node: Node, address: Address, asset: Asset, height: Height) -> Balance:
+    """Return an account's balance of an asset after a block.
+
+    Args:
+        node: The running node.
+        address: The account.
+        asset: The asset or title.
+        height: The height of a stored block.
+
+    Raises:
+        HistoryPruned: The block is no longer retained.
+    """
+    node.chain.require_retained(height)
+    holding = node.state.holding(address, asset.id) or EMPTY_HOLDING
+    if height == node.state.height:
+        amount = holding.amount
+    else:
+        amount = Amount(node.chain.balance_at(address, asset.id, height))
+    return Balance(
+        asset=asset.id,
+        name=asset.name,
+        decimals=asset.decimals,
+        amount=amount,
+        locked=Amount(total_at(node.home.store, Topic.locked(address, asset.id), height)),
+        is_authorised=holding.is_authorised,
+    )
+
+
+# --- Locked amounts -------------------------------------------------------------------------------
+
+
+@get("/v1/accounts/{address}/locked")
+async def account_locked(node: Node, address: Address, page: PageRequest) -> Page[LockedAmount]:
+    """List the amounts that an account has locked now, ordered by settlement id.
+
+    For the totals per asset as of one block, use `/v1/accounts/{address}/balances`.
+    """
+    await _wait_durable(node)
+    require_account(node, address)
+    return _read_locked_amounts(node, address, page)
+
+
+def _read_locked_amounts(node: Node, address: Address, page: PageRequest) -> Page[LockedAmount]:
+    # Reading one extra amount shows whether another page follows.
+    found = list(islice(_locked_amounts(node, address, page), page.limit + 1))
+    items = [locked for _, locked in found[: page.limit]]
+    if len(found) <= page.limit:
+        return Page(items, last_position=None)
+    last_position, _ = found[page.limit - 1]
+    return Page(items, last_position)
+
+
+def _locked_amounts(
+    node: Node, address: Address, page: PageRequest
+) -> Iterator[tuple[bytes, LockedAmount]]:
+    """Yield locked amounts with their positions: a settlement id and one byte for the leg."""
+    after = page.after
+    if after is not None and len(after) != DIGEST_BYTES + 1:
+        raise InvalidCursor(INVALID_CURSOR_DETAIL)
+    last_id = None if after is None else after[:DIGEST_BYTES]
+    topic = Topic.account(address)
+    later_ids = related_ids(node.home.store, topic, last_id, descending=page.descending)
+    # The previous page may have ended between two legs of a settlement.
+    for settlement_id in later_ids if last_id is None else chain([last_id], later_ids):
         settlement = node.state.record(Settlement.key(settlement_id))
-        assert isinstance(settlement, Settlement)
-        if address in settlement.waiting:
-            continue  # The account has not agreed yet, so none of its assets are locked.
-        locked += [
-            LockedAmount(
+        if not isinstance(settlement, Settlement):
+            raise InvalidCursor(INVALID_CURSOR_DETAIL)
+        legs = [leg for leg in settlement.locked_legs() if leg.giver == address]
+        for number, leg in sorted(enumerate(legs), reverse=page.descending):
+            position = settlement_id + bytes([number])
+            if after is not None and (position >= after if page.descending else position <= after):
+                continue
+            locked = LockedAmount(
                 settlement=Digest(settlement_id),
                 is_order=settlement.is_order,
                 asset=leg.asset,
-                decimals=asset_decimals(node, [leg.asset])[leg.asset],
+                decimals=require_asset(node, leg.asset).decimals,
                 amount=leg.amount,
                 until_ms=settlement.until_ms,
             )
-            for leg in settlement.legs
-            if leg.giver == address
-        ]
-    return locked
+            yield position, locked
 
 
-async def _changes_since(node: Node, address: Address, first: Height) -> Counter[str] | None:
-    """Return the net change per asset in block ``first`` and all later blocks.
-
-    The account's history is scanned backward, until a block before ``first`` or the start of the
-    history. If the scan reaches neither within ``SCAN_TRANSACTIONS_MAX`` transactions, return None.
-
-    The history is read before the first ``await``, so the result is consistent with any balances
-    that the caller read immediately before the call.
-    """
-    topic = Topic.account(address)
-    history = node.chain.history(topic, after=None, limit=SCAN_TRANSACTIONS_MAX, newest_first=True)
-    total: Counter[str] = Counter()
-    for location in history.locations:
-        if location.height < first:
-            return total
-        total.update(_changes_at(node, address, location))
-        await asyncio.sleep(0)
-    is_complete = history.next_cursor is None
-    return total if is_complete else None
-
-
-def _changes_at(node: Node, address: Address, location: Location) -> Counter[str]:
-    """Return the net change per asset that one transaction made to an account's balances."""
-    receipt = node.chain.receipt(location.height, location.index)
-    total: Counter[str] = Counter()
-    for change in movements(() if receipt is None else receipt.events):
-        if change.account == address:
-            total[change.asset] += change.amount
-    return total
-
-
-# --- Statements -----------------------------------------------------------------------------------
-
-
-class StatementEntry(Transaction):
-    """A transaction in an account's statement."""
-
-    balance: Amount | None = None
-    """The account's balance of the requested asset after this transaction. It is null if the
-    request has no `asset` parameter or uses `order=asc`, or if the account has had about 1,000 or
-    more transactions since the end of the requested period."""
-
-
-class _StatementPosition(NamedTuple):
-    """The point at which a page of a statement starts."""
-
-    after: Location | None
-    """The page starts after this location. If None, it starts at the oldest transaction."""
-    balance: int | None
-    """The balance to show on the first entry, or None if balances are not shown."""
-
-
-def _encode_statement_position(after: Location, balance: int | None) -> bytes:
-    # The running balance is stored as balance + 1, so that 0 can mean None.
-    return encode_position(after.height, after.index, 0 if balance is None else balance + 1)
-
-
-def _decode_statement_position(page: PageRequest) -> _StatementPosition | None:
-    numbers = decode_position(page, count=3)
-    if numbers is None:
-        return None
-    height, index, balance_plus_one = numbers
-    balance = balance_plus_one - 1 if balance_plus_one else None
-    return _StatementPosition(after=cursor_location(height, index), balance=balance)
+# --- Transactions ---------------------------------------------------------------------------------
 
 
 @get("/v1/accounts/{address}/transactions")
@@ -280,84 +337,43 @@ async def account_transactions(
     address: Address,
     page: PageRequest,
     asset: str | None = None,
-    from_: TimeMs | None = None,
-    to: TimeMs | None = None,
-) -> Page[StatementEntry]:
-    """Get the statement of an account: the transactions that it sent or that affected it.
+    from_: StartTime | None = None,
+    to: EndTime | None = None,
+) -> Page[Transaction]:
+    """List the transactions that an account sent or that affected it, including failed ones.
+
+    For debits and credits with running balances, use `/v1/accounts/{address}/statement`.
 
     Args:
-        asset: List only the transactions that changed the balance of this asset. Unless the order
-            is `asc`, each entry then includes the resulting `balance`.
-        from_: The earliest block time to include, in milliseconds since the Unix epoch.
-        to: The end of the period, in milliseconds since the Unix epoch. This time is excluded.
+        asset: List only the transactions that changed the balance of this asset.
     """
-    await _wait_durable(node)
-    heights = _heights_in_period(node, from_, to)
-    start = _decode_statement_position(page)
-    if start is None:
-        start = await _first_statement_position(node, address, asset, heights, page)
-
-    # The asset filter skips transactions, so it may have to scan more than one page of them.
-    scan_limit = page.limit if asset is None else SCAN_TRANSACTIONS_MAX
-    topic = Topic.account(address)
-    history = node.chain.history(topic, start.after, scan_limit, newest_first=page.newest_first)
-    balance = start.balance
-    entries: list[StatementEntry] = []
+    topic = history_topic(node, address, asset)
+    heights = period_heights(node, from_ms=from_, to_ms=to, from_height=None, to_height=None)
+    position = decode_position(page, count=2)
+    after = None if position is None else cursor_location(*position)
+    history = history_in_period(node, topic, heights, after, page)
+    items: list[Transaction] = []
     for location in history.locations:
-        if not heights.start <= location.height < heights.stop:
-            break
-        change = 0 if asset is None else _changes_at(node, address, location)[asset]
-        if asset is None or change != 0:
-            item = final_transaction(node, location)
-            entries.append(
-                StatementEntry(**asdict(item), balance=None if balance is None else Amount(balance))
-            )
-            if balance is not None:
-                # Balances are shown only newest first, so undo the change for the next entry.
-                balance -= change
-                if not 0 <= balance <= AMOUNT_MAX:  # Only a forged cursor can cause this.
-                    raise InvalidCursor(INVALID_CURSOR_DETAIL)
-        is_end_of_history = location == history.locations[-1] and history.next_cursor is None
-        # If the history continues beyond `scan_limit`, `next_cursor` is the last location read.
-        is_end_of_scan = location == history.next_cursor
-        if not is_end_of_history and (is_end_of_scan or is_page_full(entries, page)):
-            return Page(entries, _encode_statement_position(location, balance))
-        await asyncio.sleep(0)  # Each transaction may require reading a different large block.
-    return Page(entries, None)
+        items.append(final_transaction(node, location))
+        has_more = location != history.locations[-1] or history.next_cursor is not None
+        if has_more and is_page_full(items, page):
+            return Page(items, encode_position(location.height, location.index))
+        await asyncio.sleep(0)
+    return Page(items, last_position=None)
 
 
-async def _first_statement_position(
-    node: Node, address: Address, asset: str | None, heights: range, page: PageRequest
-) -> _StatementPosition:
-    """Return the starting position for the first page of a statement.
+def history_topic(node: Node, address: Address, asset_id: str | None) -> Topic:
+    """Return the index topic of an account's transactions.
 
-    A newest-first list starts just after the end of the period and moves backward. An ascending
-    list starts just before the period.
+    Args:
+        node: The running node.
+        address: The account.
+        asset_id: If given, the topic covers only the changes to the balance of this asset.
+
+    Raises:
+        NotFound: The account or the asset does not exist.
     """
-    if not page.newest_first:
-        after = None
-        if heights.start > 0:
-            # The last possible location in the block before the period.
-            after = Location(Height(heights.start - 1), BLOCK_TRANSACTIONS_MAX - 1)
-        return _StatementPosition(after=after, balance=None)
-
-    end = Height(heights.stop)
-    closing_balance = None
-    if asset is not None:
-        current_balance = node.state.balance(address, asset)
-        later_changes = await _changes_since(node, address, end)
-        if later_changes is not None:
-            closing_balance = current_balance - later_changes[asset]
-    return _StatementPosition(after=Location(end, index=0), balance=closing_balance)
-
-
-def _heights_in_period(node: Node, from_ms: int | None, to_ms: int | None) -> range:
-    """Return the heights of the blocks with ``from_ms <= time < to_ms``. None means no bound."""
-    heights = range(node.progress.height + 1)
-
-    def block_time_ms(height: int) -> int:
-        return node.chain.require_executed(height).header.time_ms
-
-    start = 0 if from_ms is None else bisect_left(heights, from_ms, key=block_time_ms)
-    stop = len(heights) if to_ms is None else bisect_left(heights, to_ms, key=block_time_ms)
-    return range(start, stop)
+    require_account(node, address)
+    if asset_id is None:
+        return Topic.account(address)
+    return Topic.holding(address, require_asset(node, asset_id).id)

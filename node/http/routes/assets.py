@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from itertools import islice
+import asyncio
 from typing import Final
 
 from msgspec.structs import asdict
 
 from ledger.records import Asset
-from ledger.values import Address, Amount
-from node.http.problems import NotFound
-from node.http.routing import Page, PageRequest, ResponseModel, get
+from ledger.values import Address, Amount, Height
+from node.http.periods import AsOf, Moment, pin_block
+from node.http.routes.accounts import read_balance, require_asset
+from node.http.routing import Page, PageRequest, ResponseModel, encode_position, get
 from node.http.transaction_models import Party, describe_parties
 from node.node import Node
 from storage.relations import related_ids
 from storage.schema import Topic
+from storage.totals import total_at
 
 SCAN_HOLDINGS_MAX: Final = 1000
 """Maximum number of holdings read for one page. Many of them may be empty, and are skipped."""
@@ -25,10 +27,24 @@ class Holder(Party):
 
     account: Address
     amount: Amount
-    """The available amount in minor units, or the number of shares of a title."""
+    """The account's whole holding in minor units, or its shares of a title. It is the sum of
+    `available` and `locked`. The amounts on all pages add up to the `supply`."""
+    available: Amount
+    """The part that the account can transfer."""
+    locked: Amount
+    """The part that is locked in settlements or under court orders, and not yet delivered."""
     is_authorised: bool
     """Whether the issuer currently authorises the account to hold the asset. This matters only if
     the asset's policy requires authorisation."""
+
+
+class HolderSummary(AsOf):
+    """The block and the supply that all pages of a list of holders refer to."""
+
+    supply: Amount
+    """The asset's supply after that block, in minor units."""
+    decimals: int
+    """The number of decimal places of the asset."""
 
 
 class AssetDetail(ResponseModel):
@@ -42,33 +58,56 @@ class AssetDetail(ResponseModel):
 
 # An asset id contains slashes, so the route for a single asset would also match this path. The
 # holders route must therefore be registered first.
-@get("/v1/assets/{id:.+}/holders")
-async def holders(node: Node, id: str, page: PageRequest) -> Page[Holder]:
-    """List the accounts that hold an asset, ordered by the bytes of their addresses.
+@get("/v1/assets/{id:.+}/holders", summary_type=HolderSummary)
+async def holders(
+    node: Node, id: str, page: PageRequest, height: Height | None = None, at: Moment | None = None
+) -> Page[Holder]:
+    """List the holders of an asset as of one block, ordered by the bytes of their addresses.
 
-    Amounts that are locked in a settlement or under a court order are not included.
+    All pages refer to the same block, so they add up to the supply even while trading goes on. A
+    locked amount belongs to its giver until it is delivered. Former holders are skipped, so a page
+    can be short or empty even though more pages follow.
 
     Args:
         id: The id of an asset or title.
+        height: List the holders as they were after this block. The default is the latest block.
     """
+    record = require_asset(node, id)
+    as_of, after = pin_block(node, page, height, at)
+    supply = Amount(total_at(node.home.store, Topic.supply(id), as_of.height))
+    summary = HolderSummary(**asdict(as_of), supply=supply, decimals=record.decimals)
     topic = Topic.object(f"asset:{id}")
-    addresses = related_ids(node.home.store, topic, page.after, descending=page.descending)
-    items = []
-    for scanned, address in enumerate(map(Address, islice(addresses, SCAN_HOLDINGS_MAX)), start=1):
-        holding = node.state.holding(address, id)
-        if holding is not None and holding.amount > 0:
-            (party,) = describe_parties(node, [address]).values()
-            items.append(
-                Holder(
-                    **asdict(party),
-                    account=address,
-                    amount=holding.amount,
-                    is_authorised=holding.is_authorised,
-                )
-            )
-        if len(items) == page.limit or scanned == SCAN_HOLDINGS_MAX:
-            return Page(items, last_position=address)
-    return Page(items, last_position=None)
+    items: list[Holder] = []
+    for _ in range(SCAN_HOLDINGS_MAX):
+        found = next(related_ids(node.home.store, topic, after, descending=page.descending), None)
+        if found is None:
+            return Page(items, None, summary)
+        holder = _read_holder(node, Address(found), record, as_of.height)
+        if holder is not None:
+            if len(items) == page.limit:
+                break
+            items.append(holder)
+        after = found
+        await asyncio.sleep(0)
+    assert after is not None
+    return Page(items, encode_position(as_of.height) + after, summary)
+
+
+def _read_holder(node: Node, address: Address, asset: Asset, height: Height) -> Holder | None:
+    """Return an account's holding after a block, or None if it held nothing."""
+    balance = read_balance(node, address, asset, height)
+    amount = Amount(balance.amount + balance.locked)
+    if amount == 0:
+        return None
+    (party,) = describe_parties(node, [address]).values()
+    return Holder(
+        **asdict(party),
+        account=address,
+        amount=amount,
+        available=balance.amount,
+        locked=balance.locked,
+        is_authorised=balance.is_authorised,
+    )
 
 
 @get("/v1/assets/{id:.+}")
@@ -78,8 +117,6 @@ async def asset(node: Node, id: str) -> AssetDetail:
     Args:
         id: An asset id such as `bank/MYR`, or a title id such as `land/LOTS:GRN-48213`.
     """
-    record = node.state.asset(id)
-    if record is None:
-        raise NotFound(f"there is no asset or title with the id {id}")
+    record = require_asset(node, id)
     addresses = [record.issuer, *(encumbrance.holder for encumbrance in record.encumbrances)]
     return AssetDetail(asset=record, parties=describe_parties(node, addresses))

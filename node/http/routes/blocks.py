@@ -229,10 +229,11 @@ async def block_transactions(
     Args:
         block: A block height, a block hash, or `latest`.
     """
-    executed = _require_executed(node, block)
+    # The cursor holds the block's height and the number of transactions already listed. Without the
+    # height, the pages of `latest` would come from different blocks.
+    reference, listed = decode_position(page, count=2) or (block, 0)
+    executed = _require_executed(node, reference)
     count = executed.header.transaction_count
-    # The cursor holds the number of transactions already listed.
-    (listed,) = decode_position(page, count=1) or (0,)
     indices = range(count)[::-1] if page.newest_first else range(count)
     items = []
     for item in final_transactions(node, executed.height, indices[listed : listed + page.limit]):
@@ -240,7 +241,7 @@ async def block_transactions(
         if is_page_full(items, page):
             break
     listed += len(items)
-    return Page(items, encode_position(listed) if listed < count else None)
+    return Page(items, encode_position(executed.height, listed) if listed < count else None)
 
 
 @get("/v1/blocks/{block}/ids")

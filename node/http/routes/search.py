@@ -28,6 +28,7 @@ from node.node import Node
 from storage.schema import TRANSACTION_PREFIX
 
 RESULTS_MAX: Final = 8
+"""Each scan reads one further match, which shows whether the results are incomplete."""
 SCAN_ASSETS_MAX: Final = 1000
 """Finding MYR in ``bank/MYR`` needs a scan of the asset ids. The scan stops after this many."""
 
@@ -46,27 +47,36 @@ class SearchResult(ResponseModel):
     """The path of the object's page in this node's explorer."""
 
 
-@get("/v1/search")
-async def search(node: Node, q: str) -> dict[str, list[SearchResult]]:
-    """Search for blocks, transactions, accounts, organisations, assets and titles.
+class SearchResults(ResponseModel):
+    """The first matches of a search."""
 
-    The response contains at most 8 results.
+    items: list[SearchResult]
+    """At most 8 results."""
+    has_more: bool
+    """Whether there may be further matches. A query for a whole id always finds its object."""
+
+
+@get("/v1/search")
+async def search(node: Node, q: str) -> SearchResults:
+    """Search for blocks, transactions, accounts, organisations, assets and titles.
 
     Args:
         q: A block height or hash, or the start of a name, an address or an id.
     """
     query = q.strip()
+    first_titles = list(islice(node.state.keys(Asset.prefix), SCAN_ASSETS_MAX))
     matches = chain(
         _pending_transactions(node, query),
         _blocks(node, query),
         _organisations(node, query),
         _named_accounts(node, query),
-        _assets(node, query),
+        _assets(node, query, first_titles),
         _accounts_by_address(node, query),
         _final_transactions(node, query),
     )
     unique = {(match.name, match.page): match for match in matches}
-    return {"items": list(unique.values())[:RESULTS_MAX]}
+    has_more = len(unique) > RESULTS_MAX or len(first_titles) == SCAN_ASSETS_MAX
+    return SearchResults(items=list(unique.values())[:RESULTS_MAX], has_more=has_more)
 
 
 def _starts_a_word(query: str, text: str) -> bool:
@@ -93,7 +103,7 @@ def _final_transactions(node: Node, query: str) -> Iterator[SearchResult]:
     lowest = TRANSACTION_PREFIX + bytes.fromhex(query.ljust(2 * DIGEST_BYTES, "0"))
     highest = TRANSACTION_PREFIX + bytes.fromhex(query.ljust(2 * DIGEST_BYTES, "f"))
     # The end of the range is exclusive, so it is extended by one byte.
-    for key, _ in node.home.store.iterate(lowest, highest + b"\0", limit=RESULTS_MAX):
+    for key, _ in node.home.store.iterate(lowest, highest + b"\0", limit=RESULTS_MAX + 1):
         yield _transaction_result(key.removeprefix(TRANSACTION_PREFIX).hex())
 
 
@@ -125,16 +135,15 @@ def _named_accounts(node: Node, query: str) -> Iterator[SearchResult]:
             yield SearchResult(kind="Account", name=name, page=f"/account/{address}")
 
 
-def _assets(node: Node, query: str) -> Iterator[SearchResult]:
+def _assets(node: Node, query: str, first_titles: list[bytes]) -> Iterator[SearchResult]:
     # A title's id has the form REGISTER:REFERENCE. The reference is stored in upper case with
     # single spaces, so normalize the query in the same way.
     register, separator, reference = " ".join(query.split()).partition(TITLE_SEPARATOR)
     query = register + separator + reference.upper()
     exact_match = [Asset.key(query)] if node.state.asset(query) else []
-    prefix_matches = islice(node.state.keys(Asset.key(query)), RESULTS_MAX)
+    prefix_matches = islice(node.state.keys(Asset.key(query)), RESULTS_MAX + 1)
     # The assets are scanned apart, because the titles of one large register would hide them all.
     first_assets = islice(keys_without_titles(node, PageRequest()), SCAN_ASSETS_MAX)
-    first_titles = islice(node.state.keys(Asset.prefix), SCAN_ASSETS_MAX)
     for key in chain(exact_match, prefix_matches, first_assets, first_titles):
         asset_id = key.removeprefix(Asset.prefix).decode()
         if _starts_a_word(query, asset_id):
@@ -156,7 +165,7 @@ def _accounts_by_address(node: Node, query: str) -> Iterator[SearchResult]:
     # keys() starts strictly after its cursor. Without its last byte, the address sorts just
     # before `lowest`, so the scan includes `lowest` itself.
     after = lowest.to_bytes(ADDRESS_BYTES)[:-1]
-    for key in islice(node.state.keys(Account.prefix, after), RESULTS_MAX):
+    for key in islice(node.state.keys(Account.prefix, after), RESULTS_MAX + 1):
         address = format_address(Address(key.removeprefix(Account.prefix)))
         if address.startswith(query):
             yield SearchResult(kind="Account", name=address, page=f"/account/{address}")

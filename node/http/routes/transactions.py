@@ -63,6 +63,15 @@ class TransactionDetail(Transaction):
     """The signed transaction in hex. It is null unless the transaction is pending or in a block."""
 
 
+class PendingTransactions(ResponseModel):
+    """The oldest transactions in this node's mempool."""
+
+    items: list[TransactionDetail]
+    """At most 20 transactions, and fewer if they are large."""
+    total: int
+    """The number of all pending transactions, including those that are not in `items`."""
+
+
 @get("/v1/transactions")
 async def transactions(node: Node, page: PageRequest) -> Page[Transaction]:
     """List the transactions in final blocks, including failed transactions."""
@@ -113,18 +122,14 @@ async def transaction(node: Node, id: Digest) -> TransactionDetail:
 
 
 @get("/v1/mempool/transactions")
-async def pending_transactions(node: Node) -> dict[str, list[TransactionDetail]]:
-    """List the oldest pending transactions on this node.
-
-    The list has at most 20 transactions, and fewer if they are large. `/v1/mempool` gives the total
-    number of pending transactions.
-    """
+async def pending_transactions(node: Node) -> PendingTransactions:
+    """List the oldest pending transactions on this node, and count all of them."""
     items = []
     for entry in node.mempool.oldest(PAGE_ITEMS):
         items.append(_pending_detail(node, entry))
         if is_page_full(items, PageRequest()):
             break
-    return {"items": items}
+    return PendingTransactions(items=items, total=len(node.mempool))
 
 
 def _final_detail(node: Node, transaction_id: Digest, location: Location) -> TransactionDetail:

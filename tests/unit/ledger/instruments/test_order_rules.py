@@ -94,7 +94,7 @@ def test_the_events_of_a_hold_name_the_amount_that_was_available(chain: Chain) -
     settlement = settlement_id(address("police"), hold)
     assert chain.send("police", hold).events == (
         HoldOrdered(settlement, address("alice"), address("police"), address("court"), DOCUMENT),
-        Locked(settlement, address("alice"), MYR, Amount(1_000)),
+        Locked(settlement, address("alice"), hold.beneficiary, MYR, Amount(1_000)),
     )
 
 

@@ -143,13 +143,13 @@ def test_each_step_of_a_delivery_is_reported_by_events(chain: Chain) -> None:
         LegProposed(settlement, ALICE, BOB, MYR, Amount(10)),
         LegProposed(settlement, BOB, ALICE, THB, Amount(70)),
         Witnessed(settlement, CAROL, has_agreed=False),
-        Locked(settlement, ALICE, MYR, Amount(10)),
+        Locked(settlement, ALICE, BOB, MYR, Amount(10)),
     )
     assert chain.send("carol", affirm(settlement)).events == (
         Witnessed(settlement, CAROL, has_agreed=True),
     )
     assert chain.send("bob", affirm(settlement)).events == (
-        Locked(settlement, BOB, THB, Amount(70)),
+        Locked(settlement, BOB, ALICE, THB, Amount(70)),
         SettlementEnded(settlement, SettlementOutcome.DELIVERED),
         Delivered(settlement, ALICE, BOB, MYR, Amount(10)),
         Delivered(settlement, BOB, ALICE, THB, Amount(70)),

@@ -1,4 +1,4 @@
-"""Balances, statements, holders and search. The different views of the state must agree."""
+"""Balances, holders and search. The different views of the state must agree."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from ledger.instruments.accounts import address_of
 from ledger.operation import Operation
 from ledger.values import format_address
 from node.core.clock import now_ms
-from node.http.routes import accounts
 from node.keyfiles import read_key
 from storage.relations import related_ids
 from storage.schema import Topic
@@ -33,40 +32,6 @@ def all_items(served: Served, path: str) -> list[Any]:
         cursor = f"&cursor={page['next_cursor']}"
 
 
-def myr_balance(served: Served, address: str, query: str = "") -> int:
-    """Return an account's MYR balance."""
-    balances = served.api.get(f"/v1/accounts/{address}/balances{query}")["items"]
-    return next(int(entry["amount"]) for entry in balances if entry["asset"] == MYR)
-
-
-def net_change(item: Any, address: str) -> int:
-    """Return the net change that a transaction made to an account's balance."""
-    changes = item["changes"]
-    return sum(int(entry["amount"]) for entry in changes if entry["account"] == address)
-
-
-def test_statement_has_the_balance_after_each_transaction(served: Served) -> None:
-    alice = format_address(served.alice.sender)
-    served.pay(10**15)  # This payment fails, so the asset filter must skip it.
-    path = f"/v1/accounts/{alice}/transactions?asset={MYR}&"
-    items = all_items(served, path)
-    balance = myr_balance(served, alice)
-    for item in items:
-        assert (
-            int(item["balance"])
-            == balance
-            == myr_balance(served, alice, f"?height={item['height']}")
-        )
-        balance -= net_change(item, alice)
-    assert balance == myr_balance(served, alice, "?height=0")
-    item = items[1]
-    period = f"{path}from={item['time_ms']}&to={item['time_ms'] + 1}&"
-    assert all_items(served, period) == [item]
-    assert [entry["id"] for entry in all_items(served, path + "order=asc&")] == [
-        entry["id"] for entry in reversed(items)
-    ]
-
-
 def test_balances_are_listed_in_either_order(served: Served) -> None:
     path = f"/v1/accounts/{format_address(served.alice.sender)}/balances?"
     ascending = all_items(served, path)
@@ -74,19 +39,8 @@ def test_balances_are_listed_in_either_order(served: Served) -> None:
     assert all_items(served, path + "order=desc&") == ascending[::-1]
 
 
-def test_past_balance_is_unavailable_if_too_many_transactions_follow(
-    served: Served, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    path = f"/v1/accounts/{served.bob}/transactions?asset={MYR}&"
-    time_ms = all_items(served, path)[-1]["time_ms"] + 1
-    monkeypatch.setattr(accounts, "SCAN_TRANSACTIONS_MAX", 2)
-    response = served.api.request("GET", f"/v1/accounts/{served.bob}/balances?height=0")
-    assert response.document["code"] == "too_long_ago"
-    assert [entry["balance"] for entry in all_items(served, f"{path}to={time_ms}&")] == [None]
-
-
 def test_holdings_and_locked_amounts_add_up_to_the_supply(served: Served) -> None:
-    """A locked amount is in no holding. Its account lists it until the settlement ends."""
+    """A locked amount counts for its giver, whose account lists it until the settlement ends."""
     alice = format_address(served.alice.sender)
     leg = {"giver": alice, "receiver": served.bob, "asset": MYR, "amount": "7"}
     return_leg = {"giver": served.bob, "receiver": alice, "asset": MYR, "amount": "9"}
@@ -104,7 +58,8 @@ def test_holdings_and_locked_amounts_add_up_to_the_supply(served: Served) -> Non
     holders = all_items(served, f"/v1/assets/{MYR}/holders?")
     supply = int(served.api.get(f"/v1/assets/{MYR}")["asset"]["supply"])
     locked_total = sum(int(value) for _, value, _ in locked_amounts())
-    assert sum(int(entry["amount"]) for entry in holders) == supply - locked_total
+    assert sum(int(entry["amount"]) for entry in holders) == supply
+    assert sum(int(entry["locked"]) for entry in holders) == locked_total
     assert {"alice", "bob"} <= {entry["name"] for entry in holders}
     assert all_items(served, "/v1/history/asset/issuer/UNUSED?") == []
     cancel = operation("cancel_settlement", {"settlement": settlement_id})

@@ -282,7 +282,7 @@ async def test_epoch_is_not_listed_until_its_opening_block_is_stored() -> None:
 
 
 def test_forged_numbers_in_a_cursor_are_harmless(served: Served) -> None:
-    """A forged balance is rejected, and an offset past a block's end moves to the next block."""
+    """A forged index is rejected, and an offset past a block's end moves to the next block."""
 
     def second_page(path: str, last: int) -> Any:
         cursor = urlsafe_b64decode(served.api.get(path)["next_cursor"] + "==")
@@ -290,5 +290,5 @@ def test_forged_numbers_in_a_cursor_are_harmless(served: Served) -> None:
         return served.api.request("GET", f"{path}&cursor={forged}").document
 
     statement = f"/v1/accounts/{served.bob}/transactions?asset=issuer/MYR&order=asc&limit=1"
-    assert second_page(statement, 1)["code"] == "invalid_cursor"
+    assert second_page(statement, 9999)["code"] == "invalid_cursor"
     assert second_page("/v1/transactions?limit=1", 9999)["items"]

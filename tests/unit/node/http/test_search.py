@@ -20,5 +20,5 @@ async def test_hash_of_a_proposal_that_lost_does_not_find_the_winning_block() ->
     node.home.store.write(batch)
 
     assert node.chain.height_of(loser_hash) == 1
-    assert (await search(node, loser_hash.hex()))["items"] == []
-    assert [item.page for item in (await search(node, winner_hash.hex()))["items"]] == ["/block/1"]
+    assert (await search(node, loser_hash.hex())).items == []
+    assert [item.page for item in (await search(node, winner_hash.hex())).items] == ["/block/1"]

@@ -1,0 +1,203 @@
+"""The commands that report on holdings: statements, past balances and lists of holders.
+
+Each command reads every page of its list, and all pages refer to the same blocks. Heights, dates
+and times are passed to the node as they are, so they mean the same as in the HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from ledger.values import time_text, units_text
+from mbi.cli.base import KEY_OPTIONS, PATH, MbiCommand, Session, require_asset_id
+from mbi.errors import IntegrityViolation
+from node import statement_csv
+from node.files import replace_file
+
+PAGE_ITEMS: Final = 100
+"""The largest page that a node serves."""
+PROGRESS_ITEMS: Final = 10_000
+"""A long list reports its progress each time it has read this many items."""
+HEIGHT: Final = click.IntRange(min=0)
+
+_height_option = click.option(
+    "--height", type=HEIGHT, help="Show the amounts after this block.  [default: the latest block]"
+)
+_at_option = click.option(
+    "--at",
+    metavar="DATE|TIME",
+    help="Show the amounts at the end of a day in UTC (2027-01-31), or at a time with its offset "
+    "(2027-01-31T17:00+08:00).",
+)
+
+
+@click.command("statement", cls=MbiCommand, params=[*KEY_OPTIONS])
+@click.argument("address")
+@click.option("--asset", help="List only this asset, with its opening and closing balance.")
+@click.option("--from", "start", metavar="DATE|TIME", help="The first day in UTC, or a time.")
+@click.option("--to", "end", metavar="DATE|TIME", help="The last day in UTC, or the time to stop.")
+@click.option("--from-height", type=HEIGHT, help="The first block, instead of --from.")
+@click.option("--to-height", type=HEIGHT, help="The last block, instead of --to.")
+@click.option("--csv", "csv_path", type=PATH, metavar="FILE", help="Save it as a CSV file.")
+def account_statement(
+    session: Session,
+    address: str,
+    start: str | None,
+    end: str | None,
+    csv_path: Path | None,
+    **filters: str | int | None,
+) -> None:
+    r"""List every debit and credit of an account with the resulting balance, oldest first.
+
+    ADDRESS is an account address or the name of one of your keys. A time needs its offset, as in
+    2027-01-31T17:00+08:00. The CSV file is written only once the statement is complete.
+
+    \b
+    Examples:
+      mbi account statement alice
+      mbi account statement alice --asset issuer/MYR --from 2027-01-01 --to 2027-01-31 --csv jan.csv
+    """
+    path = f"/v1/accounts/{session.resolve_address(address)}/statement"
+    statement = read_list(session, path, {**filters, "from": start, "to": end, "order": "asc"})
+    lines = statement["items"]
+    output = session.output
+    if csv_path is None:
+        output.document(statement)
+        columns = ("time", "block", "kind", "asset", "amount", "balance", "counterparty", "memo")
+        output.table(columns, map(_statement_row, lines))
+    else:
+        last_row = statement_csv.format_end(statement, len(lines))
+        text = statement_csv.HEADING + statement_csv.format_lines(lines) + last_row
+        replace_file(csv_path, text.encode())
+        del statement["items"]
+        output.document({**statement, "file": str(csv_path), "lines": len(lines)})
+        output.note(f"wrote {csv_path}")
+    output.note(f"Lines: {len(lines)}. {statement_csv.describe_period(statement)}", style="")
+
+
+def _statement_row(line: Mapping[str, Any]) -> list[Any]:
+    counterparty = line["counterparty"]
+    if line["counterparty_name"]:
+        counterparty += f" ({line['counterparty_name']})"
+    return [
+        time_text(line["time_ms"]),
+        line["height"],
+        line["kind"],
+        line["asset"],
+        units_text(int(line["amount"]), line["decimals"]),
+        units_text(int(line["balance"]), line["decimals"]),
+        counterparty,
+        line["memo"],
+    ]
+
+
+@click.command("balances", cls=MbiCommand, params=[*KEY_OPTIONS])
+@click.argument("address")
+@click.option("--asset", help="Show only this asset.")
+@_height_option
+@_at_option
+def account_balances(session: Session, address: str, **query: str | int | None) -> None:
+    r"""Show all current or past balances of an account, with the amounts that are locked.
+
+    ADDRESS is an account address or the name of one of your keys.
+
+    \b
+    Example:
+      mbi account balances alice --at 2027-01-31
+    """
+    path = f"/v1/accounts/{session.resolve_address(address)}/balances"
+    balances = read_list(session, path, query)
+    session.output.document(balances)
+    session.output.text(f"Balances {_describe_block(balances)}")
+    print_balances(session, balances["items"])
+
+
+def print_balances(session: Session, balances: list[dict[str, Any]]) -> None:
+    """Print a table of balances in asset units."""
+    rows = [
+        [
+            balance["asset"],
+            units_text(int(balance["amount"]), balance["decimals"]),
+            units_text(int(balance["locked"]), balance["decimals"]),
+        ]
+        for balance in balances
+    ]
+    session.output.table(("asset", "available", "locked"), rows)
+
+
+def complete_account(session: Session, account: dict[str, Any]) -> None:
+    """Add the balances and locked amounts that the node's response for an account has left out."""
+    path = f"/v1/accounts/{account['address']}"
+    if account["has_more_balances"]:
+        query = {"height": account["height"]}
+        account["balances"] = read_list(session, f"{path}/balances", query)["items"]
+        account["has_more_balances"] = False
+    if account["has_more_locked"]:
+        account["locked"] = read_list(session, f"{path}/locked", {})["items"]
+        account["has_more_locked"] = False
+
+
+@click.command("holders", cls=MbiCommand)
+@click.argument("asset")
+@_height_option
+@_at_option
+def asset_holders(session: Session, asset: str, **query: str | int | None) -> None:
+    r"""List all holders of an asset or title as of one block. Their amounts add up to the supply.
+
+    An amount that is locked in a settlement or under a court order counts for its giver.
+
+    \b
+    Example:
+      mbi asset holders issuer/MYR --at 2027-01-31
+    """
+    path = f"/v1/assets/{require_asset_id(asset)}/holders"
+    holders = read_list(session, path, query)
+    decimals = holders["decimals"]
+    supply = units_text(int(holders["supply"]), decimals)
+    total = units_text(sum(int(holder["amount"]) for holder in holders["items"]), decimals)
+    if total != supply:
+        raise IntegrityViolation(
+            f"the node's holders add up to {total}, but its supply is {supply}; ask another node"
+        )
+    session.output.document(holders)
+    session.output.text(f"Holders of {supply} {asset} {_describe_block(holders)}")
+    parts = ("amount", "available", "locked")
+    rows = []
+    for holder in holders["items"]:
+        amounts = [units_text(int(holder[part]), decimals) for part in parts]
+        rows.append([holder["account"], holder["name"], holder["organisation"], *amounts])
+    session.output.table(("account", "name", "organisation", *parts), rows)
+
+
+def _describe_block(page: Mapping[str, Any]) -> str:
+    return f"after block {page['height']} ({time_text(page['time_ms'])})"
+
+
+def read_list(session: Session, path: str, query: Mapping[str, str | int | None]) -> dict[str, Any]:
+    """Read every page of a list.
+
+    Args:
+        session: Provides the client, and the output for progress messages.
+        path: The path of the list.
+        query: Its parameters. A value of None is left out.
+
+    Returns:
+        The fields of the first page, with the ``items`` of all pages.
+    """
+    client = session.client()
+    result: dict[str, Any] = client.get(path, limit=PAGE_ITEMS, **query)
+    items = result["items"]
+    cursor = result.pop("next_cursor")
+    next_report = PROGRESS_ITEMS
+    while cursor is not None:
+        page = client.get(path, limit=PAGE_ITEMS, cursor=cursor, **query)
+        items += page["items"]
+        cursor = page["next_cursor"]
+        if len(items) >= next_report:
+            session.output.note(f"read {len(items):,} items so far")
+            next_report += PROGRESS_ITEMS
+    return result

@@ -1,0 +1,255 @@
+"""Turns the heights, times and dates in a request into the blocks that they refer to.
+
+A time is given in milliseconds since the Unix epoch, or in ISO 8601 with its offset. A date alone
+means a whole day in UTC, so `from=2027-01-01&to=2027-01-31` is all of January.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from datetime import datetime, timedelta
+from functools import partial
+from typing import Annotated, Final
+
+from ledger.block import BLOCK_TRANSACTIONS_MAX
+from ledger.values import DAY_MS, UNIX_EPOCH, Height, TimeMs, time_text
+from node.core.clock import now_ms
+from node.http.problems import InvalidCursor, InvalidParameter, NotFound, NotReady
+from node.http.routing import (
+    INVALID_CURSOR_DETAIL,
+    POSITION_NUMBER_BYTES,
+    PageRequest,
+    Parser,
+    ResponseModel,
+)
+from node.node import Node
+from storage.chain import HistoryPage
+from storage.schema import Location, Topic
+
+YEAR_2000_MS: Final = 946_684_800_000
+"""A smaller number is rejected as a time, because it is almost certainly in seconds."""
+
+_TIME_FORMATS: Final = (
+    "milliseconds since the Unix epoch, an ISO 8601 time with its offset such as "
+    "2027-01-31T17:00:00Z, or a date in UTC such as 2027-01-31"
+)
+
+
+def _parse_time(text: str, *, time_of_day_ms: int) -> int:
+    """Parse one of the ``_TIME_FORMATS``. A date alone gets the given time of day."""
+    if re.fullmatch("[0-9]{1,16}", text):
+        if 0 < int(text) < YEAR_2000_MS:
+            raise ValueError(f"{text} is before the year 2000; expected milliseconds, not seconds")
+        return int(text)
+    is_date = re.fullmatch("[0-9]{4}-[0-9]{2}-[0-9]{2}", text) is not None
+    try:
+        moment = datetime.fromisoformat(f"{text}T00:00Z" if is_date else text)
+    except ValueError:
+        moment = None
+    if moment is None or moment.tzinfo is None:
+        raise ValueError(f"expected {_TIME_FORMATS}; in a URL, write + as %2B")
+    time_ms = (moment - UNIX_EPOCH) // timedelta(milliseconds=1)
+    return time_ms + time_of_day_ms if is_date else time_ms
+
+
+StartTime = Annotated[
+    int,
+    Parser(
+        partial(_parse_time, time_of_day_ms=0),
+        f"The earliest block time to include: {_TIME_FORMATS}.",
+    ),
+]
+EndTime = Annotated[
+    int,
+    Parser(
+        partial(_parse_time, time_of_day_ms=DAY_MS),
+        f"The end of the period: {_TIME_FORMATS}. A time is excluded, and a date is included.",
+    ),
+]
+Moment = Annotated[
+    int,
+    Parser(
+        partial(_parse_time, time_of_day_ms=DAY_MS - 1),
+        f"Use the last block at or before this time, instead of `height`: {_TIME_FORMATS}. A date "
+        "means the end of that day.",
+    ),
+]
+
+
+class AsOf(ResponseModel):
+    """The block that all pages of a list refer to."""
+
+    height: Height
+    """The amounts on all pages are those after the block at this height."""
+    time_ms: TimeMs
+    """The time of that block."""
+
+
+# --- One block ------------------------------------------------------------------------------------
+
+
+def pin_block(
+    node: Node, page: PageRequest, height: int | None, at_ms: int | None
+) -> tuple[AsOf, bytes | None]:
+    """Choose the block for a list whose cursors start with that block's height.
+
+    Args:
+        node: The running node.
+        page: The requested page. Its cursor takes precedence over the other arguments.
+        height: The requested height, if any.
+        at_ms: The requested time, if any. Without either, the latest block is chosen.
+
+    Returns:
+        The block, and the rest of the cursor's position, which is None on the first page.
+
+    Raises:
+        Problem: The arguments conflict, or the block does not exist yet.
+        HistoryPruned: The block is not retained.
+    """
+    after = None
+    if height is not None and at_ms is not None:
+        raise InvalidParameter("give either height or at, but not both")
+    if page.after is not None:
+        if len(page.after) <= POSITION_NUMBER_BYTES:
+            raise InvalidCursor(INVALID_CURSOR_DETAIL)
+        height = int.from_bytes(page.after[:POSITION_NUMBER_BYTES], "big")
+        after = page.after[POSITION_NUMBER_BYTES:]
+    elif at_ms is not None:
+        height = _height_at(node, at_ms)
+    elif height is None:
+        height = node.progress.height
+    require_reached(node, height)
+    node.chain.require_retained(height)
+    block = node.chain.require_executed(height)
+    return AsOf(height=block.height, time_ms=block.header.time_ms), after
+
+
+def require_reached(node: Node, height: int) -> None:
+    """Raise NotFound if this node has not stored the block at a height yet."""
+    latest = node.progress.height
+    if height > latest:
+        raise NotFound(f"block {height} does not exist yet; the latest block has height {latest}")
+
+
+def _height_at(node: Node, time_ms: int) -> int:
+    """Return the height of the last block at or before a time that has passed."""
+    if time_ms > node.chain.head().header.time_ms:
+        if time_ms > now_ms():
+            raise InvalidParameter(
+                f"at: {time_text(time_ms)} has not passed yet; omit it to get the latest block"
+            )
+        _require_current(node)
+    height = _first_height_from(node, time_ms + 1) - 1
+    if height < 0:
+        raise NotFound(f"the chain began later, at {time_text(node.chain.first_time_ms)}")
+    return height
+
+
+def _require_current(node: Node) -> None:
+    """Raise NotReady if the chain may have blocks that this node lacks."""
+    reason = node.readiness.reason
+    if reason is not None:
+        raise NotReady(
+            f"this node may lack blocks from before the requested time: {reason}; "
+            "retry later, ask another node, or give a height instead",
+            retry_after_s=1,
+        )
+
+
+def _first_height_from(node: Node, time_ms: int) -> int:
+    """Return the height of the first retained block at or after a time, or the next height."""
+    heights = range(node.chain.first_height, node.progress.height + 1)
+
+    def block_time_ms(height: int) -> int:
+        return node.chain.require_executed(height).header.time_ms
+
+    return heights.start + bisect_left(heights, time_ms, key=block_time_ms)
+
+
+# --- A range of blocks ----------------------------------------------------------------------------
+
+
+def period_heights(
+    node: Node,
+    *,
+    from_ms: int | None,
+    to_ms: int | None,
+    from_height: int | None,
+    to_height: int | None,
+) -> range:
+    """Return the heights of the stored blocks in a period. None means that there is no such bound.
+
+    Args:
+        node: The running node.
+        from_ms: The earliest block time.
+        to_ms: The end of the period, which is excluded.
+        from_height: The first height.
+        to_height: The last height, which is included.
+
+    Raises:
+        Problem: The bounds conflict, or this node does not have the end of the period yet.
+        HistoryPruned: A bound is before the first retained block.
+    """
+    _validate_bounds(from_ms, to_ms, from_height, to_height)
+    chain = node.chain
+    earliest_bound_ms = to_ms if from_ms is None else from_ms
+    if earliest_bound_ms is not None and earliest_bound_ms < chain.first_time_ms:
+        chain.require_retained(0)  # The period reaches into the pruned blocks, if there are any.
+
+    start = chain.first_height if from_ms is None else _first_height_from(node, from_ms)
+    if from_height is not None:
+        chain.require_retained(from_height)
+        start = from_height
+    stop = node.progress.height + 1
+    if to_ms is not None:
+        if chain.head().header.time_ms < to_ms <= now_ms():
+            _require_current(node)
+        stop = _first_height_from(node, to_ms)
+    if to_height is not None:
+        require_reached(node, to_height)
+        chain.require_retained(to_height)
+        stop = to_height + 1
+    return range(min(start, stop), stop)
+
+
+def _validate_bounds(
+    from_ms: int | None, to_ms: int | None, from_height: int | None, to_height: int | None
+) -> None:
+    if from_ms is not None and from_height is not None:
+        raise InvalidParameter("give either from or from_height, but not both")
+    if to_ms is not None and to_height is not None:
+        raise InvalidParameter("give either to or to_height, but not both")
+    if from_ms is not None and to_ms is not None and from_ms >= to_ms:
+        raise InvalidParameter("from: the period must start before it ends")
+    if from_height is not None and to_height is not None and from_height > to_height:
+        raise InvalidParameter("from_height: it must not be above to_height")
+
+
+def history_in_period(
+    node: Node, topic: Topic, heights: range, after: Location | None, page: PageRequest
+) -> HistoryPage:
+    """Return the locations of the next transactions that involve a topic within a period.
+
+    Args:
+        node: The running node.
+        topic: The account or holding.
+        heights: The period.
+        after: The last location of the previous page, or None for the first page.
+        page: Gives the order and the maximum number of locations.
+
+    Raises:
+        HistoryPruned: Blocks that the page would list have been pruned since the previous page.
+    """
+    lowest_needed = heights.start if after is None or page.newest_first else after.height
+    node.chain.require_retained(lowest_needed)
+    if after is None and page.newest_first:
+        after = Location(Height(heights.stop), index=0)
+    elif after is None and heights.start > 0:
+        after = Location(Height(heights.start - 1), BLOCK_TRANSACTIONS_MAX - 1)
+    # Reading one extra location shows whether another page follows.
+    found = node.chain.history(topic, after, page.limit + 1, newest_first=page.newest_first)
+    locations = [item for item in found.locations if heights.start <= item.height < heights.stop]
+    has_more = len(locations) > page.limit
+    del locations[page.limit :]
+    return HistoryPage(locations, next_cursor=locations[-1] if has_more else None)

@@ -1,0 +1,316 @@
+"""Routes for an account's statement, as pages of JSON and as a streamed CSV file.
+
+A statement has one line per *movement*, which is one debit or credit of an available balance
+(``ledger.movements``). The balance after each movement is stored with the receipt, so a line never
+depends on the lines before it (ADR 0041).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from typing import Final, Literal, NamedTuple
+
+from aiohttp import web
+
+from ledger.movements import MovementKind, movements
+from ledger.transaction import decode_transaction
+from ledger.values import (
+    Address,
+    Amount,
+    Digest,
+    Height,
+    TimeMs,
+    format_address,
+)
+from node import statement_csv
+from node.http.connection import CONNECTION
+from node.http.periods import EndTime, StartTime, history_in_period, period_heights, require_reached
+from node.http.problems import COMMON_HEADERS, InvalidCursor
+from node.http.routes.accounts import history_topic, require_asset
+from node.http.routing import (
+    INVALID_CURSOR_DETAIL,
+    PAGE_ITEMS_MAX,
+    PAGE_MEMORY_BYTES,
+    Page,
+    PageRequest,
+    ResponseModel,
+    decode_position,
+    encode_position,
+    get,
+    serializer_for,
+)
+from node.http.transaction_models import describe_parties
+from node.node import Node
+from storage.schema import Location, Topic
+
+CSV_TYPE: Final = "text/csv"
+
+
+class StatementLine(ResponseModel):
+    """One debit or credit of an account's available balance."""
+
+    height: Height
+    """The height of the transaction's block."""
+    index: int
+    """The position of the transaction in its block, starting at 0."""
+    line: int
+    """The position of the movement among all movements of the transaction, starting at 0. Together
+    with `height` and `index`, it identifies the line on every node."""
+    time_ms: TimeMs
+    """The time of the block."""
+    transaction_id: Digest
+    kind: MovementKind
+    """`lock` moves an amount into a settlement or under a court order. `delivery` pays a locked
+    amount to its receiver, and `release` returns it to its giver."""
+    asset: str
+    decimals: int
+    """The number of decimal places of the asset."""
+    amount: str
+    """The change in minor units, as a decimal string. A debit starts with a minus sign."""
+    balance: Amount
+    """The account's available balance of this asset after the movement, in minor units."""
+    counterparty: Address | None
+    """The account that paid or received the amount. It is the issuer for a `mint`, the intended
+    receiver for a `lock`, and null for a `burn` or a `release`."""
+    counterparty_name: str | None
+    """The counterparty's display name, if it has one."""
+    memo: str | None
+    """The memo of the transaction."""
+    settlement: Digest | None
+    """The id of the settlement or court order of a `lock`, a `delivery` or a `release`."""
+
+
+class StatementSummary(ResponseModel):
+    """The period that all pages of a statement cover together."""
+
+    from_height: int
+    """The first height of the period. If the request has no start, this is the first retained
+    height, which can rise from one page to the next on a node that prunes its history."""
+    to_height: int
+    """The last height of the period. It is below `from_height` if the period has no blocks."""
+    opening_balance: Amount | None
+    """The available balance before the period, or else in the genesis, in minor units. It is null
+    without the parameter `asset`, and for a period that ended before the chain began."""
+    closing_balance: Amount | None
+    """The available balance after the period. It is null if `opening_balance` is."""
+    decimals: int | None
+    """The number of decimal places of the asset, or null without the parameter `asset`."""
+
+
+class _Statement(NamedTuple):
+    """The movements that a request selects."""
+
+    address: Address
+    asset: str | None
+    topic: Topic
+    heights: range
+
+
+class _Position(NamedTuple):
+    """The last movement that a page has covered."""
+
+    location: Location
+    line: int
+
+
+@get("/v1/accounts/{address}/statement", summary_type=StatementSummary)
+async def account_statement(
+    node: Node,
+    address: Address,
+    page: PageRequest,
+    asset: str | None = None,
+    from_: StartTime | None = None,
+    to: EndTime | None = None,
+    from_height: Height | None = None,
+    to_height: Height | None = None,
+) -> Page[StatementLine]:
+    """Get the statement of an account: one line per debit or credit, with the resulting balance.
+
+    The newest line comes first by default. All pages end at the same block, `to_height`. Without a
+    start, the statement begins at the first block that this node retains.
+
+    Args:
+        asset: List only the movements of this asset or title.
+        from_height: The first height to include, instead of `from`.
+        to_height: The last height to include, instead of `to`. The default is the latest block.
+    """
+    topic = history_topic(node, address, asset)
+    heights = period_heights(
+        node, from_ms=from_, to_ms=to, from_height=from_height, to_height=to_height
+    )
+    after = None
+    numbers = decode_position(page, count=4)
+    if numbers is not None:
+        last_height, height, index, line = numbers
+        require_reached(node, last_height)
+        heights = range(heights.start, last_height + 1)
+        if height > last_height or index >= _transaction_count(node, height):
+            raise InvalidCursor(INVALID_CURSOR_DETAIL)
+        after = _Position(Location(Height(height), index), line)
+
+    statement = _Statement(address=address, asset=asset, topic=topic, heights=heights)
+    lines, end = await _read_lines(node, statement, after, page)
+    position = None
+    if end is not None:
+        position = encode_position(
+            heights.stop - 1, end.location.height, end.location.index, end.line
+        )
+    return Page(lines, position, _summarize(node, statement))
+
+
+def _transaction_count(node: Node, height: int) -> int:
+    return node.chain.require_executed(height).header.transaction_count
+
+
+def _summarize(node: Node, statement: _Statement) -> StatementSummary:
+    address, asset, _topic, heights = statement
+    opening = None
+    closing = None
+    if asset is not None and heights.stop > 0:
+        opening = Amount(node.chain.balance_at(address, asset, max(heights.start - 1, 0)))
+        closing = Amount(node.chain.balance_at(address, asset, heights.stop - 1))
+    return StatementSummary(
+        from_height=heights.start,
+        to_height=heights.stop - 1,
+        opening_balance=opening,
+        closing_balance=closing,
+        decimals=None if asset is None else require_asset(node, asset).decimals,
+    )
+
+
+async def _read_lines(
+    node: Node, statement: _Statement, after: _Position | None, page: PageRequest
+) -> tuple[list[StatementLine], _Position | None]:
+    """Return the lines of one page, and the position for the next page if there is one.
+
+    A page covers at most ``page.limit`` further transactions. It is short if some of them moved
+    nothing, which cannot happen in the statement of a single asset.
+    """
+    after_location = None if after is None else after.location
+    history = history_in_period(node, statement.topic, statement.heights, after_location, page)
+    # The previous page may have ended in the middle of a transaction.
+    locations = history.locations if after is None else [after.location, *history.locations]
+    lines: list[StatementLine] = []
+    end = after
+    for location in locations:
+        resumed_line = after.line if after is not None and location == after.location else None
+        for line in _transaction_lines(node, statement, location, resumed_line, page):
+            if len(lines) == page.limit:
+                return lines, end
+            lines.append(line)
+            end = _Position(location, line.line)
+        if end is None or end.location != location:
+            end = _Position(location, line=0)  # This transaction has no lines.
+        await asyncio.sleep(0)
+    return lines, None if history.next_cursor is None else end
+
+
+def _transaction_lines(
+    node: Node, statement: _Statement, location: Location, after_line: int | None, page: PageRequest
+) -> Iterable[StatementLine]:
+    """Yield the lines of one transaction that follow ``after_line`` in the page's order."""
+    block = node.chain.require_executed(location.height)
+    wire, receipt, balances = node.chain.transaction(block, location.index)
+    all_movements = movements(receipt.events)
+    numbers = range(len(all_movements))
+    if page.newest_first:
+        numbers = numbers[:after_line][::-1]
+    elif after_line is not None:
+        numbers = numbers[after_line + 1 :]
+    memo = decode_transaction(node.chain_id, wire, validate_keys=False).transaction.memo
+    for number in numbers:
+        movement = all_movements[number]
+        if movement.account != statement.address or statement.asset not in (None, movement.asset):
+            continue
+        yield StatementLine(
+            height=location.height,
+            index=location.index,
+            line=number,
+            time_ms=block.header.time_ms,
+            transaction_id=receipt.transaction_id,
+            kind=movement.kind,
+            asset=movement.asset,
+            decimals=require_asset(node, movement.asset).decimals,
+            amount=str(movement.amount),
+            balance=Amount(balances[number]),
+            counterparty=movement.counterparty,
+            counterparty_name=_display_name(node, movement.counterparty),
+            memo=memo or None,
+            settlement=movement.settlement,
+        )
+
+
+def _display_name(node: Node, address: Address | None) -> str | None:
+    if address is None:
+        return None
+    (party,) = describe_parties(node, [address]).values()
+    return party.name
+
+
+# --- CSV ------------------------------------------------------------------------------------------
+
+
+@get("/v1/accounts/{address}/statement.csv", media_type=CSV_TYPE)
+async def account_statement_csv(
+    node: Node,
+    address: Address,
+    request: web.Request,
+    asset: str | None = None,
+    from_: StartTime | None = None,
+    to: EndTime | None = None,
+    from_height: Height | None = None,
+    to_height: Height | None = None,
+    order: Literal["asc", "desc"] = "asc",
+) -> web.StreamResponse:
+    """Download the whole statement of an account as a CSV file, with amounts in asset units.
+
+    The file is UTF-8 with a byte order mark. Text that a spreadsheet would run as a formula gets an
+    apostrophe in front. The last row has the kind `end`, and states the number of lines and the
+    blocks that they cover. A file without that row is incomplete. If the node cannot finish the
+    file, it also breaks the connection, so that the download fails.
+
+    Args:
+        asset: List only the movements of this asset or title.
+        from_height: The first height to include, instead of `from`.
+        to_height: The last height to include, instead of `to`. The default is the latest block.
+        order: The default, `asc`, puts the oldest line first.
+    """
+    topic = history_topic(node, address, asset)
+    heights = period_heights(
+        node, from_ms=from_, to_ms=to, from_height=from_height, to_height=to_height
+    )
+    statement = _Statement(address=address, asset=asset, topic=topic, heights=heights)
+    request[CONNECTION].reserve(PAGE_MEMORY_BYTES)
+    disposition = f'attachment; filename="statement-{format_address(address)}.csv"'
+    response = web.StreamResponse(headers=COMMON_HEADERS | {"Content-Disposition": disposition})
+    response.content_type = CSV_TYPE
+    response.charset = "utf-8"
+    await response.prepare(request)
+    try:
+        async for text in _csv_pieces(node, statement, order):
+            await response.write(text.encode())
+            # Wait for a slow reader, so that at most one piece is in memory.
+            await request.writer.drain()
+    except BaseException:
+        # The status has been sent, so only a broken connection can report the failure.
+        request[CONNECTION].close()
+        raise
+    return response
+
+
+async def _csv_pieces(node: Node, statement: _Statement, order: str) -> AsyncIterator[str]:
+    """Yield the text of a CSV file: the heading, the lines page by page, and the last row."""
+    summary = serializer_for(StatementSummary)(_summarize(node, statement))
+    summary["first_height"] = node.chain.first_height
+    yield statement_csv.HEADING
+    page = PageRequest(limit=PAGE_ITEMS_MAX, order=order)
+    count = 0
+    after = None
+    while True:
+        lines, after = await _read_lines(node, statement, after, page)
+        count += len(lines)
+        yield statement_csv.format_lines(map(serializer_for(StatementLine), lines))
+        if after is None:
+            break
+    yield statement_csv.format_end(summary, count)

@@ -1,0 +1,88 @@
+"""The CSV form of a statement, which both the node and the ``mbi`` command write.
+
+The functions take the JSON form of the lines and pages of ``/v1/accounts/{address}/statement``. A
+file consists of :data:`HEADING`, the rows of all lines, and a last row that marks it as complete.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from ledger.values import time_text, units_text
+
+COLUMNS: Final = (
+    "time",
+    "height",
+    "transaction",
+    "kind",
+    "asset",
+    "amount",
+    "balance",
+    "counterparty",
+    "counterparty_name",
+    "memo",
+    "settlement",
+)
+
+HEADING: Final = "\ufeff" + ",".join(COLUMNS) + "\r\n"
+"""The first row. Without the byte order mark, Excel would read the file in a legacy encoding."""
+
+_FORMULA_START: Final = re.compile(r"""(^|;)(?=[\s"]*[=+\-@\uff1d\uff0b\uff0d\uff20])""")
+"""Matches the places at which a spreadsheet could see the start of a formula. They include the
+place after a semicolon, which separates the cells in many countries. The escapes are the full-width
+forms of the four signs."""
+
+
+def format_lines(lines: Iterable[Mapping[str, Any]]) -> str:
+    """Return one row per line, with times in UTC and amounts in asset units."""
+    return _format_rows(
+        {
+            "time": time_text(line["time_ms"]),
+            "height": line["height"],
+            "transaction": line["transaction_id"],
+            "kind": line["kind"],
+            "asset": _escape_formulas(line["asset"]),
+            "amount": units_text(int(line["amount"]), line["decimals"]),
+            "balance": units_text(int(line["balance"]), line["decimals"]),
+            "counterparty": line["counterparty"],
+            "counterparty_name": _escape_formulas(line["counterparty_name"] or ""),
+            "memo": _escape_formulas(line["memo"] or ""),
+            "settlement": line["settlement"],
+        }
+        for line in lines
+    )
+
+
+def format_end(first_page: Mapping[str, Any], line_count: int) -> str:
+    """Return the last row, which has the kind ``end`` and says what the file covers."""
+    memo = f"End of statement. Lines: {line_count}. {describe_period(first_page)}"
+    return _format_rows([{"kind": "end", "memo": memo}])
+
+
+def describe_period(page: Mapping[str, Any]) -> str:
+    """Return sentences that state a statement's blocks, and its opening and closing balance."""
+    text = "Period: no blocks."
+    if page["from_height"] <= page["to_height"]:
+        text = f"Period: blocks {page['from_height']} to {page['to_height']}."
+    if 0 < page["from_height"] <= page["first_height"]:
+        text += " The node does not retain earlier blocks."
+    if page["opening_balance"] is not None:
+        opening = units_text(int(page["opening_balance"]), page["decimals"])
+        closing = units_text(int(page["closing_balance"]), page["decimals"])
+        text += f" Opening balance: {opening}. Closing balance: {closing}."
+    return text
+
+
+def _escape_formulas(text: str) -> str:
+    """Insert an apostrophe wherever a spreadsheet could start to run the text as a formula."""
+    return _FORMULA_START.sub(r"\1'", text)
+
+
+def _format_rows(rows: Iterable[Mapping[str, Any]]) -> str:
+    buffer = io.StringIO()
+    csv.DictWriter(buffer, COLUMNS).writerows(rows)
+    return buffer.getvalue()

@@ -1,0 +1,317 @@
+"""Statements, past balances and holders over HTTP, on a prepared chain. No list may be cut off."""
+
+from __future__ import annotations
+
+import csv
+import io
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from ledger.values import DAY_MS, Height, format_address, time_text
+from mbi.cli import run
+from node import statement_csv
+from node.config import HttpConfig, NodeConfig
+from node.http import server
+from node.http.routes import statements
+from node.node import Node
+from storage.schema import SPAN_HEIGHTS
+from tests.cluster.api import Api, NoResponse
+from tests.cluster.cluster import free_port
+from tests.unit.node.http.conftest import Served
+from tests.unit.waiting import wait_until
+from tests.world.chain import Chain, write_batch
+from tests.world.genesis import LAND, MYR, THB, address, make_economy
+from tests.world.node import in_a_thread, make_observer
+from tests.world.operations import affirm, cancel, leg, mint, pay, propose_settlement, title
+
+ALICE, BOB, CAROL, DAVE = (
+    format_address(address(name)) for name in ("alice", "bob", "carol", "dave")
+)
+MANY: Final = 10_500
+
+
+class Ledger(NamedTuple):
+    """A chain that a test extends, and the API of a node that reads it."""
+
+    chain: Chain
+    node: Node
+    api: Api
+
+    def request(self, path: str) -> Any:
+        self.node.progress.height = self.chain.state.height
+        return self.api.request("GET", f"/v1/{path}")
+
+    def get(self, path: str) -> Any:
+        return self.request(path).document
+
+    def items(self, path: str) -> list[Any]:
+        """Return the items of all pages. The path must have a query string."""
+        page = self.get(path)
+        items = list(page["items"])
+        while page["next_cursor"] is not None:
+            page = self.get(f"{path}&cursor={page['next_cursor']}")
+            items += page["items"]
+        return items
+
+    def rows(self, account: str, query: str = "") -> list[dict[str, str]]:
+        response = self.request(f"accounts/{account}/statement.csv?{query}")
+        assert response.content_type == "text/csv", response.body
+        return list(csv.DictReader(io.StringIO(response.body.decode("utf-8-sig"))))
+
+
+@contextmanager
+def serving(chain: Chain) -> Iterator[Ledger]:
+    http = HttpConfig(port=free_port(1), trusted_clients=("127.0.0.1",), names={BOB: "=bob"})
+    node = make_observer(chain, NodeConfig(http=http))
+    api = Api(f"http://127.0.0.1:{http.port}")
+
+    def is_listening() -> bool:
+        with suppress(NoResponse):
+            return api.request("GET", "/healthz").status == 200
+        return False
+
+    with in_a_thread(server.serve(node)), closing(api):
+        wait_until(is_listening)
+        yield Ledger(chain, node, api)
+
+
+@pytest.fixture
+def ledger() -> Iterator[Ledger]:
+    with serving(Chain(make_economy())) as served:
+        yield served
+
+
+def test_each_line_has_its_own_counterparty_and_the_balance_of_its_own_asset(
+    ledger: Ledger,
+) -> None:
+    payments = [pay("alice", 1), pay("dave", 20, THB), pay("carol", 300), pay("dave", 4)]
+    ledger.chain.expect_ok("bob", *payments, memo="wages")
+    ledger.chain.expect_failure("insufficient_balance", "bob", pay("alice", 10**9))
+    lines = ledger.items(f"accounts/{BOB}/statement?order=asc&limit=1")
+    fields = ("counterparty", "asset", "amount", "balance", "memo")
+    assert [tuple(line[name] for name in fields) for line in lines] == [
+        (ALICE, MYR, "-1", "999", "wages"),
+        (DAVE, THB, "-20", "980", "wages"),
+        (CAROL, MYR, "-300", "699", "wages"),
+        (DAVE, MYR, "-4", "695", "wages"),
+    ]
+    *rows, _end = ledger.rows(BOB)
+    assert [(row["counterparty"], row["amount"], row["balance"]) for row in rows] == [
+        (ALICE, "-0.01", "9.99"),
+        (DAVE, "-0.20", "9.80"),
+        (CAROL, "-3.00", "6.99"),
+        (DAVE, "-0.04", "6.95"),
+    ]
+    assert ledger.rows(BOB, "order=desc")[:-1] == rows[::-1]
+    assert len(ledger.items(f"accounts/{BOB}/transactions?limit=1")) == 2
+    assert len(ledger.items(f"accounts/{BOB}/transactions?asset={THB}")) == 1
+
+
+def test_the_lines_of_a_settlement_name_it_and_the_other_party(ledger: Ledger) -> None:
+    chain = ledger.chain
+    legs = (leg("alice", "dave", MYR, 10), leg("dave", "alice", THB, 70))
+    cancelled = chain.propose("alice", propose_settlement(chain.until(1), *legs))
+    chain.expect_ok("alice", cancel(cancelled))
+    delivered = chain.propose("alice", propose_settlement(chain.until(2), *legs))
+    chain.expect_ok("dave", affirm(delivered))
+    lines = ledger.items(f"accounts/{ALICE}/statement?order=asc")
+    fields = ("kind", "amount", "counterparty", "settlement")
+    assert [tuple(line[name] for name in fields) for line in lines] == [
+        ("lock", "-10", DAVE, cancelled.hex()),
+        ("release", "10", None, cancelled.hex()),
+        ("lock", "-10", DAVE, delivered.hex()),
+        ("delivery", "70", DAVE, delivered.hex()),
+    ]
+
+
+def test_a_long_statement_is_complete_and_leaves_past_balances_available(ledger: Ledger) -> None:
+    chain = ledger.chain
+    chain.expect_ok("issuer", mint("carol", MANY), mint("alice", 7))
+    chain.block(*(chain.wire("carol", *[pay("alice", 1)] * 100) for _ in range(MANY // 100)))
+    *rows, end = ledger.rows(ALICE, f"asset={MYR}&from_height=2")
+    assert [Decimal(row["balance"]) * 100 for row in rows] == list(range(1_008, 1_008 + MANY))
+    assert (end["kind"], end["amount"]) == ("end", "")
+    assert end["memo"] == (
+        f"End of statement. Lines: {MANY}. Period: blocks 2 to 2. "
+        "Opening balance: 10.07. Closing balance: 115.07."
+    )
+    (balance,) = ledger.items(f"accounts/{ALICE}/balances?height=1")
+    assert balance["amount"] == "1007"
+
+
+def test_a_download_that_cannot_be_finished_fails(
+    ledger: Ledger, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Pruning overtakes the download after its first page."""
+    chain = ledger.chain
+    for _ in range(3):
+        chain.expect_ok("alice", pay("bob", 1))
+    chain.blocks(SPAN_HEIGHTS)
+    format_lines = statement_csv.format_lines
+
+    def format_and_prune(lines: Any) -> str:
+        with write_batch(chain.store) as batch:
+            chain.chain.set_first_height(batch, Height(SPAN_HEIGHTS))
+        return format_lines(lines)
+
+    monkeypatch.setattr(statements, "PAGE_ITEMS_MAX", 1)
+    monkeypatch.setattr(statement_csv, "format_lines", format_and_prune)
+    ledger.api.close()  # A new connection keeps the test client from retrying.
+    with pytest.raises(NoResponse, match=r"IncompleteRead|ConnectionReset"):
+        ledger.rows(ALICE)
+
+    (end,) = ledger.rows(ALICE, f"asset={MYR}")
+    assert "does not retain earlier blocks. Opening balance: 9.97." in end["memo"]
+    for query in ("statement?from_height=1", "statement.csv?from=2001-01-01", "balances?height=1"):
+        assert ledger.get(f"accounts/{ALICE}/{query}")["code"] == "pruned"
+    assert ledger.get(f"assets/{MYR}/holders?at={chain.base.time_ms}")["code"] == "pruned"
+
+
+def test_text_that_a_spreadsheet_would_run_is_escaped(ledger: Ledger) -> None:
+    memos = {
+        "=1+1": "'=1+1",
+        "-2+3": "'-2+3",
+        "@SUM(A1)": "'@SUM(A1)",
+        "\uff0bA1": "'\uff0bA1",
+        'a;"=A1': "a;'\"=A1",
+        'rent, "May"; 1+1': 'rent, "May"; 1+1',
+    }
+    for memo in memos:
+        ledger.chain.expect_ok("alice", pay("bob", 1), memo=memo)
+    *rows, _end = ledger.rows(ALICE)
+    assert [row["memo"] for row in rows] == list(memos.values())
+    assert {row["counterparty_name"] for row in rows} == {"'=bob"}
+
+
+def test_a_date_means_a_whole_day_in_utc(ledger: Ledger, monkeypatch: pytest.MonkeyPatch) -> None:
+    midnight_ms = (ledger.chain.next_time_ms // DAY_MS + 2) * DAY_MS
+    times = [midnight_ms - 1, midnight_ms, midnight_ms + DAY_MS - 1, midnight_ms + DAY_MS]
+    for time_ms in times:
+        ledger.chain.expect_ok("alice", pay("bob", 1), time_ms=time_ms)
+    day = time_text(midnight_ms)[:10]
+    path = f"accounts/{ALICE}/statement?asset={MYR}&order=asc"
+    for period in (f"from={day}&to={day}", f"from={day}T08:00%2B08:00&to={times[-1]}"):
+        page = ledger.get(f"{path}&{period}")
+        assert [line["time_ms"] for line in page["items"]] == times[1:3]
+        assert (page["opening_balance"], page["closing_balance"]) == ("999", "997")
+    assert ledger.get(f"accounts/{ALICE}/balances?at={day}")["items"][0]["amount"] == "997"
+    assert ledger.get(f"assets/{MYR}/holders?at={midnight_ms}")["height"] == 2
+    assert ledger.get(f"{path}&to=2001-01-01")["opening_balance"] is None
+
+    # A node that lags may lack blocks from before a time that is after its latest block.
+    monkeypatch.setattr("node.http.periods.now_ms", lambda: times[-1] + 9)
+    assert ledger.get(f"accounts/{ALICE}/balances?at={times[-1] + 5}")["height"] == 4
+    ledger.node.readiness.reason = "catching up"
+    assert ledger.get(f"accounts/{ALICE}/balances?at={times[-1] + 5}")["code"] == "not_ready"
+    assert ledger.get(f"{path}&to={times[-1] + 5}")["code"] == "not_ready"
+
+
+def test_a_request_that_cannot_match_is_an_error_and_not_an_empty_list(ledger: Ledger) -> None:
+    stranger = format_address(address("stranger"))
+    for path in (
+        *(f"{stranger}/{name}" for name in ("statement", "balances", "locked", "transactions")),
+        f"{ALICE}/statement.csv?asset=MYR",
+        f"{ALICE}/statement?to_height=9",
+        f"{ALICE}/balances?height=9",
+        f"{ALICE}/balances?at=2001-01-01",
+    ):
+        assert ledger.get(f"accounts/{path}")["code"] == "not_found", path
+    assert ledger.get("assets/issuer/NONE/holders")["code"] == "not_found"
+    for query in (
+        "statement?from=1830268799",
+        "statement?from=2027-01-31T17:00",
+        "statement?to=2027-02-30",
+        "statement?from=2027-02-01&to=2027-01-31",
+        "statement?from_height=1&to_height=0",
+        "statement?from=2027-02-01&from_height=0",
+        "balances?height=0&at=2027-01-01",
+        "balances?at=2999-01-01",
+    ):
+        assert ledger.get(f"accounts/{ALICE}/{query}")["code"] == "invalid_parameter", query
+
+
+def test_a_forged_cursor_never_causes_an_internal_error(ledger: Ledger) -> None:
+    chain = ledger.chain
+    legs = [leg("bob", "alice", MYR, 1), leg("bob", "alice", THB, 1), leg("alice", "bob", MYR, 1)]
+    chain.propose("bob", propose_settlement(chain.until(), *legs))
+    names = ("statement", "balances", "locked")
+    for path in (*(f"accounts/{BOB}/{name}" for name in names), f"assets/{MYR}/holders"):
+        cursor = urlsafe_b64decode(ledger.get(f"{path}?limit=1")["next_cursor"] + "==")
+        for offset in range(8, len(cursor)):
+            for forged in (cursor[:offset], cursor[:offset] + b"\xff" + cursor[offset + 1 :]):
+                text = urlsafe_b64encode(forged).decode().rstrip("=")
+                assert ledger.request(f"{path}?limit=1&cursor={text}").status < 500
+
+
+def test_titles_do_not_hide_the_money_of_an_account(ledger: Ledger) -> None:
+    """The titles of ``land`` sort before the asset ``thaibank/THB``."""
+    for start in range(0, 300, 50):
+        titles = [title(f"N{number}", dave=1) for number in range(start, start + 50)]
+        ledger.chain.expect_ok("land", *titles)
+    account = ledger.get(f"accounts/{DAVE}")
+    assert (account["balances"][0]["asset"], account["has_more_balances"]) == (THB, True)
+    assert not ledger.get(f"accounts/{ALICE}")["has_more_balances"]
+    path = f"accounts/{DAVE}/balances?limit=100"
+    for order in ("asc", "desc"):
+        page = ledger.get(f"{path}&type=fungible&order={order}")
+        assert ([item["asset"] for item in page["items"]], page["next_cursor"]) == ([THB], None)
+    assert len(ledger.items(f"{path}&type=title")) == 300
+    assert len(ledger.items(path)) == 301
+    assert [item["amount"] for item in ledger.items(f"{path}&asset={THB}")] == ["1000"]
+    assert ledger.get(f"search?q={LAND}:")["has_more"]
+    assert not ledger.get("search?q=THB")["has_more"]
+
+
+def test_all_locked_amounts_can_be_listed(ledger: Ledger) -> None:
+    chain = ledger.chain
+    legs = [*[leg("alice", "bob", MYR, 1)] * 15, leg("bob", "alice", MYR, 1)]
+    for salt in range(7):
+        chain.propose("alice", replace(propose_settlement(chain.until(), *legs), salt=salt))
+    account = ledger.get(f"accounts/{ALICE}")
+    assert (len(account["locked"]), account["has_more_locked"]) == (100, True)
+    assert account["balances"][0]["locked"] == "105"
+    locked = ledger.items(f"accounts/{ALICE}/locked?limit=4")
+    assert len(locked) == 105
+    assert ledger.items(f"accounts/{ALICE}/locked?limit=15&order=desc") == locked[::-1]
+
+
+def test_the_pages_of_the_latest_block_come_from_one_block(ledger: Ledger) -> None:
+    chain = ledger.chain
+    chain.block(chain.wire("alice", pay("bob", 1)), chain.wire("alice", pay("bob", 2)))
+    first = ledger.get("blocks/latest/transactions?limit=1")
+    chain.block(chain.wire("alice", pay("bob", 3)), chain.wire("alice", pay("bob", 4)))
+    second = ledger.get(f"blocks/latest/transactions?limit=1&cursor={first['next_cursor']}")
+    assert [item["height"] for item in first["items"] + second["items"]] == [1, 1]
+
+
+def test_the_commands_read_every_page(
+    served: Served,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("mbi.cli.statements.PAGE_ITEMS", 1)
+
+    def mbi(*arguments: str) -> str:
+        assert run([*arguments, "--node", served.network.nodes[0].http]) == 0
+        return capsys.readouterr().out
+
+    height = served.pay(1234, memo="=rent")["height"]
+    file = tmp_path / "statement.csv"
+    statement = ("account", "statement", served.bob, "--asset", "issuer/MYR")
+    mbi(*statement, "--to-height", str(height), "--csv", str(file))
+    path = f"/v1/accounts/{served.bob}/statement.csv?asset=issuer/MYR&to_height={height}"
+    assert file.read_bytes() == served.api.request("GET", path).body
+    assert " 12.34 " in mbi(*statement).splitlines()[-1]
+
+    closing_balance = file.read_text().splitlines()[-2].split(",")[6]
+    assert closing_balance in mbi("account", "balances", served.bob, "--height", str(height))
+    assert closing_balance not in mbi("account", "balances", served.bob, "--height", "0")
+    assert closing_balance in mbi("asset", "holders", "issuer/MYR", "--height", str(height))
