@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 import click
 
+from node.config import DEV_RETENTION_S_MIN
 from node.tuning import tune_garbage_collector
+from tests.aged_chain import measurements
 from tests.aged_chain.builder import AgedChain, open_network
 
 PROGRESS_INTERVAL_S: Final = 10.0
@@ -50,6 +53,45 @@ def build(
         chain.register_accounts(accounts, on_block)
         chain.add_payments(payments, rate, on_block=on_block)
         report()
+
+
+@main.command()
+@_directory_argument
+def start(directory: Path) -> None:
+    """Measure one node's disk space, start time and memory."""
+    _print_rows(measurements.measure_start(directory))
+
+
+@main.command()
+@_directory_argument
+def restore(directory: Path) -> None:
+    """Compare a validator's recovery from a snapshot with a normal restart."""
+    _print_rows(measurements.measure_restore(directory))
+
+
+@main.command()
+@_directory_argument
+@click.option("--rate", default=1000, help="Payments per second.")
+@click.option("--duration", default=15, help="Seconds of each run.")
+@click.option("--pairs", default=3, help="Number of runs without and with a download.")
+def serve(directory: Path, rate: int, duration: int, pairs: int) -> None:
+    """Compare the p99 latency of payments without and with a snapshot download."""
+    _print_rows(measurements.measure_serving(directory, rate, duration, pairs))
+
+
+@main.command()
+@click.option("--accounts", default=500, help="Number of accounts that pay each other.")
+@click.option("--rate", default=100.0, help="Payments per second of block time.")
+@click.option("--retention", default=DEV_RETENTION_S_MIN, help="Retention in seconds.")
+@click.option("--periods", default=6, help="Number of retention periods.")
+def prune(accounts: int, rate: float, retention: int, periods: int) -> None:
+    """Measure the disk use of a pruning node after each retention period."""
+    _print_rows(measurements.measure_pruning(accounts, rate, retention, periods))
+
+
+def _print_rows(rows: Iterable[measurements.Row]) -> None:
+    for row in rows:
+        click.echo(json.dumps(row))
 
 
 if __name__ == "__main__":

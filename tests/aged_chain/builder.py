@@ -140,7 +140,6 @@ class AgedChain:
         self,
         count: int,
         rate: float,
-        start_ms: int = 0,
         on_block: Callable[[], None] = lambda: None,
     ) -> None:
         """Add payments between accounts that are drawn evenly.
@@ -148,12 +147,11 @@ class AgedChain:
         Args:
             count: The number of payments.
             rate: Payments per second of block time.
-            start_ms: The earliest time of the first block.
             on_block: Called after each block.
         """
         interval_ms = max(1, round(1000 * BLOCK_PAYMENTS / rate))
         for done in range(0, count, BLOCK_PAYMENTS):
-            time_ms = max(self.head.time_ms + interval_ms, start_ms)
+            time_ms = self.head.time_ms + interval_ms
             block_payments = min(BLOCK_PAYMENTS, count - done)
             self.add_block([self._payment(time_ms) for _ in range(block_payments)], time_ms)
             on_block()
