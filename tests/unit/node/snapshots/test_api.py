@@ -92,15 +92,24 @@ def all_items(api: Api, path: str) -> list[Any]:
         "/v1/blocks/{height}/certificate",
         "/v1/blocks/{height}/ids",
         "/v1/blocks/{height}/transactions",
+        "/v1/accounts/{alice}/balances?height={height}",
+        "/v1/accounts/{alice}/balances?at={time_ms}",
+        "/v1/accounts/{alice}/statement?asset={asset}&from_height={height}&limit=5&order=asc",
+        "/v1/accounts/{alice}/statement?asset={asset}&from={time_ms}&limit=5",
+        "/v1/assets/{asset}/holders?height={height}",
     ],
 )
 def test_a_height_is_exact_if_it_is_retained_and_gone_if_not(
     archive: Chain, complete: Api, partial: Api, path: str
 ) -> None:
+    def url_at(height: int) -> str:
+        time_ms = archive.steps[height].block.header.time_ms
+        return path.format(height=height, time_ms=time_ms, alice=ALICE, asset=MYR)
+
     for height in (1, FIRST_HEIGHT - 1):
-        assert_pruned(partial.request("GET", path.format(height=height, alice=ALICE)), archive)
+        assert_pruned(partial.request("GET", url_at(height)), archive)
     for height in range(FIRST_HEIGHT, archive.state.height + 1, 5):
-        url = path.format(height=height, alice=ALICE)
+        url = url_at(height)
         assert partial.get(url) | {"first_height": 0} == complete.get(url) | {"first_height": 0}
 
 
@@ -111,6 +120,7 @@ def test_a_height_is_exact_if_it_is_retained_and_gone_if_not(
         "/v1/blocks",
         "/v1/transactions",
         f"/v1/accounts/{ALICE}/transactions",
+        f"/v1/accounts/{ALICE}/statement",
         f"/v1/history/asset/{MYR}",
         "/v1/history/event/locked",
     ],
@@ -126,6 +136,22 @@ def test_a_list_has_exactly_the_retained_items(
         # A client that was reading forward must not silently skip the pruned items.
         old_cursor = complete.get(f"{url}&limit=1")["next_cursor"]
         assert_pruned(partial.request("GET", f"{url}&cursor={old_cursor}"), archive)
+
+
+@pytest.mark.parametrize("route", ["statement", "statement.csv"])
+def test_a_statement_without_a_start_opens_with_the_balance_before_the_first_height(
+    complete: Api, partial: Api, route: str
+) -> None:
+    path = f"/v1/accounts/{ALICE}/{route}?asset={MYR}"
+    found = partial.request("GET", path)
+    expected = complete.request("GET", f"{path}&from_height={FIRST_HEIGHT}")
+    assert found.status == 200
+    if route == "statement":
+        differing = {"first_height": 0, "next_cursor": None}
+        assert found.document | differing == expected.document | differing
+    else:
+        # The last line describes the node's history too.
+        assert found.body.splitlines()[:-1] == expected.body.splitlines()[:-1]
 
 
 def test_boundary_blocks_and_proofs_are_the_same_as_on_an_archive(
