@@ -1,7 +1,7 @@
 """Maintains the list of peers that may connect, charges them for CPU time, and penalizes them.
 
-A peer may connect if it is listed in the configuration, or if it is a member of the current or a
-scheduled validator set.
+A peer may connect if it is listed in the configuration or in a member file, or if it is a member of
+the current or a scheduled validator set.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class PeerManager:
         Args:
             network: The peer-to-peer network.
             epochs: The source of the current and scheduled validator sets.
-            configured: The peers from ``p2p.peers`` in the configuration.
+            configured: The peers from ``p2p.peers`` and from the member files.
         """
         self._network = network
         self._epochs = epochs

@@ -1,9 +1,9 @@
 """Runs a node as an operating-system process: start-up, signals and shutdown.
 
 SIGTERM and SIGINT stop the process within :data:`SHUTDOWN_TIMEOUT_S`. SIGHUP reloads the list of
-peers from the configuration. An unexpected error in any task stops the process with a non-zero exit
-code and a last line on standard error that gives the reason. A supervisor, such as systemd, is
-expected to restart the process.
+peers, and so does a change to the member files. An unexpected error in any task stops the process
+with a non-zero exit code and a last line on standard error that gives the reason. A supervisor,
+such as systemd, is expected to restart the process.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from node.errors import ConfigError, FatalError
 from node.home import OpenHome
 from node.http.server import serve as serve_http
 from node.logs import configure_logging
+from node.members import load_peers, member_paths
 from node.node import Node
 from node.tuning import tune_garbage_collector, tune_process
 
@@ -36,6 +37,8 @@ EXIT_WITH_PARENT: Final = "MBI_EXIT_WITH_PARENT"
 """An environment variable. If it is 1, the node stops when its parent process exits."""
 PARENT_POLL_S: Final = 0.5
 """Interval at which the node checks whether its parent process has exited."""
+MEMBERS_POLL_S: Final = 1.0
+"""Interval at which the node checks whether its member files have changed."""
 EXIT_FAILED: Final = 1
 
 log = logging.getLogger("process")
@@ -107,6 +110,7 @@ async def _serve(node: Node, environment: Mapping[str, str]) -> None:
         async with asyncio.TaskGroup() as group:
             node_tasks = [group.create_task(node.run(), name="node")]
             http_task = group.create_task(serve_http(node), name="http")
+            node_tasks.append(group.create_task(_watch_members(node, environment), name="members"))
             if environment.get(EXIT_WITH_PARENT) == "1":
                 node_tasks.append(group.create_task(_stop_with_parent(stop), name="parent"))
             log.info(
@@ -129,14 +133,31 @@ async def _serve(node: Node, environment: Mapping[str, str]) -> None:
 
 
 def _reload_peers(node: Node, environment: Mapping[str, str]) -> None:
-    """Reload the peer list from the configuration. An invalid configuration changes nothing."""
+    """Reload the peer list from the home directory. An invalid file changes nothing."""
     try:
         config = load_config(node.home.path, environment)
-    except ConfigError as error:
+        peers = load_peers(node.home.path, config)
+    except (ConfigError, OSError) as error:
         log.error("peers_not_reloaded", extra={"reason": str(error)})
         return
-    node.peers.configure(config.p2p.peers)
-    log.info("peers_reloaded", extra={"peers": len(config.p2p.peers)})
+    node.peers.configure(peers)
+    log.info("peers_reloaded", extra={"peers": len(peers)})
+
+
+async def _watch_members(node: Node, environment: Mapping[str, str]) -> None:
+    """Reload the peers whenever a member file changes, so that a revocation needs no signal."""
+    # Starting from no files also catches a change that was made while the node was starting.
+    loaded: dict[Path, tuple[int, int]] = {}
+    while True:
+        await asyncio.sleep(MEMBERS_POLL_S)
+        try:
+            statuses = {path: path.stat() for path in member_paths(node.home.path)}
+        except OSError:
+            continue  # A file is being replaced.
+        versions = {path: (status.st_ino, status.st_ctime_ns) for path, status in statuses.items()}
+        if versions != loaded:
+            loaded = versions
+            _reload_peers(node, environment)
 
 
 async def _stop_with_parent(stop: asyncio.Event) -> None:

@@ -221,7 +221,7 @@ class Channel(asyncio.Protocol):
             # In TLS 1.3, a client finishes its handshake before the server checks its certificate.
             reason = (
                 f"{self.address} closed the connection without a Hello; check that this node's id "
-                "is in that node's p2p.peers"
+                "is among that node's peers"
             )
         if self._is_reading_paused and not self.is_closed:
             # No new bytes have arrived, but frames may still be buffered from before the pause.

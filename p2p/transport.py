@@ -142,11 +142,11 @@ async def dial(owner: ChannelOwner, peer: Peer, identity: Identity) -> Channel:
     except ssl.SSLCertVerificationError as error:
         detail = (
             f"the node at {address} does not have the key {peer.peer_id.hex()}; check the address "
-            "and the node id in p2p.peers"
+            "and the key in its member file or in p2p.peers"
         )
         raise ChannelError("identity_mismatch", detail) from error
     except OSError as error:
-        detail = _describe_dial_error(error, peer.config.host, address)
+        detail = describe_dial_error(error, peer.config.host, address)
         raise ChannelError("dial_failed", detail) from error
     return channel
 
@@ -193,11 +193,13 @@ async def _connect_tcp(peer: Peer, timeout_s: float) -> socket.socket:
         slow_lookup_timer.cancel()
 
 
-def _describe_dial_error(error: OSError, host: str, address: str) -> str:
+def describe_dial_error(error: OSError, host: str, address: str) -> str:
     """Explain a failed connection attempt to an operator."""
     match error:
         case socket.gaierror():
-            return f"cannot resolve {host} ({error.strerror}); check p2p.peers and the name server"
+            return (
+                f"cannot resolve {host} ({error.strerror}); check the address and the name server"
+            )
         case ConnectionRefusedError():
             return f"connection refused by {address}; check that the node is running on this port"
         case TimeoutError():

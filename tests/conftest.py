@@ -65,6 +65,12 @@ def user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name)
 
 
+@pytest.fixture
+def cheap_encryption(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Encrypt new key files with one round of bcrypt, which saves 0.2 s for each use of a key."""
+    monkeypatch.setattr("cryptography.hazmat.primitives.serialization.ssh._DEFAULT_ROUNDS", 1)
+
+
 def pytest_asyncio_loop_factories(
     config: pytest.Config, item: pytest.Item
 ) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:

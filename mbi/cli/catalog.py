@@ -53,6 +53,9 @@ COMMANDS: Final = {
     ),
     "status": CommandEntry("mbi.cli.node", "Show the height, role and readiness of a node."),
     "node": CommandEntry("mbi.cli.node", "Run and inspect a single node."),
+    "member": CommandEntry(
+        "mbi.cli.member", "Create an organisation's keys, nodes and member file."
+    ),
     "genesis": CommandEntry("mbi.cli.genesis", "Create and validate genesis files."),
     "keys": CommandEntry("mbi.cli.keys", "Create and manage key files."),
     **{
@@ -69,7 +72,9 @@ COMMANDS: Final = {
     "bench": CommandEntry("mbi.cli.bench", "Measure throughput and latency."),
     "audit": CommandEntry("mbi.cli.audit", "Verify the chain and proofs without trusting a node."),
     "wait": CommandEntry("mbi.cli.tools", "Wait until a node is ready or reaches a block height."),
-    "doctor": CommandEntry("mbi.cli.tools", "Check this machine for common problems."),
+    "doctor": CommandEntry(
+        "mbi.cli.tools", "Check this machine, or one node, for common problems."
+    ),
     "version": CommandEntry("mbi.cli.tools", "Print the versions of mbi and its dependencies."),
     "completions": CommandEntry("mbi.cli.tools", "Print a shell completion script."),
 }

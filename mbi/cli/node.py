@@ -7,13 +7,19 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any, TypeVar
 
 import click
 
-from mbi.cli.base import EXISTING_DIRECTORY, MbiGroup, Session
+from mbi.cli.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session
+from mbi.cli.confirm import YES_OPTION, confirm
 from mbi.cli.restore import restore
 
+Command = TypeVar("Command", bound=Callable[..., None])
+
+_members_argument = click.argument("member_files", nargs=-1, type=PATH, metavar="[MEMBER.toml]...")
 _home_option = click.option(
     "--home",
     type=EXISTING_DIRECTORY,
@@ -46,33 +52,125 @@ def start(_: Session, home: Path) -> None:
     os.execv(sys.executable, [sys.executable, "-m", "node", "--home", str(home)])
 
 
-@node.command()
-@_home_option
-def init(session: Session, home: Path) -> None:
-    """Create the database of a new node.
+def _setup_options(command: Command) -> Command:
+    """Add the parameters that supply a node's genesis and its peers."""
+    options = [
+        _home_option,
+        click.option(
+            "--genesis",
+            "genesis_file",
+            type=PATH,
+            help="The genesis file to copy into the home, unless it is already there.",
+        ),
+        click.option(
+            "--chain-id", metavar="HEX", help="Fail unless the genesis has this chain id."
+        ),
+        _members_argument,
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
 
-    Run this once before the first start. An existing database is never replaced.
+
+@node.command()
+@_setup_options
+def init(session: Session, /, **options: Any) -> None:
+    r"""Create the database of a new node, and set its peers.
+
+    Run this once before the first start. An existing database is never replaced. All nodes in the
+    member files become the node's peers.
+
+    \b
+    Example:
+      mbi node init --home node --genesis genesis.json ministry.toml bank.toml
     """
-    _create_database(session, home, rejoin=False)
+    _create_database(session, **options, rejoin=False)
 
 
 @node.command()
-@_home_option
-def rejoin(session: Session, home: Path) -> None:
+@_setup_options
+def rejoin(session: Session, /, **options: Any) -> None:
     """Create a new database for a validator that lost its data.
 
     After it starts, the validator does not vote until it is certain that a new vote cannot
     contradict one that it cast before it lost its data. Rejoin only one validator at a time, and
     wait until it is ready before you rejoin the next one.
     """
-    _create_database(session, home, rejoin=True)
+    _create_database(session, **options, rejoin=True)
 
 
-def _create_database(session: Session, home: Path, *, rejoin: bool) -> None:
+def _create_database(
+    session: Session,
+    *,
+    home: Path,
+    genesis_file: Path | None,
+    chain_id: str | None,
+    member_files: tuple[Path, ...],
+    rejoin: bool,
+) -> None:
+    from mbi.cli.homes import MemberUpdate, install_genesis, setup_warnings
     from node.home import init_home
+    from node.members import read_members
 
+    update = MemberUpdate(home, read_members(member_files))
+    genesis, genesis_id = install_genesis(home, genesis_file, chain_id)
     message = init_home(home, rejoin=rejoin)
-    session.output.result({"home": str(home), "created": True}, message)
+    update.apply()
+    warnings = setup_warnings(home, genesis) if member_files else []
+    document = {"home": str(home), "created": True, "chain_id": genesis_id, "warnings": warnings}
+    session.output.result(document, message)
+    for warning in warnings:
+        session.output.warn(warning)
+
+
+@node.command(params=[YES_OPTION])
+@_home_option
+@_members_argument
+@click.option(
+    "--remove",
+    "removed",
+    multiple=True,
+    metavar="ORGANISATION",
+    help="Remove all nodes of this organisation. Repeatable.",
+)
+def peers(
+    session: Session,
+    home: Path,
+    member_files: tuple[Path, ...],
+    removed: tuple[str, ...],
+    yes: bool,
+) -> None:
+    r"""List a node's peers, or update them from member files.
+
+    Each file replaces the earlier file of the same organisation. A running node applies the change
+    within seconds, and disconnects the nodes that were removed. The members of the validator set
+    may always connect.
+
+    \b
+    Examples:
+      mbi node peers --home node
+      mbi node peers --home node bank.toml
+    """
+    from mbi.cli.homes import MemberUpdate
+    from node.config import load_config
+    from node.members import load_peers, read_members
+
+    config = load_config(home, os.environ)
+    update = MemberUpdate(home, read_members(member_files), removed)
+    previews = update.previews(config)
+    for preview in previews:
+        preview.show(session.output)
+    if previews:
+        confirm("Change the peers of this node?", yes=yes)
+        update.apply()
+    own_id = node_key(home).hex()
+    entries = [
+        {"name": peer.name, "address": peer.address, "node_id": peer.node_id}
+        for peer in load_peers(home, config)
+        if peer.node_id != own_id
+    ]
+    session.output.document({"peers": entries, "previews": [item.to_json() for item in previews]})
+    session.output.table(["name", "address", "node_id"], (list(item.values()) for item in entries))
 
 
 @node.command()
@@ -100,8 +198,8 @@ def status(session: Session) -> None:
 def node_id(session: Session, home: Path) -> None:
     r"""Print a node's id.
 
-    The id is the public key that the node uses for peer-to-peer connections. Other nodes need it
-    for their list of peers.
+    The id is the public key that the node uses for peer-to-peer connections. It appears as
+    `node_key` in the member file.
 
     \b
     Example:

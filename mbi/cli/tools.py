@@ -6,12 +6,13 @@ import platform
 import shutil
 import time
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 import click
 from click.shell_completion import get_completion_class
 
-from mbi.cli.base import MbiCommand, Session
+from mbi.cli.base import EXISTING_DIRECTORY, MbiCommand, Session
+from mbi.cli.checks import CheckResult
 from mbi.cli.output import print_line
 from mbi.errors import ExitCode, MbiError, OutcomeUnknown, Unreachable, UsageError
 from mbi.versions import dependency_versions, installed_version
@@ -63,30 +64,26 @@ def wait(session: Session, ready: bool, height: int | None) -> None:
         time.sleep(POLL_INTERVAL_S)
 
 
-class CheckResult(NamedTuple):
-    """The result of one check of ``mbi doctor``."""
-
-    name: str
-    value: str
-    """Description of the finding, with advice if there is a problem."""
-    ok: bool = True
-
-
 @click.command(cls=MbiCommand)
-def doctor(session: Session) -> None:
-    """Check this machine for common problems.
+@click.option("--home", type=EXISTING_DIRECTORY, help="Check the node with this home directory.")
+def doctor(session: Session, home: Path | None) -> None:
+    """Check this machine, or one node, for common problems.
 
     Checks the installed packages, signature verification, disk space, ports, the selected node and
     your key files. Exits with code 1 if a check fails.
+
+    With --home, it checks that node's configuration, genesis, keys, permissions, disk, ports and
+    clock instead of your own. It also connects to each peer, to check that the peer has the
+    expected key and accepts the node. The node may be stopped or running.
     """
-    results = [
-        _check_packages(),
-        _check_signature_verification(),
-        _check_disk_space(),
-        _check_ports(),
-        _check_node(session),
-        *(_check_key_file(path) for path in session.keys.paths()),
-    ]
+    results = [_check_packages(), _check_signature_verification()]
+    if home is None:
+        results += [_check_disk_space(), _check_ports(), _check_node(session)]
+        results += [_check_key_file(path) for path in session.keys.paths()]
+    else:
+        from mbi.cli.home_checks import check_home
+
+        results += check_home(session, home)
     session.output.document({"checks": [result._asdict() for result in results]})
     for result in results:
         if result.ok:

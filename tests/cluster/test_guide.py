@@ -120,11 +120,11 @@ def test_exported_genesis_carries_the_state_to_a_new_network(guide_network: Clus
     guide_network.stop()
     Path("member.toml").write_text(
         f'[organisation]\nid = "gov-1"\nname = "x"\nkind = "government"\n'
-        f'admin_key = "{validator["node_key"]}"\n'
+        f'admin_key = "{mbi_json("keys show alice")["public_key"]}"\n'
         f'[[validators]]\nname = "new"\nconsensus_key = "{validator["consensus_key"]}"\n'
         f'node_key = "{validator["node_key"]}"\n'
     )
-    mbi(f"genesis export {node.home} member.toml --out genesis.json")
+    mbi(f"genesis export {node.home} member.toml --out genesis.json --yes")
     for name in ("data", "signer.json"):
         (node.home / name).rename(name)
     Path("genesis.json").replace(node.home / "genesis.json")

@@ -36,7 +36,7 @@ def test_each_unreachable_peer_has_a_reason(stopped_cluster: Cluster, tmp_path: 
             "com-2": (f"127.0.0.1:{silent.getsockname()[1]}", "timed out"),
             "gov-3": (other.nodes[0].entry.p2p, "does not have the key"),
             "com-3": (reachable.entry.p2p, "another node"),
-            "gov-1": (reachable.entry.p2p, "id is in that node's p2p.peers"),
+            "gov-1": (reachable.entry.p2p, "id is among that node's peers"),
         }
         for name, (address, _) in cases.items():
             node.configure(stopped_cluster.node(name).entry.p2p, address)

@@ -31,6 +31,8 @@ class Status(ResponseModel):
 
     name: str
     """The name of this node."""
+    node_id: PublicKey
+    """The public key that identifies this node to its peers."""
     role: Literal["validator", "observer"]
     """A validator votes on blocks. An observer only follows the chain."""
     version: str
@@ -74,6 +76,7 @@ async def status(node: Node) -> Status:
     reason = failure_summary(node.readiness.checks())
     return Status(
         name=node.home.config.name,
+        node_id=PublicKey(node.home.node_id),
         role="observer" if node.engine.config.own_index is None else "validator",
         version=VERSION,
         network=node.genesis.network,

@@ -167,6 +167,62 @@ def test_a_genesis_with_no_validators_or_too_many_is_rejected(count: int) -> Non
         validate_genesis(make_network(count, 0))
 
 
+CHARGE = {
+    "holder": ALICE,
+    "document": "cd" * 32,
+    "is_charge": True,
+    "owner": None,
+    "until_ms": None,
+}
+LEG = {"giver": ALICE, "receiver": REGULATOR, "asset": "bank/MYR", "amount": "1"}
+RESTRICTED = DOCUMENT["records"]["assets"][0]["policy"] | {"holder_authorisation": True}
+
+
+@pytest.mark.parametrize(
+    ("record", "fields", "expected"),
+    [
+        ("title", {"encumbrances": [CHARGE | {"holder": UNREGISTERED}]}, "is not registered"),
+        ("title", {"encumbrances": [CHARGE | {"owner": UNREGISTERED}]}, "is not registered"),
+        ("title", {"encumbrances": [CHARGE, CHARGE]}, "have the same document"),
+        ("title", {"policy": RESTRICTED}, "must not use holder_authorisation"),
+        ("title", {"id": "bank/MYR:1", "asset_class": "e_money"}, "must belong to a register"),
+        ("register", {"policy": RESTRICTED}, "must not use holder_authorisation"),
+        ("register", {"encumbrances": [CHARGE]}, "only a title can have encumbrances"),
+        ("register", {"asset_class": "membership"}, "cannot have the class membership"),
+        ("settlement", {"legs": [LEG], "waiting": [ALICE]}, "a closed settlement must have no"),
+        ("settlement", {"witnesses": [ALICE]}, "a closed settlement must have no"),
+        ("settlement", {"outcome": "open"}, "must have at least one leg"),
+        ("licence", {"regulator": "none"}, "organisation none does not exist"),
+        ("parameters", {"protocol_version": 2}, "supports only version 1"),
+    ],
+)
+def test_a_genesis_cannot_contain_a_state_that_no_operation_can_create(
+    record: str, fields: dict[str, Any], expected: str
+) -> None:
+    document = copy.deepcopy(DOCUMENT)
+    records = document["records"]
+    register = records["assets"][0] | {"id": "bank/LOTS", "asset_class": "land", "supply": "0"}
+    title = register | {"id": "bank/LOTS:1", "document": "ab" * 32, "encumbrances": [CHARGE]}
+    licence = records["licences"][0] | {"holder": "bank", "licence_class": "land"}
+    settlement: dict[str, Any] = {
+        "id": "ab" * 32,
+        "outcome": "delivered",
+        "legs": [],
+        "waiting": [],
+    }
+    settlement |= {"witnesses": [], "lock": None, "until_ms": 1, "is_order": False}
+    records["assets"] += [register, title]
+    records["licences"].append(licence)
+    records["settlements"] = [settlement]
+    parse_genesis(json.dumps(document).encode())
+
+    named = {"register": register, "title": title, "licence": licence, "settlement": settlement}
+    named["parameters"] = document["parameters"]
+    named[record].update(fields)
+    with pytest.raises(GenesisError, match=expected):
+        parse_genesis(json.dumps(document).encode())
+
+
 def test_a_faucet_requires_a_development_network() -> None:
     document = DOCUMENT | {"dev": False, "faucet": ALICE}
     with pytest.raises(GenesisError, match=r"\$\.faucet: expected null"):

@@ -169,3 +169,16 @@ def test_a_passphrase_file_must_be_private(tmp_path: Path) -> None:
 def test_a_passphrase_file_must_not_be_empty(tmp_path: Path) -> None:
     with raises_key_file_error("key_file_damaged", "first line"):
         read_passphrase_file(write_file(tmp_path, b"\n"))
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can create a file that belongs to root")
+def test_root_can_hand_a_key_to_a_service_through_its_group(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: 10001)
+    path = write_file(tmp_path, encode_key(SEED, None), 0o440)
+    assert read_key(path, None) == SEED
+    for mode in (0o460, 0o444):
+        path.chmod(mode)
+        with pytest.raises(KeyFileError, match="gives other users access"):
+            read_key(path, None)

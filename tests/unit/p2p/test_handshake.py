@@ -115,7 +115,7 @@ async def test_a_revoked_key_is_disconnected_and_fails_the_next_handshake(lab: L
     node, thief = await lab.start_pair()
     node.network.update_peers([])
     await until(lambda: thief.recorder.disconnected == [node.id])
-    await until(lambda: "check that this node's id is in" in thief.peer(node.id).reason)
+    await until(lambda: "check that this node's id is among" in thief.peer(node.id).reason)
     assert node.rejection_count("unknown_peer") > 0
     assert node.recorder.connected == [thief.id]
     node.network.update_peers([inbound_config(thief.credentials)])

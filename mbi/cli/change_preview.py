@@ -1,0 +1,173 @@
+"""Describes the whole effect of a network change, and finds the ways in which it could do harm.
+
+The effect is computed by comparing the change with the state that a node reports. Nothing in the
+description is taken from text that the author of the change has written about it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final
+
+from ledger.instruments.governance import (
+    PROTOCOL_VERSION,
+    Change,
+    SetOrganisation,
+    SetParameters,
+    SetValidators,
+)
+from ledger.json_codec import from_json, to_json
+from ledger.records import Account, AccountStatus
+from ledger.validators import Validator, ValidatorSet, mask_of
+from ledger.values import format_address, time_text
+from mbi.cli.confirm import Preview, change_text
+from mbi.cli.genesis_preview import (
+    chamber_sizes,
+    describe_classes,
+    describe_keys,
+    describe_validator,
+)
+from mbi.localnet.network import chamber_size_advice, describe_quorum
+from mbi.results import Json
+from mbi.sdk.client import Client
+
+VALIDITY_WINDOW_MS_MIN: Final = 300_000
+"""The time for which clients sign a transaction by default. With a shorter window, the network
+rejects their transactions, including the one that would undo the change."""
+
+
+def current_validators(consensus: Json) -> list[Validator]:
+    """Return the validators in a response from ``/v1/consensus``."""
+    # The API adds status fields, such as `connected`, which `from_json` would reject.
+    return [
+        from_json(Validator, {name: item[name] for name in Validator.__struct_fields__})
+        for item in consensus["validators"]
+    ]
+
+
+def add_effect(preview: Preview, client: Client, consensus: Json, change: Change) -> None:
+    """Add the effect of a change to a preview, as values before and after.
+
+    Args:
+        preview: The preview to extend.
+        client: The node that supplies the values before the change.
+        consensus: That node's response from ``/v1/consensus``.
+        change: The change.
+    """
+    match change:
+        case SetValidators():
+            _add_validators(preview, current_validators(consensus), change.validators)
+        case SetParameters():
+            before = client.get("/v1/parameters")
+            preview.add("Parameters", _compare(before, to_json(change.parameters)))
+        case SetOrganisation():
+            _add_organisation(preview, client, change)
+
+
+def parameter_dangers(change: Change) -> list[str]:
+    """Return the reasons why a change's parameters could stop the network."""
+    if not isinstance(change, SetParameters):
+        return []
+    dangers = []
+    version = change.parameters.protocol_version
+    if version > PROTOCOL_VERSION:
+        dangers.append(
+            f"this program implements protocol version {PROTOCOL_VERSION}, so every node that runs "
+            f"it would stop permanently at version {version}; upgrade all nodes first"
+        )
+    window_ms = change.parameters.validity_window_ms
+    if window_ms < VALIDITY_WINDOW_MS_MIN:
+        dangers.append(
+            f"clients sign transactions for {VALIDITY_WINDOW_MS_MIN} ms by default, so a "
+            f"validity_window_ms of {window_ms} would reject them, even one that undoes this change"
+        )
+    return dangers
+
+
+def quorum_dangers(client: Client, consensus: Json, change: Change) -> list[str]:
+    """Return a reason if the nodes that are online are a quorum now, but would not be afterwards.
+
+    A joining validator's approval shows that its key exists, but not that its node is running.
+
+    Args:
+        client: The node whose connections show which nodes are online.
+        consensus: That node's response from ``/v1/consensus``.
+        change: The change.
+
+    Returns:
+        One reason, or none.
+    """
+    if not isinstance(change, SetValidators):
+        return []
+    online = {peer["node_id"] for peer in client.get("/v1/peers")["items"] if peer["connected"]}
+    online.add(client.get("/v1/status")["node_id"])
+    # A node that sees no quorum now, such as an observer with a single peer, cannot judge.
+    can_judge = _is_quorum(current_validators(consensus), online)
+    if not can_judge or _is_quorum(change.validators, online):
+        return []
+    offline = sorted(item.name for item in change.validators if item.node_key.hex() not in online)
+    return [
+        f"the new set would have no quorum, because {client.url} is not connected to "
+        f"{', '.join(offline)}; start these nodes and add them with `mbi node peers` first"
+    ]
+
+
+def _is_quorum(members: Sequence[Validator], node_keys: Collection[str]) -> bool:
+    validators = ValidatorSet(members)
+    indices = (index for index, item in enumerate(validators) if item.node_key.hex() in node_keys)
+    return validators.has_quorum(mask_of(indices))
+
+
+def _compare(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, str]:
+    return {label: change_text(before[label], value) for label, value in after.items()}
+
+
+def _add_validators(
+    preview: Preview, current: Sequence[Validator], proposed: Sequence[Validator]
+) -> None:
+    before = {item.name: describe_validator(item) for item in current}
+    after = {item.name: describe_validator(item) for item in proposed}
+    unchanged = []
+    for name in sorted(before.keys() | after.keys()):
+        if name not in before:
+            preview.add(f"Validator {name} joins", after[name])
+        elif name not in after:
+            preview.add(f"Validator {name} leaves", before[name])
+        elif before[name] != after[name]:
+            preview.add(f"Validator {name} changes", _compare(before[name], after[name]))
+        else:
+            unchanged.append(name)
+    summary = _compare(_describe_set(current), _describe_set(proposed))
+    preview.add("Validator set", {**summary, "unchanged": ", ".join(unchanged) or "none"})
+    if advice := chamber_size_advice(*chamber_sizes(proposed)):
+        preview.warnings.append(advice)
+
+
+def _describe_set(validators: Sequence[Validator]) -> dict[str, object]:
+    government, commercial = chamber_sizes(validators)
+    return {
+        "government chamber": government,
+        "commercial chamber": commercial,
+        "quorum": describe_quorum(government, commercial),
+    }
+
+
+def _add_organisation(preview: Preview, client: Client, change: SetOrganisation) -> None:
+    current: Json = client.get(f"/v1/organisations/{change.organisation}")
+    admin = format_address(change.admin)
+    before = {**current, "powers": ", ".join(current["powers"]) or "none"}
+    after = {"weight": change.weight, "powers": describe_classes(change.powers), "admin": admin}
+    preview.add(f"Organisation {change.organisation}", _compare(before, after))
+    # The change also moves, reactivates and possibly unfreezes the admin account.
+    detail: Json = client.get(f"/v1/accounts/{admin}")
+    account = from_json(Account, detail["account"])
+    freeze = f"until {time_text(account.frozen_until_ms)}" if detail["is_frozen"] else "no"
+    preview.add(
+        f"Admin account {admin}",
+        {
+            "keys": describe_keys(account),
+            "sponsor": change_text(account.organisation, change.organisation),
+            "status": change_text(account.status.name.lower(), AccountStatus.ACTIVE.name.lower()),
+            "frozen": change_text(freeze, "no" if change.powers else freeze),
+        },
+    )

@@ -1,0 +1,170 @@
+"""Describes everything that a genesis defines, for the members who have to agree to it."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Final
+
+from ledger.genesis import Genesis, chain_id
+from ledger.instruments.governance import VALIDATORS_MIN
+from ledger.instruments.organisations import Licence
+from ledger.json_codec import record_to_json, to_json
+from ledger.records import Account, Asset, AssetClass, Holding, Organisation, Record
+from ledger.validators import Chamber, Validator
+from ledger.values import TIME_MS_MAX, format_address, time_text
+from mbi.cli.confirm import Preview, fingerprint
+from mbi.localnet.network import chamber_size_advice, describe_quorum
+
+RECORDS_SHOWN_MAX: Final = 100
+"""Number of records of each further kind that are shown by default. An exported genesis can have
+millions. Organisations, licences and validators are always shown completely."""
+
+
+def preview_genesis(genesis: Genesis, records_max: int | None = RECORDS_SHOWN_MAX) -> Preview:
+    """Describe a genesis. ``records_max`` limits each list of further records, if it is set."""
+    genesis_id = chain_id(genesis)
+    preview = Preview(f"Genesis of the network {genesis.network}", fingerprint(genesis_id))
+    preview.add(
+        "Network",
+        {
+            "chain id": genesis_id.hex(),
+            "start": time_text(genesis.time_ms),
+            "development": "yes" if genesis.dev else "no",
+            "faucet": "none" if genesis.faucet is None else format_address(genesis.faucet),
+            "quorum": describe_quorum(*chamber_sizes(genesis.validators)),
+        },
+    )
+    preview.add("Parameters", to_json(genesis.parameters))
+    organisations = [item for item in genesis.records.values() if isinstance(item, Organisation)]
+    for organisation in sorted(organisations, key=lambda item: item.id):
+        preview.add(
+            f"Organisation {organisation.id}", _describe_organisation(genesis, organisation)
+        )
+    for validator in sorted(genesis.validators, key=lambda item: item.name):
+        preview.add(f"Validator {validator.name}", describe_validator(validator))
+    _add_further_records(preview, genesis, records_max)
+    preview.warnings += _warnings(genesis, organisations)
+    return preview
+
+
+def chamber_sizes(validators: Iterable[Validator]) -> tuple[int, int]:
+    """Return the numbers of government and commercial validators."""
+    chambers = [validator.chamber for validator in validators]
+    return chambers.count(Chamber.GOVERNMENT), chambers.count(Chamber.COMMERCIAL)
+
+
+def describe_validator(validator: Validator) -> dict[str, str]:
+    """Return all fields of a validator except its name, by label."""
+    return {
+        "organisation": validator.organisation,
+        "chamber": validator.chamber.name.lower(),
+        "consensus key": validator.consensus_key.hex(),
+        "node key": validator.node_key.hex(),
+    }
+
+
+def describe_classes(classes: Iterable[AssetClass]) -> str:
+    """List the names of powers or licence classes."""
+    return ", ".join(item.name.lower() for item in classes) or "none"
+
+
+def describe_keys(account: Account) -> str:
+    """List an account's keys with their weights, and its thresholds."""
+    keys = ", ".join(f"{key.public_key.hex()} (weight {key.weight})" for key in account.keys)
+    return f"{keys}; thresholds {account.transfer_threshold} and {account.admin_threshold}"
+
+
+def _describe_organisation(genesis: Genesis, organisation: Organisation) -> dict[str, object]:
+    admin = genesis.records[Account.key(organisation.admin)]
+    assert isinstance(admin, Account)
+    licences = [genesis.records.get(Licence.key(organisation.id, item)) for item in AssetClass]
+    descriptions = [_describe_licence(item) for item in licences if isinstance(item, Licence)]
+    return {
+        "name": organisation.name,
+        "chamber": organisation.kind.name.lower(),
+        "powers": describe_classes(organisation.powers),
+        "licences": ", ".join(descriptions) or "none",
+        "weight": organisation.weight,
+        "admin": format_address(organisation.admin),
+        "admin keys": describe_keys(admin),
+        "admin status": _describe_status(admin),
+    }
+
+
+def _describe_status(account: Account) -> str:
+    status = account.status.name.lower()
+    if account.frozen_until_ms:
+        return f"{status}, frozen until {time_text(account.frozen_until_ms)}"
+    return status
+
+
+def _describe_licence(licence: Licence) -> str:
+    """Name a licence's class, and every way in which it differs from a founder's licence."""
+    details = []
+    if licence.regulator != licence.holder:
+        details.append(f"granted by {licence.regulator}")
+    if licence.until_ms != TIME_MS_MAX:
+        details.append(f"until {time_text(licence.until_ms)}")
+    if licence.scope != "genesis":
+        details.append(f"scope {licence.scope!r}")
+    if licence.sandbox is not None:
+        details.append(f"sandbox {json.dumps(to_json(licence.sandbox))}")
+    name = licence.licence_class.name.lower()
+    return f"{name} ({'; '.join(details)})" if details else name
+
+
+def _add_further_records(preview: Preview, genesis: Genesis, records_max: int | None) -> None:
+    """Add a section for each kind of record that the organisations' sections do not cover."""
+    records = genesis.records
+    admins = {
+        Account.key(item.admin) for item in records.values() if isinstance(item, Organisation)
+    }
+    keys_by_collection: dict[str | None, list[bytes]] = defaultdict(list)
+    for key in sorted(records.keys() - admins):
+        if not isinstance(records[key], Organisation | Licence):
+            keys_by_collection[records[key].collection].append(key)
+    for collection, keys in keys_by_collection.items():
+        shown = keys[:records_max]
+        values = {
+            str(number): _describe_record(genesis, key, records[key])
+            for number, key in enumerate(shown, start=1)
+        }
+        preview.add(f"Further records: {collection} ({len(keys)})", values)
+        if len(shown) < len(keys):
+            preview.warnings.append(
+                f"only {len(shown)} of {len(keys)} {collection} are shown; "
+                "`mbi genesis verify --all` shows all of them"
+            )
+
+
+def _describe_record(genesis: Genesis, key: bytes, record: Record) -> str:
+    document = record_to_json(key, record)
+    if isinstance(record, Holding):
+        asset = genesis.records[Asset.key(document["asset"])]
+        assert isinstance(asset, Asset)
+        document["amount"] = asset.format_amount(record.amount)
+    elif isinstance(record, Asset):
+        document["supply"] = record.format_amount(record.supply)
+    return json.dumps(document, ensure_ascii=False)
+
+
+def _warnings(genesis: Genesis, organisations: list[Organisation]) -> list[str]:
+    warnings = []
+    if not any(AssetClass.MEMBERSHIP in item.powers for item in organisations):
+        warnings.append(
+            "no organisation has the `membership` power, so none can admit new members until the "
+            "validators grant it; add it to `powers` in a regulator's member file"
+        )
+    if len(genesis.validators) < VALIDATORS_MIN:
+        warnings.append(
+            f"with fewer than {VALIDATORS_MIN} validators, the network stops if one of them fails, "
+            "and a validator that loses its disk cannot recover"
+        )
+    if advice := chamber_size_advice(*chamber_sizes(genesis.validators)):
+        warnings.append(advice)
+    if genesis.time_ms > time.time_ns() // 1_000_000:
+        warnings.append(f"the network finalizes nothing before {time_text(genesis.time_ms)}")
+    return warnings

@@ -1,0 +1,333 @@
+"""The checks of ``mbi doctor --home``, for a node that is stopped or running.
+
+The checks change nothing and never open the database. A check that needs an unusable file is left
+out, because the check of that file has already failed.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shlex
+import shutil
+import socket
+import ssl
+import stat
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+from consensus.ports import PeerId
+from ledger.crypto import SigningKey
+from ledger.genesis import Genesis, chain_id
+from ledger.values import time_text
+from mbi.cli.base import Session
+from mbi.cli.checks import CheckResult
+from mbi.cli.homes import use_own_node
+from mbi.errors import MbiError, command_line
+from mbi.results import Json
+from node.clocks import OFFSET_MS_MAX
+from node.config import NodeConfig, PeerEntry, load_config
+from node.errors import NodeError
+from node.home import (
+    DATA,
+    MARKER,
+    VALIDATOR_KEY,
+    read_genesis,
+    read_node_key,
+    read_validator_keys,
+)
+from node.members import MEMBERS, load_peers, member_paths, read_members
+from p2p.addresses import join_host_port, split_host_port
+from p2p.errors import ChannelError
+from p2p.identity import Identity, node_id_of
+from p2p.messages import Goodbye, Hello, Message, decode_message
+from p2p.protocol import FRAME_BYTES_MAX, FrameParser
+from p2p.transport import describe_dial_error
+from storage.errors import StorageError
+from storage.signer import read_marker
+
+DISK_FREE_BYTES_MIN: Final = 5 * 10**9
+"""The free space below which the alert MbiDiskLow fires."""
+PROBE_TIMEOUT_S: Final = 3.0
+"""Longest wait for each step of a connection to a peer."""
+PROBE_THREADS: Final = 16
+PROBE_READ_BYTES: Final = 4096
+"""The most that is read from a peer. It is enough for a Hello or a Goodbye."""
+
+T = TypeVar("T")
+
+
+def check_home(session: Session, home: Path) -> list[CheckResult]:
+    """Check a node's files, its machine, and the connections to its peers."""
+    results: list[CheckResult] = []
+
+    def load(name: str, read: Callable[[], T], describe: Callable[[T], str]) -> T | None:
+        try:
+            value = read()
+        except (NodeError, OSError) as error:
+            results.append(CheckResult(name, str(error), ok=False))
+            return None
+        results.append(CheckResult(name, describe(value)))
+        return value
+
+    config = load("configuration", partial(load_config, home, os.environ), lambda _: "valid")
+    genesis = load("genesis", partial(read_genesis, home), _describe_genesis)
+    identity = load("node key", partial(read_node_key, home), lambda key: key.node_id.hex())
+    results += [_check_permissions(home), _check_database(home), _check_disk(home)]
+    if config is None:
+        return results
+    peers = load("peer list", partial(load_peers, home, config), lambda _: "valid")
+    if genesis is None or identity is None:
+        return results
+    keys = load(
+        "validator key", partial(read_validator_keys, home, config, genesis), _describe_keys
+    )
+    if keys is not None and peers is not None:
+        results += _check_published_keys(home, identity, keys)
+
+    status, peer_statuses = _ask_running_node(session, config, identity)
+    if status is None:
+        results.append(_check_port("p2p", config.p2p.host, config.p2p.port))
+        results.append(_check_port("http", config.http.host, config.http.port))
+    else:
+        results.append(CheckResult("ports", "in use by this node, which is running"))
+        results.append(_check_readiness(status))
+    results.append(_check_clock(genesis, peer_statuses))
+    if peers is not None:
+        results += _check_peers(identity, genesis, peers, peer_statuses)
+    return results
+
+
+# --- Files ----------------------------------------------------------------------------------------
+
+
+def _describe_genesis(genesis: Genesis) -> str:
+    return f"{genesis.network}, chain id {chain_id(genesis).hex()}"
+
+
+def _describe_keys(keys: Sequence[SigningKey]) -> str:
+    return ", then ".join(key.public_key.hex() for key in keys) or "none; this node is an observer"
+
+
+def _check_permissions(home: Path) -> CheckResult:
+    """Check that the node can write its data, and that strangers cannot change its settings."""
+    for path in (home, home / DATA, home / MARKER):
+        if path.exists() and not os.access(path, os.W_OK):
+            advice = f"this user cannot write to {path}; run the command as the node's user"
+            return CheckResult("permissions", advice, ok=False)
+    settings = [home / name for name in ("config.toml", "genesis.json", "keys", MEMBERS)]
+    for path in (home, *settings, *member_paths(home)):
+        if _is_open_to_all(path):
+            remedy = shlex.join(["chmod", "o-w", str(path)])
+            return CheckResult(
+                "permissions", f"any user can change {path}; run: {remedy}", ok=False
+            )
+    return CheckResult("permissions", "other users cannot change the node's files")
+
+
+def _is_open_to_all(path: Path) -> bool:
+    # The mode of a directory on a read-only volume, such as a mounted secret, has no effect.
+    return os.access(path, os.W_OK) and bool(path.stat().st_mode & stat.S_IWOTH)
+
+
+def _check_database(home: Path) -> CheckResult:
+    try:
+        marker = read_marker(home / MARKER)
+    except StorageError as error:
+        return CheckResult("database", str(error), ok=False)
+    if os.access(home / DATA / "CURRENT", os.R_OK):
+        return CheckResult("database", "present; `mbi audit verify` checks its content")
+    if marker is None:
+        advice = f"if this node is new, run: {command_line('node', 'init', '--home', home)}"
+    else:
+        advice = f"the node has lost it; run: {command_line('node', 'rejoin', '--home', home)}"
+    return CheckResult("database", f"{home / DATA} has no database; {advice}", ok=False)
+
+
+def _check_disk(home: Path) -> CheckResult:
+    path = home / DATA if os.access(home / DATA, os.F_OK) else home
+    free_bytes = shutil.disk_usage(path).free
+    summary = f"{free_bytes / 10**9:.1f} GB free in {path}"
+    if free_bytes < DISK_FREE_BYTES_MIN:
+        advice = f"enlarge the disk to at least {DISK_FREE_BYTES_MIN // 10**9} GB of free space"
+        return CheckResult("disk", f"{summary}; {advice}", ok=False)
+    return CheckResult("disk", summary)
+
+
+def _check_published_keys(
+    home: Path, identity: Identity, keys: Sequence[SigningKey]
+) -> list[CheckResult]:
+    """Check that the home has the consensus key that its member file lists for its node key."""
+    own_keys = {key.public_key.hex() for key in keys}
+    has_current_key = (home / VALIDATOR_KEY).exists()
+    for member in read_members(member_paths(home)):
+        for validator in member.validators:
+            is_this_node = validator.node_key == identity.node_id.hex()
+            if is_this_node and not has_current_key:
+                problem = f"{validator.name} is a validator, but {home / VALIDATOR_KEY} is missing"
+            elif not is_this_node and validator.consensus_key in own_keys:
+                problem = (
+                    f"the validator key belongs to {validator.name}, but the node key does not"
+                )
+            else:
+                continue
+            return [CheckResult("key pair", f"{problem}; restore keys/ from its backup", ok=False)]
+    return []
+
+
+# --- The node and its machine ---------------------------------------------------------------------
+
+
+def _ask_running_node(
+    session: Session, config: NodeConfig, identity: Identity
+) -> tuple[Json | None, list[Json]]:
+    """Return the status and the peers of the home's node, or None and no peers if it is stopped."""
+    use_own_node(session, config)
+    try:
+        client = session.client()
+        status = client.get("/v1/status")
+        if status.get("node_id") != identity.node_id.hex():
+            return None, []
+        return status, client.get("/v1/peers")["items"]
+    except MbiError:
+        return None, []
+
+
+def _check_readiness(status: Json) -> CheckResult:
+    summary = f"{status['role']} at height {status['height']}"
+    if status["reason"]:
+        advice = "see section 4 of the operating guide"
+        return CheckResult("node", f"{summary}, not ready: {status['reason']}; {advice}", ok=False)
+    return CheckResult("node", f"{summary}, ready")
+
+
+def _check_port(section: str, host: str, port: int) -> CheckResult:
+    name = f"{section} port"
+    address = join_host_port(host, port)
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    try:
+        socket.create_server((host, port), family=family).close()
+    except OSError as error:
+        if error.errno == errno.EADDRINUSE:
+            advice = f"is used by another process; stop it, or change {section}.port"
+        else:
+            advice = f"cannot be used ({error.strerror}); check {section}.host and {section}.port"
+        return CheckResult(name, f"{address} {advice}", ok=False)
+    return CheckResult(name, f"{address} is free")
+
+
+def _check_clock(genesis: Genesis, peer_statuses: Sequence[Json]) -> CheckResult:
+    if genesis.time_ms > time.time_ns() // 1_000_000:
+        problem = f"the network starts at {time_text(genesis.time_ms)}, which is in the future"
+        return CheckResult("clock", f"{problem}; wait, or correct this machine's clock", ok=False)
+    measured = [peer["clock_offset_ms"] for peer in peer_statuses]
+    offsets_ms = sorted(offset for offset in measured if offset is not None)
+    if offsets_ms:
+        offset_ms = abs(offsets_ms[len(offsets_ms) // 2])
+        summary = f"{offset_ms} ms from the median of the peers' clocks"
+        if offset_ms > OFFSET_MS_MAX:
+            return CheckResult("clock", f"{summary}; repair the time synchronization", ok=False)
+        return CheckResult("clock", summary)
+    match _ask_time_service():
+        case "yes":
+            return CheckResult("clock", "synchronized with NTP")
+        case "no":
+            return CheckResult("clock", "not synchronized; run: timedatectl set-ntp true", ok=False)
+    return CheckResult("clock", "not checked; repeat this while the node is connected to peers")
+
+
+def _ask_time_service() -> str:
+    """Return whether systemd considers the clock synchronized: "yes", "no", or "" if unknown."""
+    command = ["timedatectl", "show", "--property=NTPSynchronized", "--value"]
+    try:
+        done = subprocess.run(
+            command, capture_output=True, text=True, timeout=PROBE_TIMEOUT_S, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    return done.stdout.strip()
+
+
+# --- Peers ----------------------------------------------------------------------------------------
+
+
+def _check_peers(
+    identity: Identity, genesis: Genesis, peers: Sequence[PeerEntry], peer_statuses: Sequence[Json]
+) -> list[CheckResult]:
+    others = [peer for peer in peers if peer.node_id != identity.node_id.hex()]
+    validator_ids = {validator.node_key.hex() for validator in genesis.validators}
+    is_whole_network = validator_ids == {identity.node_id.hex()}
+    if not others and not is_whole_network:
+        advice = "none are listed; add the members' files with `mbi node peers`"
+        return [CheckResult("peers", advice, ok=False)]
+    connected = {peer["node_id"] for peer in peer_statuses if peer["connected"]}
+    identity.allow(PeerId(bytes.fromhex(peer.node_id)) for peer in others)
+    context = identity.client_context()
+    expected_chain = chain_id(genesis)
+
+    def check(peer: PeerEntry) -> CheckResult:
+        name = f"peer {peer.name}"
+        if peer.address is None:
+            state = "connected" if peer.node_id in connected else "not connected"
+            return CheckResult(name, f"{state}; it has no address, so it must dial this node")
+        problem = _probe(context, peer.address, peer.node_id, expected_chain)
+        if problem is not None:
+            return CheckResult(name, problem, ok=False)
+        return CheckResult(name, f"{peer.address} has the expected key and accepts this node")
+
+    with ThreadPoolExecutor(PROBE_THREADS) as threads:
+        return list(threads.map(check, others))
+
+
+def _probe(context: ssl.SSLContext, address: str, node_id: str, chain: bytes) -> str | None:
+    """Connect to a peer and read its Hello. Return the problem, or None if there is none.
+
+    The probe sends no Hello, so it cannot displace the connection of a running node.
+    """
+    host, port = split_host_port(address)
+    wrong_key = (
+        f"the node at {address} does not have the key {node_id}; ask its operator for the current "
+        "member file"
+    )
+    try:
+        with (
+            socket.create_connection((host, port), PROBE_TIMEOUT_S) as connection,
+            context.wrap_socket(connection) as channel,
+        ):
+            if node_id_of(channel.getpeercert(binary_form=True) or b"").hex() != node_id:
+                return wrong_key
+            message = _receive_first_message(channel)
+    except ssl.SSLCertVerificationError:
+        return wrong_key
+    except OSError as error:
+        return describe_dial_error(error, host, address)
+    except ChannelError as error:
+        return f"{address} does not follow the protocol ({error}); tell its operator"
+    match message:
+        case Hello() if message.chain_id == chain:
+            return None
+        case Hello():
+            return f"{address} is on the chain {message.chain_id.hex()}; compare the genesis files"
+        case Goodbye():
+            return f"{address} rejects this node ({message.reason}); ask its operator for the cause"
+    return (
+        f"{address} does not accept this node; send its operator your member file, to add with "
+        "`mbi node peers`"
+    )
+
+
+def _receive_first_message(channel: ssl.SSLSocket) -> Message | None:
+    """Return the peer's first message, or None if it closes the connection instead."""
+    try:
+        data = channel.recv(PROBE_READ_BYTES)  # A node sends this message in one TLS record.
+    except (ConnectionError, ssl.SSLError):
+        return None
+    parser = FrameParser(FRAME_BYTES_MAX)
+    parser.feed(data)
+    payload = parser.next_payload()
+    return None if payload is None else decode_message(payload)

@@ -1,0 +1,176 @@
+"""Helpers for the commands that work on a node's home directory."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Final
+
+from ledger.genesis import Genesis, chain_id, parse_genesis
+from ledger.values import PublicKey
+from mbi.cli.base import Session
+from mbi.cli.confirm import Preview, change_text, fingerprint
+from mbi.errors import UsageError
+from node.config import PEERS_MAX, NodeConfig, load_config
+from node.files import create_file, replace_file
+from node.home import VALIDATOR_KEY, read_genesis, read_node_key
+from node.members import (
+    MEMBERS,
+    Member,
+    MemberNode,
+    load_peers,
+    member_paths,
+    read_member,
+    validate_distinct,
+)
+from p2p.addresses import join_host_port
+
+LOOPBACK_BY_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+"""For each wildcard listen address, the loopback address at which the node can be reached."""
+
+
+def own_node_url(config: NodeConfig) -> str:
+    """Return the URL at which a node's HTTP API is reached from the same machine."""
+    host = LOOPBACK_BY_WILDCARD.get(config.http.host, config.http.host)
+    return f"http://{join_host_port(host, config.http.port)}"
+
+
+def use_own_node(session: Session, config: NodeConfig) -> None:
+    """Send the session's requests to the node with this configuration, unless --node was given."""
+    session.flags.setdefault("node", own_node_url(config))
+
+
+def install_genesis(home: Path, file: Path | None, expected_id: str | None) -> tuple[Genesis, str]:
+    """Copy a genesis file into a home that has none.
+
+    Args:
+        home: The node's home directory.
+        file: The genesis file, or None if the home already has it.
+        expected_id: The chain id in hex that the genesis must have, or None to accept any.
+
+    Returns:
+        The home's genesis, and its chain id in hex.
+
+    Raises:
+        UsageError: The chain id differs from the expected one or from that of the home's genesis.
+    """
+    target = home / "genesis.json"
+    content = None if file is None else file.read_bytes()
+    genesis = read_genesis(home) if content is None else parse_genesis(content)
+    genesis_id = chain_id(genesis).hex()
+    if expected_id is not None and expected_id != genesis_id:
+        raise UsageError(f"{file or target} has the chain id {genesis_id}, not {expected_id}")
+    if content is None:
+        return genesis, genesis_id
+    if not target.exists():
+        create_file(target, content)
+    elif chain_id(read_genesis(home)).hex() != genesis_id:
+        raise UsageError(f"{target} belongs to another chain than {file}; use a new home directory")
+    return genesis, genesis_id
+
+
+def setup_warnings(home: Path, genesis: Genesis) -> list[str]:
+    """Return the signs that a new node was given the wrong genesis or too few member files."""
+    own_id = PublicKey(read_node_key(home).node_id)
+    peers = load_peers(home, load_config(home, os.environ))
+    dialable = {peer.node_id for peer in peers if peer.address is not None}
+    others = [validator for validator in genesis.validators if validator.node_key != own_id]
+    unknown = sorted(item.name for item in others if item.node_key.hex() not in dialable)
+    has_consensus_key = (home / VALIDATOR_KEY).exists()
+    warnings = []
+    if has_consensus_key and len(others) == len(genesis.validators):
+        warnings.append(
+            "this node is not a validator in the genesis, so it is an observer until the "
+            "validators add it"
+        )
+    if has_consensus_key and unknown:
+        warnings.append(
+            f"no member file gives an address for {', '.join(unknown)}; unless they have left the "
+            "network, add their files with `mbi node peers`"
+        )
+    return warnings
+
+
+class MemberUpdate:
+    """A validated change to the member files in a home. Nothing is written before :meth:`apply`."""
+
+    def __init__(self, home: Path, members: Sequence[Member], removed: Iterable[str] = ()) -> None:
+        """Plan the change.
+
+        Args:
+            home: The node's home directory.
+            members: Members to add. Each replaces the file of the same organisation.
+            removed: Ids of the organisations whose files are removed.
+
+        Raises:
+            UsageError: A removed organisation has no file, or there would be too many peers.
+            ConfigError: A file is invalid, or two members would share a node name or a key.
+        """
+        self._directory = home / MEMBERS
+        stored = {path: read_member(path) for path in member_paths(home)}
+        self._paths = {member.organisation.id: path for path, member in stored.items()}
+        self.before = {member.organisation.id: member for member in stored.values()}
+        """The members by organisation id, as they are now."""
+        self.after = self.before | {member.organisation.id: member for member in members}
+        for organisation in removed:
+            if self.after.pop(organisation, None) is None:
+                raise UsageError(
+                    f"{self._directory} has no file of {organisation!r}; "
+                    f"its organisations are: {', '.join(self.before) or 'none'}"
+                )
+        validate_distinct({f"the file of {id_}": member for id_, member in self.after.items()})
+        node_count = sum(len(member.nodes) for member in self.after.values())
+        if node_count > PEERS_MAX:
+            raise UsageError(f"the files list {node_count} nodes, but the limit is {PEERS_MAX}")
+
+    def changed(self) -> list[str]:
+        """Return the ids of the organisations whose files are added, replaced or removed."""
+        ids = sorted(self.before.keys() | self.after.keys())
+        return [id_ for id_ in ids if self.before.get(id_) != self.after.get(id_)]
+
+    def previews(self, config: NodeConfig) -> list[Preview]:
+        """Describe the change to the peers, with one preview for each changed member file."""
+        configured = {peer.node_id for peer in config.p2p.peers}
+        previews = []
+        for organisation in self.changed():
+            old_file = self.before.get(organisation)
+            new_file = self.after.get(organisation)
+            shown_file = new_file or self.before[organisation]
+            preview = Preview(f"Peers of {organisation}", fingerprint(shown_file.digest()))
+            before = _describe_nodes(old_file.nodes if old_file else ())
+            after = _describe_nodes(new_file.nodes if new_file else ())
+            for name in sorted(before.keys() | after.keys()):
+                if name not in before:
+                    preview.add(f"Node {name} is added", after[name])
+                elif name not in after:
+                    preview.add(f"Node {name} is removed", before[name])
+                else:
+                    pairs = after[name].items()
+                    values = {label: change_text(before[name][label], new) for label, new in pairs}
+                    preview.add(f"Node {name}", values)
+            kept = {values["node key"] for values in after.values()}
+            for name, values in before.items():
+                if values["node key"] in configured - kept:
+                    preview.warnings.append(
+                        f"the old key of {name} is also in p2p.peers; to revoke it, remove it from "
+                        "config.toml and send the node SIGHUP"
+                    )
+            previews.append(preview)
+        return previews
+
+    def apply(self) -> None:
+        """Write the change. A running node notices it by itself."""
+        for organisation in self.changed():
+            path = self._paths.get(organisation, self._directory / f"{organisation}.toml")
+            if organisation in self.after:
+                self._directory.mkdir(exist_ok=True)
+                replace_file(path, self.after[organisation].encode())
+            else:
+                path.unlink()
+
+
+def _describe_nodes(nodes: Iterable[MemberNode]) -> dict[str, dict[str, str]]:
+    return {
+        node.name: {"address": node.address or "none", "node key": node.node_key} for node in nodes
+    }

@@ -1,0 +1,540 @@
+"""``mbi member``: creates an organisation's keys and nodes, and maintains its member file.
+
+These commands run on the organisation's own machines. Private keys stay there, and only the member
+file (:mod:`node.members`) is sent to others. A private key is always written to disk before its
+public key appears in the member file.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import secrets
+from collections.abc import Callable
+from dataclasses import dataclass
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import click
+import msgspec
+from msgspec.structs import replace
+
+from ledger.crypto import SigningKey
+from ledger.instruments.organisations import RegisterOrganisation
+from ledger.records import AssetClass, KeyWeight
+from ledger.validators import Chamber
+from ledger.values import WEIGHT_MAX, validate_organisation_id
+from mbi.cli.base import EXISTING_DIRECTORY, KEY_OPTIONS, PATH, MbiGroup, Session
+from mbi.cli.confirm import Preview, fingerprint
+from mbi.cli.homes import use_own_node
+from mbi.cli.keys import SEED_BYTES
+from mbi.cli.sending import send, sending_options
+from mbi.cli.tx_files import UnsignedTransaction
+from mbi.errors import OperationFailed, UsageError, command_line
+from node.config import NodeConfig, P2pConfig, load_config
+from node.files import create_file, replace_file
+from node.home import (
+    NEXT_VALIDATOR_KEY,
+    NODE_KEY,
+    VALIDATOR_KEY,
+    read_node_key,
+    read_validator_passphrase,
+)
+from node.keyfiles import (
+    create_private_file,
+    read_key,
+    read_passphrase_file,
+    replace_private_file,
+    write_key,
+)
+from node.members import (
+    Member,
+    MemberNode,
+    MemberOrganisation,
+    MemberValidator,
+    parse_member,
+    read_member,
+)
+from p2p.addresses import PORT_MAX, split_host_port
+
+PASSPHRASE_FILE: Final = "keys/passphrase"
+PASSPHRASE_BYTES: Final = 24
+"""Randomness in the generated passphrase of a validator key."""
+
+CONFIG_TEMPLATE: Final = """\
+# The settings of one node. Section 2 of the operating guide describes all of them.
+# An environment variable such as MBI_HTTP__PORT overrides the value in this file.
+
+[node]
+name = {name}
+
+# Connections to other nodes. The peers are the nodes in the files in members/, which
+# `mbi node init` and `mbi node peers` put there.
+[p2p]
+host = "{p2p_host}"  # "0.0.0.0" listens on all IPv4 addresses, and "::" on IPv4 and IPv6.
+port = {p2p_port}
+
+# The API has neither TLS nor authentication. Keep it private, or put a reverse proxy in front.
+[http]
+host = "127.0.0.1"
+port = {http_port}
+# allowed_hosts = ["mbi.bank.example"]  # Host names by which clients reach this node.
+# trusted_proxies = ["10.0.0.5"]        # Reverse proxies that set X-Forwarded-For.
+# trusted_clients = ["10.1.0.0/24"]     # Your own applications, which are exempt from the limits.
+
+[log]
+level = "info"   # Or "debug", "warning" or "error".
+format = "json"  # Or "console".
+"""
+VALIDATOR_CONFIG: Final = f"""
+# The passphrase protects keys/validator.pem only in a copy that lacks the passphrase file. Back up
+# the two separately. Better still, move the file to another volume and give its absolute path here.
+[keys]
+passphrase_file = "{PASSPHRASE_FILE}"
+"""
+
+CLASS_NAMES: Final = [asset_class.name.lower() for asset_class in AssetClass]
+
+Command = TypeVar("Command", bound=Callable[..., None])
+
+_file_argument = click.argument("file", type=PATH, metavar="MEMBER.toml")
+
+
+@dataclass(frozen=True)
+class NodeOptions:
+    """The command-line options that describe a new node."""
+
+    home: Path
+    address: str | None
+    port: int | None
+    is_observer: bool
+
+
+def _node_options(command: Command) -> Command:
+    options = [
+        click.option("--home", type=PATH, required=True, help="The node's new home directory."),
+        click.option(
+            "--address",
+            metavar="HOST:PORT",
+            help="Where other nodes reach this node, such as mbi.bank.example:26100 or "
+            "[::1]:26100. An observer without an address only dials out.",
+        ),
+        click.option(
+            "--port",
+            type=click.IntRange(1, PORT_MAX - 1),
+            help="The port on which the node listens for other nodes. The HTTP API gets the next "
+            "port.  [default: the port in --address, or 26100]",
+        ),
+        click.option(
+            "--observer", "is_observer", is_flag=True, help="Create a node that does not vote."
+        ),
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+@click.group(cls=MbiGroup)
+def member() -> None:
+    r"""Create an organisation's keys, nodes and member file.
+
+    A member file lists the public keys and addresses of one organisation. The other members use it
+    to build the genesis, to connect to its nodes, and to change the validator set.
+
+    \b
+    Example: each founding organisation runs these commands.
+      mbi member new bank --kind commercial --home node --address mbi.bank.example:26100
+      mbi genesis new --network Registry --start 2026-01-01T00:00Z --out genesis.json *.toml
+      mbi node init --home node --genesis genesis.json *.toml
+      mbi node start --home node
+    """
+
+
+@member.command(params=[*KEY_OPTIONS])
+@click.argument("organisation_id", metavar="ORGANISATION")
+@click.option(
+    "--kind",
+    type=click.Choice([chamber.name.lower() for chamber in Chamber]),
+    required=True,
+    help="The chamber of the organisation's validators.",
+)
+@click.option("--name", help="The organisation's display name.  [default: ORGANISATION]")
+@click.option(
+    "--licence",
+    "licences",
+    multiple=True,
+    type=click.Choice([name for name in CLASS_NAMES if name != "enforcement"]),
+    metavar="CLASS",
+    help="An asset class that the organisation may issue, such as e_money. Repeatable.",
+)
+@click.option(
+    "--power",
+    "powers",
+    multiple=True,
+    type=click.Choice(CLASS_NAMES),
+    metavar="CLASS",
+    help="A licence class that it regulates; `membership` lets it admit organisations. "
+    f"Repeatable. One of: {', '.join(CLASS_NAMES)}.",
+)
+@click.option(
+    "--weight",
+    type=click.IntRange(1, WEIGHT_MAX),
+    default=1,
+    help="Its relative share of the network's throughput.",
+)
+@click.option("--node-name", help="The name of its first node.  [default: ORGANISATION-1]")
+@_node_options
+@click.option("--out", type=PATH, help="The member file to create.  [default: ORGANISATION.toml]")
+@click.option("--unencrypted", is_flag=True, help="Store the admin key without a passphrase.")
+def new(session: Session, /, organisation_id: str, **options: Any) -> None:
+    r"""Create an organisation's admin key, first node and member file.
+
+    The admin key is stored as ORGANISATION-admin among your own keys, not in the node's home. If
+    that key exists, it is used. The node's home gets its keys and a config.toml.
+
+    \b
+    Example:
+      mbi member new ministry --name "Ministry of Finance" --kind government --power membership \
+          --home node --address mbi.ministry.example:26100
+    """
+    validate_organisation_id(organisation_id)
+    file: Path = options["out"] or Path(f"{organisation_id}.toml")
+    if file.exists():
+        raise UsageError(f"{file} already exists; to add a node to it, use: mbi member add")
+    admin_name = f"{organisation_id}-admin"
+    admin_path = session.keys.path(admin_name)
+    has_admin_key = admin_path.exists()
+    admin_seed = session.keys.open_seed(admin_name) if has_admin_key else _new_seed()
+    organisation = MemberOrganisation(
+        id=organisation_id,
+        name=options["name"] or organisation_id,
+        kind=options["kind"],
+        admin_key=SigningKey(admin_seed).public_key.hex(),
+        licences=options["licences"],
+        powers=options["powers"],
+        weight=options["weight"],
+    )
+    node_options = NodeOptions(
+        home=options["home"],
+        address=options["address"],
+        port=options["port"],
+        is_observer=options["is_observer"],
+    )
+    node = _NewNode(options["node_name"] or f"{organisation_id}-1", node_options)
+    content = node.added_to(Member(organisation))
+    if not has_admin_key:
+        session.keys.add(admin_name, admin_seed, is_encrypted=not options["unencrypted"])
+    node.create_home(publish=lambda: create_file(file, content.encode()))
+    _print_member(session, file, content)
+    session.output.note(f"back up {admin_path} and {node_options.home / 'keys'}")
+    session.output.note(f"send {file} to the other members")
+
+
+@member.command()
+@_file_argument
+@click.argument("name")
+@_node_options
+def add(session: Session, /, file: Path, name: str, **options: Any) -> None:
+    r"""Create another node, and add it to the member file.
+
+    \b
+    Examples:
+      mbi member add bank.toml bank-2 --home node-2 --address mbi-2.bank.example:26100
+      mbi member add bank.toml bank-api --home api --observer
+    """
+    node = _NewNode(name, NodeOptions(**options))
+    content = node.added_to(read_member(file))
+    node.create_home(publish=lambda: replace_file(file, content.encode()))
+    _print_member(session, file, content)
+    session.output.note(f"the operators of its peers accept it with: {_peers_command(file)}")
+
+
+@member.command()
+@_file_argument
+@click.argument("name")
+def remove(session: Session, file: Path, name: str) -> None:
+    """Remove a node from the member file. Its home directory is left as it is."""
+    before = read_member(file)
+    names = [node.name for node in before.nodes]
+    if name not in names:
+        raise UsageError(f"{file} has no node named {name!r}; its nodes are: {', '.join(names)}")
+    content = replace(
+        before,
+        validators=tuple(node for node in before.validators if node.name != name),
+        observers=tuple(node for node in before.observers if node.name != name),
+    )
+    replace_file(file, content.encode())
+    _print_member(session, file, content)
+    session.output.note(f"every operator must now run: {_peers_command(file)}")
+    if content.validators != before.validators:
+        session.output.note(
+            f"it stays a validator until this is approved: {_propose_command(file)}"
+        )
+
+
+@member.command()
+@_file_argument
+@click.option("--home", type=EXISTING_DIRECTORY, required=True, help="The validator's home.")
+@click.option("--finish", is_flag=True, help="Retire the old key, once the new one is in use.")
+def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
+    r"""Give a validator a new consensus key.
+
+    The new key is stored in keys/validator-next.pem, and its public key is written to the member
+    file. Running the command again keeps that key. When the validators have approved the change,
+    the node switches to the new key without a restart.
+
+    --finish asks the node whether the new key is in use. If so, it makes that key
+    keys/validator.pem, and keeps the old key under another name.
+
+    \b
+    Example:
+      mbi member rotate bank.toml --home node
+      mbi network propose change.json --member bank.toml    # then approve and submit it
+      mbi member rotate bank.toml --home node --finish
+    """
+    before = read_member(file)
+    node_key = read_node_key(home).node_id.hex()
+    if all(validator.node_key != node_key for validator in before.validators):
+        raise UsageError(f"the node in {home} is not among the validators in {file}")
+    config = load_config(home, os.environ)
+    passphrase = read_validator_passphrase(home, config)
+    next_path = home / NEXT_VALIDATOR_KEY
+    if not next_path.exists():
+        if finish:
+            raise UsageError(f"{next_path} does not exist, so no rotation is in progress")
+        write_key(next_path, _new_seed(), passphrase)
+    next_key = SigningKey(read_key(next_path, passphrase)).public_key.hex()
+    if finish:
+        _require_key_in_use(session, config, node_key, next_key)
+        _promote_next_key(session, home)
+        return
+    validators = tuple(
+        replace(validator, consensus_key=next_key) if validator.node_key == node_key else validator
+        for validator in before.validators
+    )
+    content = replace(before, validators=validators)
+    replace_file(file, content.encode())
+    _print_member(session, file, content)
+    session.output.note(f"back up {next_path}, and then run: {_propose_command(file)}")
+
+
+@member.command()
+@_file_argument
+def show(session: Session, file: Path) -> None:
+    """Validate a member file, and print its content and fingerprint."""
+    _print_member(session, file, read_member(file))
+
+
+@member.command(params=sending_options())
+@_file_argument
+def admit(session: Session, /, file: Path, **send_options: Any) -> None:
+    r"""Register the organisation in a member file on a running network.
+
+    The signer must be the admin of an organisation with the `membership` power. The licences,
+    powers, weight and validators in the file are not granted by this command.
+
+    \b
+    Example:
+      mbi member admit bank.toml --from ministry-admin --wait
+    """
+    content = read_member(file)
+    organisation = content.ledger_organisation()
+    operation = RegisterOrganisation(
+        source=None,
+        organisation=organisation.id,
+        name=organisation.name,
+        kind=organisation.kind,
+        keys=(KeyWeight(public_key=content.admin_key, weight=1),),
+        transfer_threshold=1,
+        admin_threshold=1,
+    )
+    session.output.note(f"Fingerprint of {file}: {fingerprint(content.digest())}", "bold")
+    session.output.note(
+        "the organisation starts without licences and powers; see `mbi tx op grant_licence` and "
+        "`mbi network propose`"
+    )
+    draft = UnsignedTransaction((operation,))
+    send(session, draft, **send_options, simulate_first=True, must_confirm=True)
+
+
+# --- Creating a node ------------------------------------------------------------------------------
+
+
+class _NewNode:
+    """A node whose keys exist only in memory until :meth:`create_home` writes them."""
+
+    def __init__(self, name: str, options: NodeOptions) -> None:
+        if options.address is None and not options.is_observer:
+            raise UsageError("specify where other nodes reach the validator: --address HOST:PORT")
+        for file_name in ("config.toml", NODE_KEY, VALIDATOR_KEY, NEXT_VALIDATOR_KEY):
+            if (options.home / file_name).exists():
+                raise UsageError(
+                    f"{options.home / file_name} already exists; choose a new home directory"
+                )
+        self._name = name
+        self._options = options
+        self._config = _config_text(name, options)
+        self._node_seed = _new_seed()
+        self._consensus_seed = _new_seed()
+
+    def added_to(self, before: Member) -> Member:
+        """Return the member with this node added, or raise ``ConfigError`` if that is invalid."""
+        node_key = SigningKey(self._node_seed).public_key.hex()
+        address = self._options.address
+        if address is not None and any(node.address == address for node in before.nodes):
+            raise UsageError(f"another node of {before.organisation.id} has the address {address}")
+        if self._options.is_observer:
+            observer = MemberNode(name=self._name, address=address, node_key=node_key)
+            after = replace(before, observers=(*before.observers, observer))
+        else:
+            validator = MemberValidator(
+                name=self._name,
+                address=address,
+                node_key=node_key,
+                consensus_key=SigningKey(self._consensus_seed).public_key.hex(),
+            )
+            after = replace(before, validators=(*before.validators, validator))
+        return parse_member(msgspec.to_builtins(after), source="the new member file")
+
+    def create_home(self, publish: Callable[[], None]) -> None:
+        """Write the keys and the configuration, and then call ``publish`` to write the member file.
+
+        If a step fails, the new files are removed, so that the command can be repeated.
+        """
+        home = self._options.home
+        home.mkdir(mode=0o700, parents=True, exist_ok=True)
+        (home / "keys").mkdir(mode=0o700, exist_ok=True)
+        created: list[str] = []
+        try:
+            write_key(home / NODE_KEY, self._node_seed, passphrase=None)
+            created.append(NODE_KEY)
+            if not self._options.is_observer:
+                write_key(home / VALIDATOR_KEY, self._consensus_seed, _ensure_passphrase(home))
+                created.append(VALIDATOR_KEY)
+            create_file(home / "config.toml", self._config.encode())
+            created.append("config.toml")
+            publish()
+        except Exception:
+            for file_name in created:
+                (home / file_name).unlink()
+            raise
+
+
+def _new_seed() -> bytes:
+    return secrets.token_bytes(SEED_BYTES)
+
+
+def _ensure_passphrase(home: Path) -> bytes:
+    """Return the passphrase for a home's validator key. A random one is stored if there is none."""
+    path = home / PASSPHRASE_FILE
+    if not path.exists():
+        create_private_file(path, f"{secrets.token_urlsafe(PASSPHRASE_BYTES)}\n".encode())
+    return read_passphrase_file(path)
+
+
+def _config_text(name: str, options: NodeOptions) -> str:
+    defaults = P2pConfig()
+    listen_host = defaults.host
+    port = defaults.port
+    if options.address is not None:
+        try:
+            public_host, port = split_host_port(options.address)
+        except ValueError as error:
+            raise UsageError(f"--address: {error}") from error
+        listen_host = _listen_host(public_host)
+    port = options.port or port
+    if port == PORT_MAX:
+        raise UsageError(f"the HTTP API needs the port after {port}; choose another with --port")
+    text = CONFIG_TEMPLATE.format(
+        name=json.dumps(name, ensure_ascii=False),
+        p2p_host=listen_host,
+        p2p_port=port,
+        http_port=port + 1,
+    )
+    return text if options.is_observer else text + VALIDATOR_CONFIG
+
+
+def _listen_host(public_host: str) -> str:
+    """Choose the host to listen on. The public address may belong to a router, not this machine."""
+    try:
+        address = ip_address("127.0.0.1" if public_host == "localhost" else public_host)
+    except ValueError:
+        return "0.0.0.0"
+    if address.is_unspecified:
+        raise UsageError(f"--address: other nodes cannot dial {public_host}; give a real address")
+    if address.is_loopback:
+        return str(address)
+    return "::" if ":" in public_host else "0.0.0.0"
+
+
+# --- Finishing a key rotation ---------------------------------------------------------------------
+
+
+def _require_key_in_use(
+    session: Session, config: NodeConfig, node_key: str, consensus_key: str
+) -> None:
+    """Raise unless the validator's own node has switched to a set that contains the key."""
+    use_own_node(session, config)
+    client = session.client()
+    consensus = client.get("/v1/consensus")
+    for validator in consensus["validators"]:
+        is_answering = validator["name"] == consensus["validator"]
+        has_node_key = validator["node_key"] == node_key
+        if is_answering and has_node_key and validator["consensus_key"] == consensus_key:
+            return
+    raise OperationFailed(
+        f"the node at {client.url} does not vote with the new key {consensus_key}, so the old key "
+        "was kept; submit the approved change first, and ask the validator's own node"
+    )
+
+
+def _promote_next_key(session: Session, home: Path) -> None:
+    """Make the next key the current one. Both keys are on disk at every moment."""
+    current = home / VALIDATOR_KEY
+    retired = None
+    if current.exists():
+        retired = current.with_name(f"validator-retired-{secrets.token_hex(4)}.pem")
+        replace_private_file(retired, current.read_bytes())
+    (home / NEXT_VALIDATOR_KEY).replace(current)
+    document = {"key": str(current), "retired": None if retired is None else str(retired)}
+    session.output.result(document, f"the new key is now {current}")
+    if retired is not None:
+        session.output.note(f"the old key is no longer used; you may delete {retired}")
+
+
+# --- Output ---------------------------------------------------------------------------------------
+
+
+def _print_member(session: Session, file: Path, content: Member) -> None:
+    organisation = content.organisation
+    preview = Preview(f"Member file {file}", fingerprint(content.digest()))
+    preview.add(
+        f"Organisation {organisation.id}",
+        {
+            "name": organisation.name,
+            "kind": organisation.kind,
+            "powers": ", ".join(organisation.powers) or "none",
+            "licences": ", ".join(organisation.licences) or "none",
+            "weight": organisation.weight,
+            "admin key": organisation.admin_key,
+        },
+    )
+    for node in content.nodes:
+        values = {"address": node.address or "none", "node key": node.node_key}
+        if isinstance(node, MemberValidator):
+            preview.add(f"Validator {node.name}", {**values, "consensus key": node.consensus_key})
+        else:
+            preview.add(f"Observer {node.name}", values)
+    document = msgspec.to_builtins(content)
+    session.output.document({"file": str(file), "fingerprint": preview.fingerprint, **document})
+    for text, style in preview.lines():
+        session.output.text(text, style)
+
+
+def _peers_command(file: Path) -> str:
+    return command_line("node", "peers", "--home", "HOME", file.name)
+
+
+def _propose_command(file: Path) -> str:
+    return command_line("network", "propose", "change.json", "--member", file)

@@ -1,0 +1,141 @@
+"""Organisations in separate folders that follow ``docs/operating.md`` word for word.
+
+:meth:`Consortium.follow` runs the ``sh`` blocks under one heading of the guide. A comment line such
+as ``# ministry:`` or ``# every member:`` says in whose folder the following commands run. Each
+organisation has its own key directory, and only the folder ``shared`` is common to all.
+
+The test answers every question with "y", supplies the passphrases from files, and moves the guide's
+ports to free ones. ``mbi node start`` runs in the background. To test another section of the guide,
+write its commands in this form, and call ``follow`` with its heading.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import subprocess
+from collections.abc import Iterator
+from contextlib import chdir, contextmanager
+from pathlib import Path
+from typing import Any, Final
+from unittest import mock
+
+from mbi.cli.homes import own_node_url
+from mbi.localnet.processes import child_environment
+from node.config import load_config
+from node.keyfiles import create_private_file
+from tests.cluster.cluster import free_port
+from tests.cluster.programs import MBI
+from tests.cluster.waiting import DEADLINE_S
+from tests.unit.mbi.commands import mbi, mbi_json
+
+GUIDE: Final = Path(__file__).parents[2] / "docs" / "operating.md"
+GUIDE_PORT: Final = 26100
+NODES_MAX: Final = 10
+_PORT: Final = re.compile(r"\b261\d\d\b")
+_BLOCK: Final = re.compile(r"^```sh\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+
+
+def guide_lines(heading: str) -> list[str]:
+    """Return the lines of the ``sh`` blocks between a heading and the next one."""
+    _, found, rest = GUIDE.read_text().partition(f"## {heading}\n")
+    assert found, f"{GUIDE} has no heading {heading!r}"
+    section = rest.partition("\n##")[0]
+    lines = "".join(_BLOCK.findall(section)).replace("\\\n", "").splitlines()
+    assert lines, f"{GUIDE} shows no commands under {heading!r}"
+    return [line for line in lines if line]
+
+
+class Consortium:
+    """The folders and the running nodes of all organisations. Call :meth:`close` at the end."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.members: list[str] = []
+        """The organisations that have run a command so far."""
+        self.commands: list[str] = []
+        """Every command that was run, once for each organisation that ran it."""
+        self._first_port = free_port(NODES_MAX)
+        self._processes: dict[Path, subprocess.Popen[bytes]] = {}
+        (directory / "shared").mkdir()
+
+    def follow(self, heading: str) -> None:
+        """Run the commands under a heading of the guide. Each must succeed."""
+        actors: list[str] = []
+        for line in guide_lines(heading):
+            if line == "# every member:":
+                actors = list(self.members)
+            elif line.startswith("# "):
+                actors = line.removeprefix("# ").removesuffix(":").split(", ")
+            else:
+                for actor in actors:
+                    self.run(actor, _PORT.sub(self._free_port, line))
+
+    def run(self, member: str, line: str) -> None:
+        """Run one command line in an organisation's folder."""
+        self.commands.append(line)
+        with self.acting_as(member):
+            words = _expand(shlex.split(line, comments=True))
+            if words[:3] == ["mbi", "node", "start"]:
+                self._start(words)
+            elif words[0] == "mbi":
+                mbi(shlex.join(words[1:]))
+            else:
+                subprocess.run(line, shell=True, check=True)
+
+    @contextmanager
+    def acting_as(self, member: str) -> Iterator[None]:
+        """Work in an organisation's folder, with its keys, and agree to every question."""
+        folder = self.directory / member
+        if member not in self.members:
+            self.members.append(member)
+            folder.mkdir()
+            create_private_file(folder / "passphrase", f"the passphrase of {member}".encode())
+        settings = {
+            "MBI_KEYS": str(folder / "keys"),
+            "MBI_PASSPHRASE_FILE": str(folder / "passphrase"),
+            "MBI_NODE": f"http://127.0.0.1:{self._first_port + 1}",
+        }
+        with (
+            chdir(folder),
+            mock.patch.dict(os.environ, settings),
+            mock.patch("mbi.cli.confirm._ask", return_value="y"),
+        ):
+            yield
+
+    def query(self, member: str, command: str, home: str = "node") -> Any:
+        """Run an ``mbi`` command against one of an organisation's nodes, and return its JSON."""
+        url = own_node_url(load_config(self.directory / member / home, {}))
+        return mbi_json(f"{command} --node {url}")
+
+    def stop(self, member: str, home: str = "node") -> None:
+        """Stop one node, and check that it exits cleanly."""
+        process = self._processes.pop((self.directory / member / home).resolve())
+        process.terminate()
+        assert process.wait(DEADLINE_S) == 0
+
+    def close(self) -> None:
+        """Kill all nodes."""
+        for process in self._processes.values():
+            process.kill()
+            process.wait()
+
+    def _start(self, words: list[str]) -> None:
+        home = Path(words[words.index("--home") + 1]).resolve()
+        with (home / "node.log").open("ab") as log:
+            self._processes[home] = subprocess.Popen(
+                [*MBI, *words[1:]], stderr=log, env=child_environment(exit_with_parent=True)
+            )
+
+    def _free_port(self, match: re.Match[str]) -> str:
+        return str(int(match[0]) - GUIDE_PORT + self._first_port)
+
+
+def _expand(words: list[str]) -> list[str]:
+    """Replace each word that contains ``*`` by the matching paths, as a shell does."""
+    expanded: list[str] = []
+    for word in words:
+        pattern = Path(word)
+        expanded += map(str, pattern.parent.glob(pattern.name)) if "*" in word else [word]
+    return expanded

@@ -1,0 +1,94 @@
+"""Founds a production network and changes it, with only the commands in ``docs/operating.md``."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from tests.cluster.consortium import Consortium
+from tests.cluster.waiting import wait_until
+from tests.unit.mbi.commands import mbi, mbi_json
+
+FOUNDERS: Final = ["ministry", "registry", "bank-one", "bank-two"]
+FOUNDING_COMMANDS_MAX: Final = 20
+
+
+@pytest.fixture
+def consortium(user: None, cheap_encryption: None, tmp_path: Path) -> Iterator[Consortium]:
+    consortium = Consortium(tmp_path)
+    yield consortium
+    consortium.close()
+
+
+def approve_and_wait(consortium: Consortium, epoch: int) -> dict[str, Any]:
+    """Enact the proposed change, wait until all nodes have it, and return the validators."""
+    consortium.follow("Approving a change")
+    wait_until(
+        f"all nodes are in epoch {epoch}",
+        lambda: all(
+            consortium.query(member, "validators")["epoch"] == epoch
+            for member in consortium.members
+        ),
+    )
+    return {item["name"]: item for item in consortium.query("ministry", "validators")["validators"]}
+
+
+def peer_findings(home: str) -> dict[str, Any]:
+    checks = json.loads(mbi(f"doctor --home {home} --json", None).out)["checks"]
+    return {check["name"]: check for check in checks if check["name"].startswith("peer ")}
+
+
+def test_members_found_a_network_and_change_it_without_pasting_a_key(
+    consortium: Consortium,
+) -> None:
+    for heading in ("Keys and member files", "The genesis", "The first start"):
+        consortium.follow(heading)
+    assert consortium.members == FOUNDERS
+    assert len(consortium.commands) <= FOUNDING_COMMANDS_MAX
+    assert len({Path(member, "genesis.json").read_bytes() for member in FOUNDERS}) == 1
+    for member in FOUNDERS:
+        consortium.query(member, "wait --ready")
+    assert consortium.query("ministry", "node status")["dev"] is False
+    assert all(finding["ok"] for finding in peer_findings("bank-one/node").values())
+
+    consortium.follow("Adding an observer")
+    consortium.follow("A validator joins")
+    joined = approve_and_wait(consortium, epoch=1)
+    assert joined["bank-three-1"]["chamber"] == "commercial"
+    consortium.query("bank-one", "wait --height 1", home="observer")
+    consortium.stop("bank-one", home="observer")
+
+    consortium.follow("A validator gets a new key")
+    with consortium.acting_as("bank-two"):
+        too_early = mbi("member rotate ../shared/bank-two.toml --home node --finish", 1)
+    assert "the old key was kept" in too_early.err
+    rotated = approve_and_wait(consortium, epoch=2)
+    assert rotated["bank-two-1"]["consensus_key"] != joined["bank-two-1"]["consensus_key"]
+    consortium.follow("Finishing a key rotation")
+    consortium.stop("bank-two")
+    consortium.run("bank-two", "mbi node start --home node")
+    consortium.query("bank-two", "wait --ready")
+    assert consortium.query("bank-two", "node status")["role"] == "validator"
+
+    consortium.stop("bank-three")
+    consortium.follow("Revoking a stolen node key")
+    replaced = approve_and_wait(consortium, epoch=3)
+    assert replaced.keys() == joined.keys() - {"bank-three-1"} | {"bank-three-2"}
+    stolen_id = mbi_json("node id --home bank-three/node.revoked")["node_id"]
+    assert stolen_id == joined["bank-three-1"]["node_key"]
+
+    def stolen_key_is_rejected() -> bool:
+        findings = peer_findings("bank-three/node.revoked")
+        values = [findings[f"peer {member}-1"]["value"] for member in FOUNDERS]
+        return all("does not accept this node" in value for value in values)
+
+    wait_until("no founder accepts the stolen key", stolen_key_is_rejected)
+
+    consortium.follow("A validator leaves")
+    assert approve_and_wait(consortium, epoch=4).keys() == {f"{name}-1" for name in FOUNDERS}
+    assert not [line for line in consortium.commands if re.search("[0-9a-f]{32}", line)]

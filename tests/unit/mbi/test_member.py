@@ -1,0 +1,138 @@
+"""Member files, and the commands that build a genesis and a node's peers from them."""
+
+from __future__ import annotations
+
+import json
+import socket
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.config import load_config
+from node.members import read_member
+from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
+
+GENESIS = "genesis new --network N --start 2026-01-01"
+
+
+@pytest.fixture(autouse=True)
+def members(user: None, cheap_encryption: None) -> None:
+    """The member files ``a.toml`` and ``b.toml``, and the homes ``a`` and ``b``."""
+    powers = "--power e_money --power land"
+    mbi(f"member new aa --kind government {powers} {new_node('a', '[::1]:9')} --out a.toml")
+    mbi(f"member new bb --kind commercial --licence e_money {new_node('b', 'b:9')} --out b.toml")
+
+
+def new_node(home: str, address: str) -> str:
+    return f"--home {home} --address {address} --unencrypted"
+
+
+def replace_in(file: str, old: str, new: str) -> None:
+    text = Path(file).read_text()
+    assert old in text
+    Path(file).write_text(text.replace(old, new))
+
+
+def findings(home: str) -> dict[str, Any]:
+    checks = json.loads(mbi(f"doctor --home {home} --json", 1).out)["checks"]
+    return {check["name"]: check["value"] for check in checks if not check["ok"]}
+
+
+def test_genesis_does_not_depend_on_order_time_zone_or_addresses() -> None:
+    first = mbi(f"{GENESIS} a.toml b.toml --yes").out
+    replace_in("a.toml", '["e_money", "land"]', '["land", "e_money", "land"]')
+    replace_in("b.toml", "b:9", "elsewhere:10")
+    start = "--start 2026-01-01T08:00+08:00"
+    assert mbi(f"genesis new --network N {start} b.toml a.toml --yes").out == first
+    for wrong in ("2026-01-01T08:00", "1830268799", "1970-01-02", "30d"):
+        assert "--start" in mbi_error(f"genesis new --network N --start {wrong} a.toml --yes")
+
+
+def test_genesis_shows_every_claim_and_is_written_only_after_confirmation() -> None:
+    asked = mbi(f"{GENESIS} a.toml b.toml --out g.json", 2).err
+    assert not Path("g.json").exists()
+    assert "no organisation has the `membership` power" in asked
+    created = mbi_json(f"{GENESIS} a.toml b.toml --out g.json --yes")
+    assert mbi_json("genesis verify g.json") == created
+    assert mbi("genesis hash g.json").out.strip() == created["chain_id"]
+    keys = [key for file in ("a.toml", "b.toml") for key in read_member(Path(file)).public_keys()]
+    claims = ["powers e_money, land", "licences e_money, membership", "chamber commercial"]
+    for shown in (asked, mbi("genesis verify g.json").out):
+        assert [text for text in (*keys, *claims) if text not in " ".join(shown.split())] == []
+    assert "never overwritten" in mbi_error(f"{GENESIS} a.toml --out g.json --yes")
+    replace_in("a.toml", '"land"', '"membership"')
+    assert "`membership` power" not in mbi(f"{GENESIS} a.toml b.toml --yes").err
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "reason"),
+    [
+        ('id = "bb"', 'id = "../B"', "b.toml: "),
+        ('id = "bb"', 'id = "aa"', "the organisation aa is already used in a.toml"),
+        ('"bb-1"', '"aa-1"', "the node name aa-1 is already used in a.toml"),
+        ('admin_key = "', 'admin_key = "x', "organisation.admin_key"),
+        ("[[val", "[[vol", "unknown field"),
+        ('"commercial"', '"royal"', "organisation.kind"),
+        ('["e_money"]', '["enforcement"]', "enforcement is a power"),
+        ("b:9", "::1:9", "must look like host:port"),
+    ],
+)
+def test_an_invalid_member_file_is_rejected(old: str, new: str, reason: str) -> None:
+    replace_in("b.toml", old, new)
+    assert reason in mbi_error(f"{GENESIS} a.toml b.toml --yes")
+
+
+def test_a_failed_command_replaces_nothing_and_can_be_repeated() -> None:
+    before = Path("a/keys/node.pem").read_bytes()
+    assert "already exists" in mbi_error("member add a.toml aa-2 --home a --observer")
+    assert "already used" in mbi_error("member add a.toml aa-1 --home c --observer")
+    assert Path("a/keys/node.pem").read_bytes() == before
+    command = f"member new cc --kind commercial {new_node('c', 'c:9')}"
+    mbi_error(f"{command} --out missing/c.toml")
+    mbi(command)
+
+
+def test_rotation_keeps_the_new_key_when_it_is_repeated_or_cannot_finish() -> None:
+    old = read_member(Path("a.toml")).validators[0]
+    first = mbi_json("member rotate a.toml --home a")["validators"]
+    assert first[0]["consensus_key"] != old.consensus_key
+    assert first[0]["node_key"] == old.node_key
+    assert mbi_json("member rotate a.toml --home a")["validators"] == first
+    mbi_error("member rotate a.toml --home a --finish", 3)
+    assert Path("a/keys/validator-next.pem").exists()
+    assert "not among the validators" in mbi_error("member rotate a.toml --home b")
+
+
+def test_peers_come_from_the_member_files_and_change_only_after_confirmation() -> None:
+    mbi(f"{GENESIS} a.toml b.toml --out g.json --yes")
+    assert "not 00" in mbi_error("node init --home b --genesis g.json --chain-id 00")
+    assert "address for aa-1" in mbi("node init --home b --genesis g.json b.toml").err
+    mbi("node peers --home b a.toml", 2)
+    assert mbi_json("node peers --home b")["peers"] == []
+    (peer,) = mbi_json("node peers --home b a.toml --yes")["peers"]
+    assert (peer["name"], peer["address"]) == ("aa-1", "[::1]:9")
+    assert load_config(Path("a"), {}).p2p.host == "::1"
+
+    with Path("b/config.toml").open("a") as config:
+        config.write(f'[[p2p.peers]]\nname = "x"\nnode_id = "{peer["node_id"]}"\n')
+    assert "also in p2p.peers" in mbi("node peers --home b --remove aa --yes").err
+    assert not Path("b/members/aa.toml").exists()
+
+
+def test_doctor_reports_each_problem_of_a_home_with_a_remedy() -> None:
+    assert "mbi node init" in findings("b")["database"]
+    mbi(f"{GENESIS} a.toml b.toml --out g.json --yes")
+    mbi("node init --home b --genesis g.json a.toml b.toml")
+    Path("b/keys/validator.pem").chmod(0o644)
+    Path("b/members/aa.toml").chmod(0o666)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        replace_in("b/config.toml", "port = 9\n", f"port = {taken.getsockname()[1]}\n")
+        found = findings("b")
+    assert "chmod 600" in found["validator key"]
+    assert "chmod o-w" in found["permissions"]
+    assert "change p2p.port" in found["p2p port"]
+    assert "[::1]:9" in found["peer aa-1"]
+    assert not found.keys() & {"database", "genesis", "configuration", "node key"}
+    replace_in("b/config.toml", "[log]", "[lug]")
+    assert "`lug`" in findings("b")["configuration"]
