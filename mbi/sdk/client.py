@@ -98,6 +98,7 @@ class Client:
 
         Submitting the same transaction again is always safe. The errors are those of
         :meth:`Account.send`, and an expired transaction is rejected with the reason ``expired``.
+        After any other rejection, a copy that was submitted elsewhere can still take effect.
         """
         return self._run(sending.submit(self._pool, transaction))
 

@@ -191,10 +191,11 @@ class NodePool:
         if status["ready"] or not self._retry:
             self._checked_until[node] = time.monotonic() + CHECK_INTERVAL_S
             return
-        # The first try fails in any case, so that a ready node is preferred.
-        is_behind = status["height"] < status["network_height"]
-        if is_first_try or is_behind or call.needs_ready_node:
+        # A query fails on its first try too, so that it goes to a ready node if there is one.
+        if call.needs_ready_node or (is_first_try and len(self.nodes) > 1):
             raise _NodeFailure(NotReady(f"node {node} is not ready: {status['reason']}"))
+        # This probe succeeds if the node's data is current, even while the network is paused.
+        yield from self._exchange(node, Call(path="/readyz/reads"))
 
     def _exchange(self, node: NodeUrl, call: Call) -> Steps[Any]:
         query: Query = {}
@@ -207,8 +208,8 @@ class NodePool:
         return _decode(node, call, result)
 
     def _response_timeout_s(self) -> float:
-        """Return the wait for one response, which leaves time to try every node."""
-        share_s = self.timeout_s / len(self.nodes)
+        """Return the wait for one response, which leaves time to try up to two other nodes."""
+        share_s = self.timeout_s / min(len(self.nodes), 3)
         return min(share_s, RESPONSE_TIMEOUT_S) if self._retry else share_s
 
 

@@ -227,7 +227,6 @@ def to_failure(outcome: Json) -> TransactionFailed:
     """Convert the outcome of a failed transaction."""
     code = outcome["code"]
     message = (
-        f"{code}: transaction {outcome['id']} failed in block {outcome['height']} and had no "
-        f"effect; the page /problems/{code} of a node explains the cause"
+        f"{code}: {outcome['detail']} (transaction {outcome['id']} in block {outcome['height']})"
     )
     return TransactionFailed(message, code, outcome["id"])

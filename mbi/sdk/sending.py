@@ -179,8 +179,12 @@ def _complete_all(pool: NodePool, submissions: Sequence[_Submission]) -> Steps[l
             summary = f"the outcome of transaction {ids[0]} is unknown"
         else:
             summary = f"{len(unresolved)} of {len(submissions)} requests have no result yet"
+        if all(item.key_record or not item.signers for item in submissions):
+            advice = "it is safe to repeat this call"
+        else:
+            advice = "repeating a request that has no idempotency key can make it take effect twice"
         raise OutcomeUnknown(
-            f"{summary}: {error}; it is safe to repeat a request only with its idempotency key",
+            f"{summary}: {error}; {advice}",
             transaction_ids=ids,
             results=[item.result for item in submissions],
         ) from error
@@ -216,12 +220,14 @@ class _Batch:
         # Looking up the keys first keeps a repeated request from adding a failed transaction.
         for submission in self._submissions:
             submission.result = yield from self._earlier_result(submission)
+        # A hardware key can be slow, so the first signatures do not count against the timeout.
+        yield from self._sign()
         self._extend_deadline()
         while unresolved := [item for item in self._submissions if item.result is None]:
             if time.monotonic() >= self._deadline:
                 reason = f" ({self._obstacle})" if self._obstacle else ""
                 raise Unreachable(f"no progress for {self._pool.timeout_s:g} s{reason}")
-            yield from self._sign([item for item in unresolved if item.needs_signing])
+            yield from self._sign()
             pause_s = yield from self._submit([item for item in unresolved if not item.is_accepted])
             accepted = [item for item in unresolved if item.is_accepted and item.result is None]
             if accepted:
@@ -235,8 +241,9 @@ class _Batch:
     def _remaining_s(self) -> float:
         return max(0.0, self._deadline - time.monotonic())
 
-    def _sign(self, submissions: Sequence[_Submission]) -> Steps[None]:
-        """Replace each transaction by a signed one with a new nonce and a new expiry time."""
+    def _sign(self) -> Steps[None]:
+        """Sign each request that needs it, with a new nonce and a new expiry time."""
+        submissions = [item for item in self._submissions if item.needs_signing and not item.result]
         if not submissions:
             return
         until_ms = yield from queries.expiry_ms(self._pool)

@@ -333,11 +333,14 @@ def test_errors_name_the_cause(net: Devnet, connect: Connect) -> None:
 def test_paused_network_can_be_read_but_gets_no_transactions(
     net: Devnet, proxy: Proxy, payee: str
 ) -> None:
-    proxy.always("/v1/status", editing(ready=False, reason="no quorum", network_height=0))
+    proxy.always("/v1/status", editing(ready=False, reason="no quorum"))
     assert mbi.Client(proxy.url).balance(payee, MYR) == 0
     with pytest.raises(mbi.Unreachable):
         mbi.Client(proxy.url, timeout=1).account(net.key("alice")).pay(payee, "1", MYR)
     assert proxy.bodies(BATCH) == []
+    proxy.always("/readyz/reads", lambda _: problem(503, "not_ready"))
+    with pytest.raises(mbi.Unreachable):  # This node's data may be stale.
+        mbi.Client(proxy.url, timeout=SHORT_TIMEOUT_S).balance(payee, MYR)
 
 
 def test_retry_after_is_honoured(proxy: Proxy, monkeypatch: pytest.MonkeyPatch) -> None:
