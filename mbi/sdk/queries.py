@@ -29,6 +29,8 @@ from mbi.sdk.urls import Query
 
 PAGE_ITEMS_MAX: Final = 100
 """The largest page that a node returns."""
+PAGE_WORTH_ITEMS_MIN: Final = 20
+"""The number of wanted items from which a full page costs a node less than single requests."""
 PROOF_WAIT_S: Final = 30.0
 """The longest time for which a node delays a proof until a later block makes it possible."""
 VALID_FOR_MS: Final = 300_000
@@ -191,6 +193,24 @@ def transaction(pool: NodePool, transaction_id: str) -> Steps[Json]:
         pool.avoid(pool.nodes[0])
         document = yield from pool.get(path)
     return document
+
+
+def latest_transactions(pool: NodePool, address: str, ids: set[str]) -> Steps[dict[str, Json]]:
+    """Return, by id, those of the transactions that are among the latest of an account.
+
+    One page of the account's history can replace a hundred requests for single transactions.
+    """
+    found: dict[str, Json] = {}
+    path = f"/v1/accounts/{address}/transactions"
+    cursor = None
+    while len(ids) - len(found) >= PAGE_WORTH_ITEMS_MIN:
+        page = yield from pool.get(path, limit=PAGE_ITEMS_MAX, cursor=cursor)
+        matches = {item["id"]: item for item in page["items"] if item["id"] in ids}
+        found |= matches
+        cursor = page["next_cursor"]
+        if cursor is None or len(matches) < PAGE_WORTH_ITEMS_MIN:
+            break
+    return found
 
 
 def may_be_pruned(document: Json) -> bool:

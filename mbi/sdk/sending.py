@@ -317,8 +317,13 @@ class _Batch:
         """Wait a short time for the last transaction, and if it is final, read all results."""
         if not (yield from self._wait_while_pending(accepted[-1])):
             return
-        for submission in accepted:
-            document = yield from self._pool.get(f"/v1/transactions/{submission.transaction.id}")
+        ids = [item.transaction.id for item in accepted]
+        sender = accepted[0].transaction.sender
+        documents = yield from queries.latest_transactions(self._pool, sender, set(ids))
+        for submission, transaction_id in zip(accepted, ids, strict=True):
+            document = documents.get(transaction_id)
+            if document is None:
+                document = yield from self._pool.get(f"/v1/transactions/{transaction_id}")
             if document["status"] in ("finalized", "failed"):
                 submission.result = yield from self._final_result(submission, document)
                 self._extend_deadline()

@@ -271,8 +271,6 @@ def _skip_to_next_match(node: Node, after: Position, topics: list[Topic]) -> Pos
         last_read = Location(Height(after.height), after.transaction)
     else:
         return after  # The position is at a block's header, or inside a transaction.
-    # The index has no entries for pruned blocks, which must not be skipped silently.
-    node.chain.require_retained(after.completed_height + 1)
     candidates = (
         next(node.chain.locations(topic, last_read, newest_first=False), None) for topic in topics
     )

@@ -35,6 +35,7 @@ from tests.cluster.sdk.proxy import (
     problem,
     proxy_for,
 )
+from tests.cluster.waiting import DEADLINE_S
 
 NOTHING_LISTENS = "http://127.0.0.1:1"
 SHORT_TIMEOUT_S = 0.3
@@ -131,6 +132,18 @@ def test_send_many_validates_first_and_keeps_the_order(
     assert [type(result) for result in results] == [mbi.Receipt, mbi.TransactionFailed, mbi.Receipt]
     assert net.client.balance(payee, MYR) == 3
     assert alice.send_many([]) == []
+
+
+def test_receipts_of_a_large_batch_are_read_in_pages(net: Devnet, proxy: Proxy, payee: str) -> None:
+    amounts = [mbi.MinorUnits(10**12 if number == 7 else number) for number in range(1, 131)]
+    alice = mbi.Client(proxy.url, timeout=DEADLINE_S).account(net.key("alice"))
+    results = alice.send_many(payment(payee, amount) for amount in amounts)
+    failure = results.pop(6)
+    assert isinstance(failure, mbi.TransactionFailed)
+    assert failure.reason == "insufficient_balance"
+    paid = [item.events[0].data["amount"] for item in results if isinstance(item, mbi.Receipt)]
+    assert paid == [str(number) for number in range(1, 131) if number != 7]
+    assert len(proxy.seen) < len(amounts) // 2
 
 
 def test_unregistered_sender_is_rejected(net: Devnet, payee: str) -> None:
@@ -347,7 +360,7 @@ def test_retry_after_is_honoured(proxy: Proxy, monkeypatch: pytest.MonkeyPatch) 
     pauses_s: list[float] = []
     monkeypatch.setattr(time, "sleep", pauses_s.append)
     proxy.once("/v1/mempool", lambda _: problem(429, "rate_limited", **{"Retry-After": "20"}))
-    mbi.Client(proxy.url).get("/v1/mempool")
+    mbi.Client(proxy.url, timeout=DEADLINE_S).get("/v1/mempool")
     assert max(pauses_s) > 10
 
 
