@@ -90,17 +90,17 @@ def restore(
       mbi node restore --home HOME http://10.0.0.7:26101
       mbi node restore --home HOME --checkpoint 3:9f2c... backup.snapshot
     """
-    from ledger.genesis import chain_id
     from mbi.cli.audit import PROOF_BYTES_MAX, parse_checkpoints, verify_proof
     from node.errors import InvalidSnapshot
     from node.home import DATA, REJOIN_ADVICE, read_genesis
     from node.snapshots.format import FrameReader
-    from node.snapshots.restore import ProvenHead, restore_home
+    from node.snapshots.restore import GenesisBlock, ProvenHead, restore_home
     from storage.signer import require_no_database
 
     genesis = read_genesis(home)
     trusted_hashes = parse_checkpoints(checkpoints)
     require_no_database(home / DATA)
+    start = GenesisBlock(genesis)
     try:
         with _interrupt_on_sigterm(), _open_source(session, source) as file:
             reader = FrameReader(file)
@@ -110,7 +110,7 @@ def restore(
             if head.last_set_change > max(trusted_hashes, default=0):
                 _report_missing_checkpoint(session, head.last_set_change, trust_validator_changes)
             session.output.note(f"restoring the state at height {head.header.height:,}")
-            first_height = restore_home(home, genesis, head, reader, _Progress(session.output))
+            first_height = restore_home(home, start, head, reader, _Progress(session.output))
     except (InvalidSnapshot, IntegrityViolation) as error:
         raise SnapshotRejected(
             f"the snapshot was rejected: {error}. No database was created; download the snapshot "
@@ -118,7 +118,7 @@ def restore(
         ) from error
     result = {
         "home": str(home),
-        "chain_id": chain_id(genesis).hex(),
+        "chain_id": start.chain_id.hex(),
         "height": head.header.height,
         "hash": head.block_hash.hex(),
         "time_ms": head.header.time_ms,

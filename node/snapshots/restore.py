@@ -85,6 +85,20 @@ class _ProofFile(NamedTuple):
     checksum: Digest
 
 
+class GenesisBlock:
+    """The start of the chain, as the receiver of a snapshot computes it from its own genesis.
+
+    A large genesis takes many seconds to hash. Create this object before the download starts,
+    because a node disconnects a client that stops reading.
+    """
+
+    def __init__(self, genesis: Genesis) -> None:
+        self.chain_id = chain_id(genesis)
+        self.header = genesis_block(genesis)
+        # The snapshot's state replaces the genesis state, so only the block itself is stored.
+        self.outcome = execute_genesis(genesis)._replace(state_writes=[], new_keys=())
+
+
 class ProvenHead:
     """The facts that a snapshot's proof file establishes about the snapshot's last block."""
 
@@ -123,13 +137,13 @@ class ProvenHead:
 
 
 def restore_home(
-    home: Path, genesis: Genesis, head: ProvenHead, reader: FrameReader, on_progress: Progress
+    home: Path, genesis: GenesisBlock, head: ProvenHead, reader: FrameReader, on_progress: Progress
 ) -> Height:
     """Create a node's database from a snapshot. It appears complete, or not at all.
 
     Args:
         home: The node's home directory, which must not have a database.
-        genesis: The trusted genesis of the network.
+        genesis: The trusted start of the chain.
         head: The result of verifying the snapshot's first frame.
         reader: The snapshot, positioned after its first frame.
         on_progress: Called after each frame.
@@ -142,13 +156,13 @@ def restore_home(
         OpenError: A database exists, another restore is running, or the home is not writable.
         WriteError: A write failed, for example because the disk is full.
     """
-    with staged_database(home / DATA, home / MARKER, chain_id(genesis)) as store:
+    with staged_database(home / DATA, home / MARKER, genesis.chain_id) as store:
         return restore_store(store, genesis, head, reader, on_progress)
 
 
 def restore_store(
     store: KeyValueStore,
-    genesis: Genesis,
+    genesis: GenesisBlock,
     head: ProvenHead,
     reader: FrameReader,
     on_progress: Progress,
@@ -157,7 +171,7 @@ def restore_store(
 
     Args:
         store: The empty store.
-        genesis: The trusted genesis of the network.
+        genesis: The trusted start of the chain.
         head: The result of verifying the snapshot's first frame.
         reader: The snapshot, positioned after its first frame.
         on_progress: Called after each frame.
@@ -169,10 +183,8 @@ def restore_store(
         InvalidSnapshot: The snapshot is forged, truncated or damaged.
         WriteError: A write failed.
     """
-    # The snapshot's state replaces the genesis state, so only the genesis block itself is stored.
-    outcome = execute_genesis(genesis)._replace(state_writes=[], new_keys=())
-    initialize_store(store, chain_id(genesis), genesis_block(genesis), outcome, rejoin=True)
-    restore = _Restore(store, chain_id(genesis), head, reader, on_progress)
+    initialize_store(store, genesis.chain_id, genesis.header, genesis.outcome, rejoin=True)
+    restore = _Restore(store, genesis.chain_id, head, reader, on_progress)
     first_height = restore.add_blocks()
     restore.add_state()
     reader.require_end()

@@ -27,7 +27,7 @@ from node.proofs import Prover
 from node.pruning import Pruning
 from node.snapshots.export import Export, can_export
 from node.snapshots.format import FrameReader
-from node.snapshots.restore import ProvenHead, restore_store
+from node.snapshots.restore import GenesisBlock, ProvenHead, restore_store
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, KeyValueStore, MemoryStore
 from storage.schema import SPAN_HEIGHTS
 from tests.world.chain import Chain
@@ -116,7 +116,8 @@ def restore(genesis: Genesis, data: bytes) -> MemoryStore:
     proof = reader.read_bytes(PROOF_BYTES_MAX)
     verify_proof(proof, genesis, {})
     store = MemoryStore()
-    restore_store(store, genesis, ProvenHead(genesis, proof), reader, lambda *_: None)
+    head = ProvenHead(genesis, proof)
+    restore_store(store, GenesisBlock(genesis), head, reader, lambda *_: None)
     return store
 
 
