@@ -82,6 +82,11 @@ port = {http_port}
 # allowed_hosts = ["mbi.bank.example"]  # Host names by which clients reach this node.
 # trusted_proxies = ["10.0.0.5"]        # Reverse proxies that set X-Forwarded-For.
 # trusted_clients = ["10.1.0.0/24"]     # Your own applications, which are exempt from the limits.
+# snapshot_clients = ["10.1.0.7"]       # Machines that may restore a node from this one.
+
+# By default the node keeps every block. At least one node of the network should do so.
+[storage]
+# retention_s = 604800  # Prune the blocks that are older than seven days.
 
 [log]
 level = "info"   # Or "debug", "warning" or "error".

@@ -7,25 +7,15 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
-from mbi.cli.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session
+from mbi.cli.base import MbiGroup, Session
 from mbi.cli.confirm import YES_OPTION, confirm
+from mbi.cli.home_options import home_option, members_argument, setup_options
 from mbi.cli.restore import restore
-
-Command = TypeVar("Command", bound=Callable[..., None])
-
-_members_argument = click.argument("member_files", nargs=-1, type=PATH, metavar="[MEMBER.toml]...")
-_home_option = click.option(
-    "--home",
-    type=EXISTING_DIRECTORY,
-    required=True,
-    help="The node's home directory, with its configuration, keys and database.",
-)
 
 
 @click.group(cls=MbiGroup)
@@ -37,7 +27,7 @@ node.add_command(restore)
 
 
 @node.command()
-@_home_option
+@home_option
 def start(_: Session, home: Path) -> None:
     r"""Run a node in the foreground.
 
@@ -52,28 +42,8 @@ def start(_: Session, home: Path) -> None:
     os.execv(sys.executable, [sys.executable, "-m", "node", "--home", str(home)])
 
 
-def _setup_options(command: Command) -> Command:
-    """Add the parameters that supply a node's genesis and its peers."""
-    options = [
-        _home_option,
-        click.option(
-            "--genesis",
-            "genesis_file",
-            type=PATH,
-            help="The genesis file to copy into the home, unless it is already there.",
-        ),
-        click.option(
-            "--chain-id", metavar="HEX", help="Fail unless the genesis has this chain id."
-        ),
-        _members_argument,
-    ]
-    for option in reversed(options):
-        command = option(command)
-    return command
-
-
 @node.command()
-@_setup_options
+@setup_options
 def init(session: Session, /, **options: Any) -> None:
     r"""Create the database of a new node, and set its peers.
 
@@ -88,7 +58,7 @@ def init(session: Session, /, **options: Any) -> None:
 
 
 @node.command()
-@_setup_options
+@setup_options
 def rejoin(session: Session, /, **options: Any) -> None:
     """Create a new database for a validator that lost its data.
 
@@ -124,8 +94,8 @@ def _create_database(
 
 
 @node.command(params=[YES_OPTION])
-@_home_option
-@_members_argument
+@home_option
+@members_argument
 @click.option(
     "--remove",
     "removed",
@@ -194,7 +164,7 @@ def status(session: Session) -> None:
 
 
 @node.command("id")
-@_home_option
+@home_option
 def node_id(session: Session, home: Path) -> None:
     r"""Print a node's id.
 

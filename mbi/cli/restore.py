@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from mbi.cli.base import EXISTING_DIRECTORY, MbiCommand, Session
+from mbi.cli.base import MbiCommand, Session
+from mbi.cli.home_options import setup_options
 from mbi.cli.output import Output
 from mbi.errors import ApiProblem, IntegrityViolation, Unreachable, UsageError, command_line
 
@@ -48,12 +49,7 @@ class SnapshotRejected(IntegrityViolation):
 
 @click.command(cls=MbiCommand)
 @click.argument("source", metavar="URL|FILE|-")
-@click.option(
-    "--home",
-    type=EXISTING_DIRECTORY,
-    required=True,
-    help="The node's home directory, with its genesis file and without a database.",
-)
+@setup_options
 @click.option(
     "--checkpoint",
     "checkpoints",
@@ -69,8 +65,12 @@ class SnapshotRejected(IntegrityViolation):
 )
 def restore(
     session: Session,
+    /,
     source: str,
     home: Path,
+    genesis_file: Path | None,
+    chain_id: str | None,
+    member_files: tuple[Path, ...],
     checkpoints: tuple[str, ...],
     trust_validator_changes: bool,
 ) -> None:
@@ -83,7 +83,8 @@ def restore(
     the time given with --timeout.
 
     The database appears only when it is complete. A restored validator starts in quarantine, as
-    after `mbi node rejoin`. Exits with code 5 if the snapshot fails verification.
+    after `mbi node rejoin`. A new node can be given its genesis and member files, as with
+    `mbi node init`. Exits with code 5 if the snapshot fails verification.
 
     \b
     Examples:
@@ -91,15 +92,18 @@ def restore(
       mbi node restore --home HOME --checkpoint 3:9f2c... backup.snapshot
     """
     from mbi.cli.audit import PROOF_BYTES_MAX, parse_checkpoints, verify_proof
+    from mbi.cli.homes import MemberUpdate, install_genesis
     from node.errors import InvalidSnapshot
-    from node.home import DATA, REJOIN_ADVICE, read_genesis
+    from node.home import DATA, REJOIN_ADVICE
+    from node.members import read_members
     from node.snapshots.format import FrameReader
     from node.snapshots.restore import GenesisBlock, ProvenHead, restore_home
     from storage.signer import require_no_database
 
-    genesis = read_genesis(home)
     trusted_hashes = parse_checkpoints(checkpoints)
     require_no_database(home / DATA)
+    peers = MemberUpdate(home, read_members(member_files))
+    genesis, _ = install_genesis(home, genesis_file, chain_id)
     start = GenesisBlock(genesis)
     try:
         with _interrupt_on_sigterm(), _open_source(session, source) as file:
@@ -116,6 +120,7 @@ def restore(
             f"the snapshot was rejected: {error}. No database was created; download the snapshot "
             "again, or use another node"
         ) from error
+    peers.apply()
     result = {
         "home": str(home),
         "chain_id": start.chain_id.hex(),

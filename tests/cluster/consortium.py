@@ -56,6 +56,8 @@ class Consortium:
         """The organisations that have run a command so far."""
         self.commands: list[str] = []
         """Every command that was run, once for each organisation that ran it."""
+        self.placeholders: dict[str, str] = {}
+        """The values of the words that the guide asks the reader to replace."""
         self._first_port = free_port(NODES_MAX)
         self._processes: dict[Path, subprocess.Popen[bytes]] = {}
         (directory / "shared").mkdir()
@@ -70,7 +72,7 @@ class Consortium:
                 actors = line.removeprefix("# ").removesuffix(":").split(", ")
             else:
                 for actor in actors:
-                    self.run(actor, _PORT.sub(self._free_port, line))
+                    self.run(actor, self._fill_in(line))
 
     def run(self, member: str, line: str) -> None:
         """Run one command line in an organisation's folder."""
@@ -127,6 +129,12 @@ class Consortium:
             self._processes[home] = subprocess.Popen(
                 [*MBI, *words[1:]], stderr=log, env=child_environment(exit_with_parent=True)
             )
+
+    def _fill_in(self, line: str) -> str:
+        line = _PORT.sub(self._free_port, line)
+        for placeholder, value in self.placeholders.items():
+            line = line.replace(placeholder, value)
+        return line
 
     def _free_port(self, match: re.Match[str]) -> str:
         return str(int(match[0]) - GUIDE_PORT + self._first_port)

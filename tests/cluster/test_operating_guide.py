@@ -92,3 +92,23 @@ def test_members_found_a_network_and_change_it_without_pasting_a_key(
     consortium.follow("A validator leaves")
     assert approve_and_wait(consortium, epoch=4).keys() == {f"{name}-1" for name in FOUNDERS}
     assert not [line for line in consortium.commands if re.search("[0-9a-f]{32}", line)]
+
+    restore_a_validator_twice(consortium)
+
+
+def restore_a_validator_twice(consortium: Consortium) -> None:
+    """Follow the section on snapshots. The validator set has changed, so it needs a checkpoint."""
+    config = consortium.directory / "ministry" / "node" / "config.toml"
+    settings = config.read_text().replace("[http]\n", '[http]\nsnapshot_clients = ["127.0.0.1"]\n')
+    config.write_text(settings.replace("# retention_s", "retention_s"))
+    consortium.stop("ministry")
+    consortium.run("ministry", "mbi node start --home node")
+    consortium.query("ministry", "wait --ready")
+    *_, last = consortium.query("ministry", "audit checkpoints")["items"]
+    consortium.placeholders["EPOCH:HASH"] = last["checkpoint"]
+    for heading in ("Restoring a node from a snapshot", "Restoring from a file"):
+        consortium.stop("bank-two")
+        consortium.follow(heading)
+        consortium.query("bank-two", "wait --ready")
+        assert consortium.query("bank-two", "node status")["role"] == "validator"
+    consortium.follow("Pruning")

@@ -314,6 +314,15 @@ def test_a_rejected_snapshot_leaves_nothing_behind(home: Path, file: Path) -> No
         assert names_in(home) == {"genesis.json"}
 
 
+def test_a_new_node_takes_its_genesis_from_an_option(home: Path, file: Path) -> None:
+    genesis = (home / "genesis.json").rename(home.parent / "genesis.json")
+    command = f"node restore --home {home} {file} --trust-validator-changes --genesis {genesis}"
+    assert "has the chain id" in mbi(f"{command} --chain-id {ZERO_DIGEST.hex()}", 2).err
+    assert names_in(home) == set()
+    mbi(command)
+    assert names_in(home) >= {"genesis.json", DATA, MARKER}
+
+
 def test_the_database_is_built_where_a_symbolic_link_points(home: Path, file: Path) -> None:
     volume = home.parent / "volume"
     volume.mkdir()

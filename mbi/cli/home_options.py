@@ -1,0 +1,40 @@
+"""The parameters of the commands that work on a node's home directory."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+import click
+
+from mbi.cli.base import EXISTING_DIRECTORY, PATH
+
+Command = TypeVar("Command", bound=Callable[..., None])
+
+members_argument = click.argument("member_files", nargs=-1, type=PATH, metavar="[MEMBER.toml]...")
+home_option = click.option(
+    "--home",
+    type=EXISTING_DIRECTORY,
+    required=True,
+    help="The node's home directory, with its configuration, keys and database.",
+)
+
+
+def setup_options(command: Command) -> Command:
+    """Add the parameters that supply a node's genesis and its peers."""
+    options = [
+        home_option,
+        click.option(
+            "--genesis",
+            "genesis_file",
+            type=PATH,
+            help="The genesis file to copy into the home, unless it is already there.",
+        ),
+        click.option(
+            "--chain-id", metavar="HEX", help="Fail unless the genesis has this chain id."
+        ),
+        members_argument,
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
