@@ -85,6 +85,14 @@ export function Command({ text }) {
   </p>`;
 }
 
+/** Several lines of code or data, with a copy button. It can be focused, so that keys scroll it. */
+export function CodeBlock({ label, text }) {
+  return html`<div class="code-block">
+    <pre class="id" role="region" aria-label=${label} tabindex="0">${text}</pre>
+    <${CopyButton} text=${text} label="code" />
+  </div>`;
+}
+
 function CopyButton({ text, label }) {
   async function copy({ currentTarget: button }) {
     const isCopied = (await copyWithClipboardApi(text)) || copyWithSelection(text, button);

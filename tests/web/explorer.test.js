@@ -278,20 +278,6 @@ test("changing a statement's filter discards the pages that were already loaded"
   await page.close();
 });
 
-test("a developer can get an account from the faucet and query it with Try it", async () => {
-  const { publicKey, address } = await newKey();
-  const page = await openPage(`${nodeUrl}/developers`);
-  await page.getByLabel("Public key or address").fill(publicKey);
-  await page.keyboard.press("Enter");
-  await page.locator(`a[href='account/${address}']`).waitFor();
-  await page.getByText("GET /v1/accounts/{address}", { exact: true }).click();
-  await page.getByRole("textbox", { name: "Path" }).fill(`/v1/accounts/${address}`);
-  await page.keyboard.press("Enter");
-  await waitForText(page, /"amount": "10000"/);
-  await assertAccessible(page);
-  await page.close();
-});
-
 for (const origin of [nodeUrl, remoteUrl]) {
   test(`a block is verified in the browser at ${new URL(origin).hostname}`, async () => {
     const page = await openPage(`${origin}/block/1`);

@@ -1,9 +1,12 @@
-// The API reference for developers. It is generated from the node's OpenAPI document.
+// The page for developers: a first payment, and a reference generated from the OpenAPI document.
 import { html, useState } from "../vendor/preact-htm.js";
 import { NODE_URL, request, useResource } from "../api.js";
-import { Account, Command, Facts, Id, Section } from "../components.js";
+import { Account, CodeBlock, Command, Facts, Id, LoadingOrError, Section } from "../components.js";
 import { useLive } from "../live.js";
+import { SNIPPETS } from "../snippets.js";
 
+/** The URL of the first node that `mbi dev` starts. */
+const LOCAL_NETWORK_URL = "http://127.0.0.1:26101";
 /** The amount that the faucet form requests, in minor units. */
 const FAUCET_AMOUNT = "10000";
 /** A response to "Try it" is cut off after this many characters. */
@@ -14,24 +17,65 @@ const plainText = (markdown = "") => markdown.replaceAll("`", "");
 
 export default function DevelopersPage() {
   const { status } = useLive();
-  const openapi = useResource("/openapi.json").data;
-  const accounts = useResource(status?.dev ? "/dev/accounts" : null).data;
-  if (!openapi) return null;
+  const { data: openapi, error } = useResource("/openapi.json");
+  const development = useResource(status?.dev ? "/dev/accounts" : null);
+  const accounts = development.data?.items;
+  const areAccountsSettled = status && (!status.dev || accounts || development.error);
+  if (!openapi || !areAccountsSettled) return html`<${LoadingOrError} error=${error} />`;
 
+  const routes = listRoutes(openapi);
   const renderRoute = (route) => html`
-    <li key=${route.method + route.path}>
+    <li key=${route.operationId} class="route">
       <${Route} route=${route} schemas=${openapi.components.schemas} />
     </li>`;
+  function renderResource({ name }) {
+    const members = routes.filter((route) => route.tags.includes(name));
+    return html`<${Section} title=${name}>
+      <ol class="operations">${members.map(renderRoute)}</ol>
+    <//>`;
+  }
   return html`
     <h1>HTTP API</h1>
     <p class="lead">
       Amounts are strings of minor units, and times are milliseconds since the Unix epoch. To
       generate a client, use <a href="openapi.json">/openapi.json</a>.
     </p>
-    ${accounts && html`<${DevelopmentAccounts} accounts=${accounts.items} />`}
-    <${Section} title="Routes">
-      <ol class="operations">${listRoutes(openapi).map(renderRoute)}</ol>
-    <//>`;
+    <${FirstPayment} recipient=${accounts?.find(({ name }) => name === "bob")?.address} />
+    ${accounts && html`<${DevelopmentAccounts} accounts=${accounts} />`}
+    ${openapi.tags.map(renderResource)}`;
+}
+
+/** `recipient` is bob's address. It is undefined unless this node has the development accounts. */
+function FirstPayment({ recipient }) {
+  const [snippet, setSnippet] = useState(SNIPPETS[0]);
+  const renderChoice = (choice) => html`
+    <button
+      class="button quiet"
+      type="button"
+      aria-pressed=${String(choice === snippet)}
+      onClick=${() => setSnippet(choice)}
+    >
+      ${choice.language}
+    </button>`;
+  const choices = html`<span class="choices" role="group" aria-label="Language">
+    ${SNIPPETS.map(renderChoice)}
+  </span>`;
+  const program = recipient
+    ? snippet.write(NODE_URL, recipient)
+    : snippet.write(LOCAL_NETWORK_URL, "ADDRESS");
+  const otherNetworkNote = html`<p>
+    This node has no test money. Start a local network with <code>mbi dev</code>, and replace
+    ADDRESS with the address of bob that it prints.
+  </p>`;
+  return html`<${Section} title="Your first payment" note=${choices}>
+    <p>
+      This program creates a key, gets test money from the faucet, and pays bob 12.50 of
+      issuer/MYR. The idempotency key ensures that the account pays this invoice only once.
+    </p>
+    ${!recipient && otherNetworkNote}
+    <${CodeBlock} label="First payment in ${snippet.language}" text=${program} />
+    <p class="small muted">${snippet.note}</p>
+  <//>`;
 }
 
 /** Return the OpenAPI operations, each with its `path` and `method`, sorted by path. */
@@ -103,47 +147,63 @@ function Faucet() {
     <p class="small muted" role="status">${message}</p>`;
 }
 
-/** One route: its description, parameters and schemas, a curl command, and a form to try it. */
+/** One route. Its details are rendered only while it is open, because they are large. */
 function Route({ route, schemas }) {
-  const [responseText, setResponseText] = useState(null);
-  const { path, requestBody } = route;
-  const responseContent = route.responses["200"].content;
-  const isPost = route.method === "post";
-  const canTry = !isPost && responseContent?.["application/json"];
-  const curlOptions = isPost ? "-H 'Content-Type: application/json' -d @body.json " : "";
+  const [isOpen, setOpen] = useState(false);
+  return html`<details onToggle=${(event) => setOpen(event.target.open)}>
+    <summary>
+      <span class="id">${route.method.toUpperCase()} ${route.path}</span>${" "}
+      <span class="muted">${plainText(route.summary)}</span>
+    </summary>
+    ${isOpen && html`<${RouteDetails} route=${route} schemas=${schemas} />`}
+  </details>`;
+}
+
+const formatExample = (value) =>
+  typeof value === "string" ? value : JSON.stringify(value, null, 2);
+
+/** A route's description, parameters, curl command, examples and schemas, and a form to try it. */
+function RouteDetails({ route, schemas }) {
+  const [[mediaType, response]] = Object.entries(route.responses["200"].content);
+  const body = route.requestBody?.content["application/json"];
   const parameterRows = route.parameters.map((parameter) => [
     parameter.name,
     plainText(parameter.description ?? parameter.schema.type),
   ]);
+  const requiredQuery = route.parameters
+    .filter((parameter) => parameter.required && parameter.in === "query")
+    .map(({ name }) => `${name}={${name}}`)
+    .join("&");
+  const target = requiredQuery ? `${route.path}?${requiredQuery}` : route.path;
+  const curlOptions = body ? "--json @body.json " : "";
+  const canTry = !body && mediaType === "application/json";
 
-  async function tryPath(enteredPath) {
-    const result = await request(enteredPath).catch((error) => error.message);
-    setResponseText(JSON.stringify(result, null, 2).slice(0, RESPONSE_CHARACTERS_MAX));
-  }
-  function renderContent(content = {}) {
-    const [firstContent] = Object.values(content);
-    return html`<${Schema} schema=${firstContent?.schema} schemas=${schemas} />`;
-  }
-  const tryForm = html`<${TextForm}
-    label="Path"
-    initialValue=${path}
-    buttonLabel="Try it"
-    onSubmit=${tryPath}
-  />`;
-
-  return html`<details>
-    <summary>
-      <span class="id">${route.method.toUpperCase()} ${path}</span>${" "}
-      <span class="muted">${plainText(route.summary)}</span>
-    </summary>
+  const renderContent = (heading, { example, schema }) => html`
+    <h3>${heading}</h3>
+    <${CodeBlock} label="${heading} of ${route.operationId}" text=${formatExample(example)} />
+    <${Schema} schema=${schema} schemas=${schemas} />`;
+  const binaryNote = html`<p>The response is a binary file (${mediaType}).</p>`;
+  return html`
     ${route.description && html`<p>${plainText(route.description)}</p>`}
     <${Facts} rows=${parameterRows} />
-    <${Command} text="curl ${curlOptions}'${NODE_URL}${path}'" />
-    ${requestBody && renderContent(requestBody.content)}
-    ${renderContent(responseContent)}
-    ${canTry && tryForm}
-    ${responseText && html`<pre class="id">${responseText}</pre>`}
-  </details>`;
+    <${Command} text="curl ${curlOptions}'${NODE_URL}${target}'" />
+    ${body && renderContent("Example request", body)}
+    ${response.example ? renderContent("Example response (shortened)", response) : binaryNote}
+    ${canTry && html`<${TryIt} target=${target} />`}`;
+}
+
+function TryIt({ target }) {
+  const [text, setText] = useState(null);
+  async function send(path) {
+    if (!path.startsWith("/")) return setText("The path must start with a slash.");
+    const result = formatExample(await request(path).catch((error) => error.message));
+    const isTooLong = result.length > RESPONSE_CHARACTERS_MAX;
+    const notice = isTooLong ? "\n\nThe response is cut off here. Use curl to get all of it." : "";
+    return setText(result.slice(0, RESPONSE_CHARACTERS_MAX) + notice);
+  }
+  return html`
+    <${TextForm} label="Path" initialValue=${target} buttonLabel="Try it" onSubmit=${send} />
+    ${text && html`<${CodeBlock} label="Response to ${target}" text=${text} />`}`;
 }
 
 /**
@@ -164,7 +224,7 @@ function Schema({ schema, schemas }) {
     return [field, html`${plainText(property.description)} ${type}`];
   });
   return html`<details>
-    <summary class="small">${name ?? "Body"}</summary>
+    <summary class="small">Fields of ${name ?? "the body"}</summary>
     <${Facts} rows=${rows} />
   </details>`;
 }

@@ -15,10 +15,12 @@ from ledger.genesis import parse_genesis
 from ledger.values import format_address
 from node.core.clock import now_ms
 from node.http import docstrings, openapi, wire_schema
+from node.http.examples import example_responses
 from node.http.problems import problem_kinds
 from node.http.routes.blocks import epochs
 from node.http.routing import PageRequest
 from tests.unit.node.http.conftest import Served
+from tests.unit.node.http.record_examples import example_errors, routes_with_text
 from tests.world.chain import Chain
 from tests.world.genesis import make_network
 from tests.world.node import make_observer
@@ -73,6 +75,14 @@ def test_response_matches_its_openapi_schema(served: Served, path: str) -> None:
     assert response.content_type == media_type
     if "schema" in content:
         assert_matches_schema(content["schema"], response.document)
+
+
+def test_every_example_response_matches_its_schema() -> None:
+    """Run ``python -m tests.unit.node.http.record_examples`` to update the examples."""
+    routes = routes_with_text()
+    errors = {route_id: example_errors(content) for route_id, (_, content) in routes.items()}
+    assert {route_id: found for route_id, found in errors.items() if found} == {}
+    assert example_responses().keys() == routes.keys()
 
 
 def test_openapi_document_is_usable_by_code_generators() -> None:

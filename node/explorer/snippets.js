@@ -1,0 +1,69 @@
+// The programs under "Your first payment" on the developers page. tests/web runs all of them.
+//
+// Each program creates a key, funds its account from the faucet of a development network, and pays
+// RM 12.50 with an idempotency key. It needs no file and no setting from the machine of the node.
+
+const curl = (url, recipient) => `\
+openssl genpkey -algorithm ed25519 -out key.pem
+public_key=$(openssl pkey -in key.pem -pubout -outform DER | tail -c 32 | xxd -p -c 64)
+curl -s ${url}/dev/faucet \\
+  --json '{"public_key": "'$public_key'", "amount": "10000"}' | jq .address
+
+curl -s ${url}/v1/transactions/prepare -o prepared.json --json '{
+  "public_key": "'$public_key'",
+  "idempotency_key": "invoice-17",
+  "operations": [{"type": "transfer", "asset": "issuer/MYR", "amount": "1250",
+                  "to": "${recipient}"}]
+}'
+
+jq -r .message prepared.json | xxd -r -p > message.bin
+signature=$(openssl pkeyutl -sign -rawin -inkey key.pem -in message.bin | xxd -p -c 64)
+curl -s '${url}/v1/transactions?wait=finalized' \\
+  --json '{"tx": "'$(jq -r .prefix prepared.json)$signature'"}' | jq`;
+
+const python = (url, recipient) => `\
+import mbi
+
+client = mbi.Client("${url}")
+key = mbi.Key.generate()
+client.post("/dev/faucet", {"public_key": key.public_key.hex(), "amount": "10000"})
+
+bob = "${recipient}"
+print(client.account(key).pay(bob, "12.50", "issuer/MYR", idempotency_key="invoice-17"))`;
+
+const javascript = (url, recipient) => `\
+import { Client, newKey } from "mbi-client";
+
+const client = new Client("${url}");
+const key = await newKey();
+await client.request("/dev/faucet", { public_key: key.publicKey, amount: "10000" });
+
+const bob = "${recipient}";
+const payment = { type: "transfer", to: bob, asset: "issuer/MYR", amount: "1250" };
+console.log(await client.send(key, key.address, [payment], { idempotencyKey: "invoice-17" }));`;
+
+/** `write` returns the program for a node's URL and a recipient's address. */
+export const SNIPPETS = [
+  {
+    language: "curl",
+    write: curl,
+    note:
+      "Paste this into a shell that has curl 7.82, OpenSSL 3, jq and xxd. Only the status " +
+      "“finalized” means success. You sign bytes that the node built, so use this method only " +
+      "with your own node, over loopback or TLS.",
+  },
+  {
+    language: "Python",
+    write: python,
+    note:
+      "Install the SDK with “pip install PATH”, where PATH is the node's source directory. " +
+      "The SDK takes amounts with decimals.",
+  },
+  {
+    language: "JavaScript",
+    write: javascript,
+    note:
+      "Install the client with “npm install PATH/clients/js”, where PATH is the node's source " +
+      "directory. Save this as pay.mjs, and run “node pay.mjs”.",
+  },
+];

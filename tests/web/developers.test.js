@@ -1,0 +1,75 @@
+// Tests the /developers page: its programs are run exactly as the page shows them.
+import assert from "node:assert/strict";
+import { execSync } from "node:child_process";
+import { mkdtempSync, writeFileSync } from "node:fs";
+import { dirname, join, resolve } from "node:path";
+import { after, test } from "node:test";
+import { Client, newKey } from "../../clients/js/mbi.js";
+import {
+  accounts,
+  assertAccessible,
+  closeBrowser,
+  nodeUrl,
+  openPage,
+  pageErrors,
+  waitForText,
+} from "./browser.js";
+
+after(closeBrowser);
+
+const client = new Client(nodeUrl);
+const page = await openPage(`${nodeUrl}/developers`);
+
+const install = `npm install --offline --no-audit --install-links '${resolve("../../clients/js")}'`;
+const PROGRAMS = {
+  curl: { file: "pay.sh", command: "sh -e pay.sh" },
+  Python: { file: "pay.py", command: `'${dirname(process.env.MBI)}/python' pay.py` },
+  JavaScript: { file: "pay.mjs", command: `${install} --prefix . && node pay.mjs` },
+};
+
+for (const [language, { file, command }] of Object.entries(PROGRAMS)) {
+  test(`the first payment in ${language} pays bob`, async () => {
+    await page.getByRole("button", { name: language, exact: true }).click();
+    const cwd = mkdtempSync(join(dirname(process.env.NETWORK), "snippet-"));
+    const program = page.getByRole("region", { name: `First payment in ${language}` });
+    writeFileSync(join(cwd, file), await program.textContent());
+    const [id] = execSync(command, { cwd, encoding: "utf8" }).match(/\b[0-9a-f]{64}\b/);
+
+    const { status, operations } = await client.request(`/v1/transactions/${id}`);
+    const [record, { to, amount }] = operations;
+    assert.deepEqual(
+      [status, record.reference, to, amount],
+      ["finalized", "invoice-17", accounts[1].address, "1250"],
+    );
+  });
+}
+
+test("every route is listed under its resource, with an example or as a binary file", async () => {
+  const { paths } = await client.request("/openapi.json");
+  const routeCount = Object.values(paths).flatMap(Object.keys).length;
+  assert.equal(await page.locator(".route").count(), routeCount);
+
+  const blocks = page.locator("section", { has: page.getByRole("heading", { name: /^Blocks/ }) });
+  await blocks.getByText("GET /v1/blocks/{block}", { exact: true }).click();
+  const example = await blocks.getByRole("region", { name: "Example response" }).textContent();
+  const { content } = paths["/v1/blocks/{block}"].get.responses["200"];
+  assert.deepEqual(JSON.parse(example), content["application/json"].example);
+  await blocks.getByText("GET /v1/state/{key}/proof", { exact: true }).click();
+  await blocks.getByText("The response is a binary file").waitFor();
+});
+
+test("a developer can get an account from the faucet and query it with Try it", async () => {
+  const { publicKey, address } = await newKey();
+  await page.getByLabel("Public key or address").fill(publicKey);
+  await page.keyboard.press("Enter");
+  await page.locator(`a[href='account/${address}']`).waitFor();
+  const route = page.locator(".route", {
+    has: page.getByText("GET /v1/accounts/{address}", { exact: true }),
+  });
+  await route.locator("summary").click();
+  await route.getByRole("textbox", { name: "Path" }).fill(`/v1/accounts/${address}`);
+  await page.keyboard.press("Enter");
+  await waitForText(page, new RegExp(`"address": "${address}".*"amount": "10000"`, "s"));
+  await assertAccessible(page);
+  assert.deepEqual(pageErrors, []);
+});
