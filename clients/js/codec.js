@@ -4,6 +4,7 @@
  * No function here converts or repairs its input. A value of the wrong type or outside its range
  * throws an MbiError with the code `invalid_field`, because signing a guess could move money.
  */
+import { hashes } from "./vendor/noble-ed25519.js";
 
 /** An error of this client or of the node. `code` identifies it; see mbi.d.ts for the fields. */
 export class MbiError extends Error {
@@ -65,6 +66,8 @@ export async function digest(algorithm, bytes) {
   const { sha256, sha512 } = await import("./vendor/sha2.js");
   return algorithm === "SHA-256" ? sha256(bytes) : sha512(bytes);
 }
+// Signing in mbi.js and verifying in verify.js both need this fallback.
+hashes.sha512Async = (bytes) => digest("SHA-512", bytes);
 
 /**
  * Encode bytes as lower-case hex.

@@ -46,8 +46,6 @@ export {
   unpack,
 } from "./codec.js";
 
-ed25519.hashes.sha512Async = (bytes) => digest("SHA-512", bytes);
-
 // The types of the fields outside operations, in the notation of `GET /v1/schema`.
 const integer = (minimum, maximum) => ({ kind: "integer", minimum, maximum });
 const list = (item, maximum) => ({ kind: "list", item, min_length: 1, max_length: maximum });
