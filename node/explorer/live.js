@@ -96,8 +96,10 @@ async function isSameChain(status, blocks) {
   const [shown] = live.blocks;
   const [latest] = blocks;
   if (latest.height < shown.height) {
-    // Another node behind the same load balancer can be a few blocks behind.
-    return latest.height > 0 && live.blocks.some((block) => block.hash === latest.hash);
+    // Another node behind the same load balancer can be behind, and so can a restored node.
+    const isCatchingUp = status.network_height >= shown.height;
+    const hasShownBlock = live.blocks.some((block) => block.hash === latest.hash);
+    return isCatchingUp || (hasShownBlock && latest.height > 0);
   }
   if (blocks.some((block) => block.hash === shown.hash)) return true;
   try {

@@ -159,7 +159,8 @@ test("a node without the early blocks says where its history begins", async () =
   const json = { ...status, first_height: 4096, first_time_ms: Date.UTC(2026, 5, 15, 12) };
   const page = await openPage(nodeUrl);
   await page.route("**/v1/status", (route) => route.fulfill({ json }));
-  const paths = ["/orders", `/tx/${"0".repeat(64)}`, "/asset/shop/MYR"];
+  const accountPath = `/account/${named("company").address}`;
+  const paths = ["/orders", `/tx/${"0".repeat(64)}`, "/asset/shop/MYR", accountPath];
   for (const path of paths) {
     await page.goto(nodeUrl + path);
     await waitForText(page, /history begins at block 4,096, on 15 Jun 2026/);

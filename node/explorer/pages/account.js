@@ -17,7 +17,7 @@ import { useRefreshKey } from "../live.js";
 import { Statement } from "../statement.js";
 
 export default function AccountPage({ id }) {
-  const { data, error } = useResource(`/v1/accounts/${id}`, useRefreshKey());
+  const { data, error } = useResource(`/v1/accounts/${encodeURIComponent(id)}`, useRefreshKey());
   // The account's own response has only the start of a long list, which is then loaded separately.
   const useLongList = (isLong, path) =>
     usePagedList(isLong ? `/v1/accounts/${id}/${path}` : null, data?.height);
