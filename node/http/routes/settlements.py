@@ -36,7 +36,7 @@ class SettlementDetail(ResponseModel):
 class OrderTransaction(Transaction, kw_only=True):
     """A transaction in which an enforcement agency ordered holds, freezes or key recoveries."""
 
-    orders: dict[str, Settlement]
+    orders: dict[str, KeyedRecord[Settlement]]
     """The current state of each hold that the transaction placed, by order id."""
     frozen_until_ms: dict[str, TimeMs]
     """Maps the address of each account that the transaction froze or unfroze to the end time of
@@ -75,7 +75,9 @@ async def orders(node: Node, page: PageRequest) -> Page[OrderTransaction]:
     items = []
     for transaction in transactions.items:
         holds = {
-            event.settlement.hex(): _require_settlement(node, event.settlement)
+            event.settlement.hex(): KeyedRecord(
+                Settlement.key(event.settlement), _require_settlement(node, event.settlement)
+            )
             for event in transaction.events
             if isinstance(event, HoldOrdered)
         }

@@ -25,10 +25,10 @@ MYR: Final = "issuer/MYR"
 DOCUMENT_HASH: Final = "5e" * 32
 INVOICE: Final = "invoice-17"
 ENTRIES_MAX: Final = 2
-"""Lists and maps are cut to this length, because further entries show nothing new."""
+"""Lists are cut to this length, because further entries show nothing new."""
 TEXT_LINES_MAX: Final = 8
-LONG_MAPS: Final = ("paths", "schemas", "operations", "events", "records")
-"""The fields that map many names to similar values."""
+MAP_ENTRIES_MAX: Final = {"operations": 1, "events": 1, "records": 1, "paths": 0, "schemas": 0}
+"""The entries to keep of the long maps. Code generators would follow a `$ref` in an example."""
 
 
 def routes_with_text() -> dict[str, tuple[str, dict[str, Any]]]:
@@ -55,7 +55,7 @@ def _shorten(value: Any, name: str = "") -> Any:
     if isinstance(value, list):
         return [_shorten(item) for item in value[:ENTRIES_MAX]]
     if isinstance(value, dict):
-        names = list(value)[:1] if name in LONG_MAPS else value
+        names = list(value)[: MAP_ENTRIES_MAX.get(name)]
         return {key: _shorten(value[key], key) for key in names}
     return value
 
@@ -139,7 +139,7 @@ def _record(devnet: Devnet, route_id: str, path: str, parameters: dict[str, Any]
     with urlopen(devnet.urls[0] + target) as response:
         if response.headers.get_content_type() == "application/json":
             return _shorten(json.load(response))
-        return "".join(response.readline().decode() for _ in range(TEXT_LINES_MAX))
+        return "".join(response.readline().decode("utf-8-sig") for _ in range(TEXT_LINES_MAX))
 
 
 def main() -> None:

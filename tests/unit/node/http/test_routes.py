@@ -31,7 +31,9 @@ GET_ROUTES: Final = {
     path: methods["get"] for path, methods in DOCUMENT["paths"].items() if "get" in methods
 }
 PAGINATED_PATHS: Final = [
-    path for path, route in GET_ROUTES.items() if "Page" in json.dumps(route["responses"]["200"])
+    path
+    for path, route in GET_ROUTES.items()
+    if any(parameter["name"] == "limit" for parameter in route["parameters"])
 ]
 STREAM_PATH: Final = "/v1/events"
 NOT_FOUND_PATHS: Final = (
