@@ -77,12 +77,19 @@ class Executor:
             while self.queue:
                 block, certificate = self.queue.popleft()
                 started_s = time.monotonic()
+                started_cpu_s = self._cpu_s()
                 outcome = await self._execute(block)
                 await self._writer.write(block_batch(self._core, block, outcome, certificate))
-                self._pacing.record_execution(block, time.monotonic() - started_s)
+                elapsed_s = time.monotonic() - started_s
+                self._pacing.record_execution(block, elapsed_s, self._cpu_s() - started_cpu_s)
                 with self._core.cpu_timers.measure("execute"):
                     self._on_executed(block, outcome, certificate)
             self._queue_changed.clear()
+
+    def _cpu_s(self) -> float:
+        """Return the CPU time that this node has spent on executing and writing so far."""
+        seconds = self._core.cpu_timers.seconds
+        return seconds["execute"] + seconds["tree"] + seconds["write"]
 
     async def _execute(self, block: PoolBlock) -> BlockOutcome:
         next_validators = block.wire_block.next_validators or None

@@ -44,6 +44,9 @@ as slow can still validate the block and propose the next one within the leader 
 SLOW_EXECUTION_S: Final = 0.17
 """Execution time above which the size limit shrinks. A new transaction may have to wait for the
 execution of up to three blocks."""
+ELAPSED_PER_CPU_MAX: Final = 2
+"""For the size limit, a block's execution time counts up to this multiple of its CPU time. Beyond
+that, the machine is busy with other work, and smaller blocks would only add more fixed costs."""
 WEIGHT_INITIAL: Final = 150_000
 """Initial size limit, 1,000 payments. A small machine notarizes them within ``SLOW_BLOCK_S``."""
 WEIGHT_MIN: Final = 10_000
@@ -90,6 +93,7 @@ class Pacing:
         self._view = View(0)
         self._proposals: OrderedDict[View, _TrackedProposal] = OrderedDict()
         self._execution_times_s = deque([0.0], maxlen=EXECUTIONS_KEPT)
+        self._was_execution_slow = False
 
     @property
     def target_weight(self) -> int:
@@ -125,15 +129,23 @@ class Pacing:
         last = next(reversed(self._proposals.values()), None)
         return math.inf if last is None else time.monotonic() - last.proposed_s
 
-    def record_execution(self, block: PoolBlock, seconds: float) -> None:
-        """Record how long a block took to execute and write, including pauses for other tasks."""
-        self._execution_times_s.append(seconds)
+    def record_execution(self, block: PoolBlock, elapsed_s: float, cpu_s: float) -> None:
+        """Record how long a block took to execute and write.
+
+        Args:
+            block: The executed block.
+            elapsed_s: The elapsed time, including pauses for other tasks and processes.
+            cpu_s: The CPU time alone.
+        """
+        self._execution_times_s.append(elapsed_s)
+        seconds = min(elapsed_s, ELAPSED_PER_CPU_MAX * cpu_s)
+        self._was_execution_slow = seconds > SLOW_EXECUTION_S
         proposal = self._proposals.get(block.header.view)
         if proposal is None or not proposal.is_own:
             return
         limit = self.target_weight
-        # A small block that is slow indicates a stalled disk, which smaller blocks would not help.
-        if seconds > SLOW_EXECUTION_S and block.weight > limit // 2:
+        # If a small block is slow, the cause is not its size.
+        if self._was_execution_slow and block.weight > limit // 2:
             fitting_weight = int(block.weight * SLOW_EXECUTION_S / seconds)
             # Shrink to the weight that would have executed in time, but by at most a factor of 4.
             self._size_limit = max(WEIGHT_MIN, limit // 4, min(limit, fitting_weight))
@@ -213,4 +225,4 @@ class Pacing:
         """Return whether the block used over half of the limit and the last execution was fast."""
         block = self._pool.get(block_hash(self._core.chain_id, header))
         is_large = block is not None and block.weight > self.target_weight // 2
-        return is_large and self._execution_times_s[-1] < SLOW_EXECUTION_S
+        return is_large and not self._was_execution_slow

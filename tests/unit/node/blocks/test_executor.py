@@ -74,6 +74,8 @@ async def test_pacing_receives_the_execution_time_of_each_block(harness: Harness
         await harness.execute(2)
     first_s, second_s = (call.args[1] for call in recorded.call_args_list)
     assert first_s + second_s > harness.core.cpu_timers.seconds["tree"]
+    cpu_s = sum(call.args[2] for call in recorded.call_args_list)
+    assert cpu_s > harness.core.cpu_timers.seconds["tree"]
 
 
 async def test_execution_yields_to_the_event_loop_between_slices(

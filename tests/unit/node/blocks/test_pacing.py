@@ -73,7 +73,7 @@ class Leader:
     def batching_delay_s(self, execution_s: float) -> float:
         """Record this execution time for several blocks, and return the resulting delay."""
         for _ in range(EXECUTIONS_KEPT):
-            self.pacing.record_execution(self.block, execution_s)
+            self.pacing.record_execution(self.block, execution_s, execution_s)
         self.run_view(0.0, 1)
         began_s = self.now_s
         while (wait_s := round(self.delay_s(), 3)) > 0:
@@ -185,10 +185,19 @@ def test_only_a_large_own_block_that_executes_slowly_shrinks_the_limit(
     leader: Leader, weight: int, is_own: bool, expected: int
 ) -> None:
     leader.run_view((FAST_BLOCK_S + SLOW_BLOCK_S) / 2, weight, is_own=is_own)
-    leader.pacing.record_execution(leader.block, 2 * SLOW_EXECUTION_S)
+    leader.pacing.record_execution(leader.block, 2 * SLOW_EXECUTION_S, 2 * SLOW_EXECUTION_S)
     assert leader.pacing.target_weight == pytest.approx(expected, abs=1)
     limit = leader.pacing.target_weight
     assert leader.run_view(FAST, limit) == limit, "the limit does not grow while execution is slow"
+
+
+def test_execution_that_only_waits_for_a_busy_machine_does_not_limit_the_size(
+    leader: Leader,
+) -> None:
+    leader.run_view((FAST_BLOCK_S + SLOW_BLOCK_S) / 2, WEIGHT_INITIAL)
+    leader.pacing.record_execution(leader.block, 5 * SLOW_EXECUTION_S, SLOW_EXECUTION_S / 5)
+    assert leader.pacing.target_weight == WEIGHT_INITIAL
+    assert leader.run_view(FAST, WEIGHT_INITIAL) > WEIGHT_INITIAL
 
 
 def test_the_leader_waits_while_more_than_one_block_of_weight_is_unexecuted(leader: Leader) -> None:
