@@ -8,8 +8,9 @@ that a transaction needs (``ledger.weight``). The same rules apply to all source
   transactions, so a forged transaction never uses up the mempool space of its alleged sender.
 - Validating a transaction that is then not admitted is *wasted* work. A source that causes too much
   wasted work is paused.
-- Gossip whose nonce is already taken is dropped undecoded, and does not count as wasted work. An
-  honest peer can be late, and cannot know that a sender gave another transaction to this node.
+- Gossip whose nonce is already taken does not count as wasted work, and a flood of it is
+  dropped undecoded. An honest peer can be late, and cannot know that a sender gave another
+  transaction to this node.
 
 A client's request waits briefly when it cannot continue, and is then rejected. Gossiped
 transactions are dropped at once; the node fetches them later if a block contains them. In both
@@ -33,6 +34,7 @@ from ledger.weight import size_weight
 from node.admission.queue import Batch, ClientRequest, FairQueue, Submission, SubmitResult
 from node.core.mempool import CapacityRejection
 from node.core.shared import Core
+from p2p.budget import TokenBucket
 
 TURN_WEIGHT: Final = 5_000
 """Weight after which a batch's turn ends: about 32 payments. A *batch* holds the transactions of
@@ -63,6 +65,10 @@ WASTE_INTERVAL_S: Final = 0.1
 """Shortest interval between two subtractions of ``WASTE_PER_S``."""
 WASTE_SOURCES_MAX: Final = 4_096
 """Number of sources whose wasted weight is remembered. The oldest is evicted first."""
+
+TAKEN_NONCES_PER_S: Final = 25_000
+"""Weight per second of gossip that is decoded although its nonce is taken. Above this rate, nonces
+are checked before decoding. Such gossip is rare, so checking all the time would waste CPU time."""
 
 QUEUE_FULL: Final = CapacityRejection(
     "mempool_full", "too many transactions are waiting for validation; retry later"
@@ -131,6 +137,7 @@ class AdmissionControl:
         """The requests that wait for capacity."""
         self._client_waste = WasteBudget()
         self._peer_waste = WasteBudget()
+        self._taken_nonces = TokenBucket(rate=TAKEN_NONCES_PER_S, burst=TAKEN_NONCES_PER_S)
         self._retry_times_s: dict[int, float] = {}
         """The monotonic time at which each rejected transaction may be retried, oldest first. The
         key is the built-in ``hash`` of the transaction's bytes."""
@@ -219,23 +226,11 @@ class AdmissionControl:
         """
         batch = queue.start_turn()
         request = batch.request
-        waste = self._peer_waste if request is None else self._client_waste
-        is_paused = waste.is_paused(batch.source)
-        may_wait = request is not None and monotonic() < request.deadline_s
-        must_wait = False
-        served = 0
-        while batch.queued and served < TURN_WEIGHT:
-            if request is None and self.is_redundant(batch.queued[0]):
-                batch.queued.popleft()
-                continue
-            rejection = SOURCE_PAUSED if is_paused else self._capacity_rejection(batch.queued[0])
-            if rejection is None:
-                served += begin(batch.queued.popleft())
-            elif may_wait:
-                must_wait = True
-                break
-            else:
-                self._reject(batch.queued.popleft(), rejection)
+        if request is None:
+            served = self._serve_gossip(batch, begin)
+            must_wait = False
+        else:
+            served, must_wait = self._serve_request(request, batch, begin)
         queue.end_turn(batch, served, is_ready=bool(batch.queued) and not must_wait)
         if not batch.queued:
             queue.release(batch)
@@ -249,6 +244,44 @@ class AdmissionControl:
             if must_wait:
                 self._wait(request, batch)
         return served
+
+    def _serve_gossip(self, batch: Batch, begin: Callable[[Submission], int]) -> int:
+        """Run one turn of a peer's batch, and return the served weight."""
+        queued = batch.queued
+        mempool = self._core.mempool
+        is_paused = self._peer_waste.is_paused(batch.source)
+        has_room = mempool.has_ample_room(batch.unverified_weight + TURN_WEIGHT)
+        checks_nonces = self._taken_nonces.wait_s(monotonic()) > 0
+        served = 0
+        while queued and served < TURN_WEIGHT:
+            submission = queued.popleft()
+            is_being_validated = submission.wire_hash in self.in_flight
+            if is_being_validated or (checks_nonces and self._is_nonce_taken(submission)):
+                continue
+            if is_paused:
+                self._reject(submission, SOURCE_PAUSED)
+            elif not has_room and (rejection := self._capacity_rejection(submission)):
+                self._reject(submission, rejection)
+            else:
+                served += begin(submission)
+        return served
+
+    def _serve_request(
+        self, request: ClientRequest, batch: Batch, begin: Callable[[Submission], int]
+    ) -> tuple[int, bool]:
+        """Run one turn of a client's batch. Return the served weight, and whether it must wait."""
+        queued = batch.queued
+        is_paused = self._client_waste.is_paused(batch.source)
+        served = 0
+        while queued and served < TURN_WEIGHT:
+            rejection = SOURCE_PAUSED if is_paused else self._capacity_rejection(queued[0])
+            if rejection is None:
+                served += begin(queued.popleft())
+            elif monotonic() < request.deadline_s:
+                return served, True
+            else:
+                self._reject(queued.popleft(), rejection)
+        return served, False
 
     def resume_waiting(self) -> None:
         """Give every waiting request another turn, in order of arrival."""
@@ -269,40 +302,38 @@ class AdmissionControl:
                 batch.queued = deque(item for item in queued if item.wire_hash not in wire_hashes)
         return found
 
-    def is_redundant(self, submission: Submission) -> bool:
-        """Return whether a copy of a transaction is being validated, or its nonce is taken."""
+    def _is_nonce_taken(self, submission: Submission) -> bool:
         nonce_key = peek_nonce_key(submission.wire)
-        return (
-            submission.wire_hash in self.in_flight
-            or self._core.mempool.get_by_nonce_key(nonce_key) is not None
-            or nonce_key in self._core.used_nonces
-        )
+        is_pending = self._core.mempool.get_by_nonce_key(nonce_key) is not None
+        return is_pending or nonce_key in self._core.used_nonces
 
     def _capacity_rejection(self, submission: Submission) -> CapacityRejection | None:
         """Check an undecoded transaction against the limits of the mempool."""
         mempool = self._core.mempool
         batch = submission.batch
-        is_gossip = batch.request is None
-        if is_gossip and mempool.has_ample_room(batch.unverified_weight):
-            return None
-        if mempool.get(submission.wire_hash) is not None:
-            return None  # The transaction needs no room, and validation reports it as pending.
         sender = submission.wire[SENDER_SLICE]
         account = self._core.state.record(Account.prefix + sender)
         # Transactions with unverified signatures may be forged, so their weight counts only against
         # later transactions of the same batch.
-        return mempool.capacity_rejection(
+        rejection = mempool.capacity_rejection(
             sender,
             None if account is None else account.organisation,
             unverified_weight=batch.unverified_weight,
-            is_new_request=not is_gossip,
+            is_new_request=batch.request is not None,
         )
+        if rejection is not None and mempool.get(submission.wire_hash) is not None:
+            return None  # The transaction needs no room, and validation reports it as pending.
+        return rejection
 
     # ------------------------------------------------------------------ results
 
     def is_waste_high(self) -> bool:
         """Return whether the clients or the peers have used up their allowance of wasted work."""
         return self._client_waste.is_used_up() or self._peer_waste.is_used_up()
+
+    def on_nonce_taken(self, weight: int) -> None:
+        """Record the work for a gossiped transaction whose nonce was already taken."""
+        self._taken_nonces.take(weight, monotonic())
 
     def charge_waste(self, batch: Batch, weight: int) -> None:
         """Charge the source of a batch for validating a transaction that was not admitted."""

@@ -462,10 +462,13 @@ class Admission:
             # The peer is not at fault if this node has no room for the transaction.
             if result.code in (MEMPOOL_FULL.code, SENDER_QUOTA.code):
                 return
-            # An honest peer can lose a race in which the nonce is taken during validation, so only
-            # the size is charged. If that were free, a peer could send many rivals for one nonce.
-            has_lost_race = result.status != "rejected" or result.code in _NONCE_CONFLICTS
-            if has_lost_race:
+            is_nonce_taken = result.status != "rejected" or result.code in _NONCE_CONFLICTS
+            if is_nonce_taken:
+                self._control.on_nonce_taken(size_weight(len(submission.wire)))
+                if not wasted_weight:
+                    return
+                # The nonce was taken during verification. An honest peer can lose such a race, so
+                # only the size is charged. If it were free, a peer could send many rivals at once.
                 wasted_weight = 0
             # An honest peer never sends malformed bytes (a result without an id) or a bad
             # signature. All other rejections depend on this node's clock and state, which the peer
@@ -487,7 +490,7 @@ class Admission:
             with self._core.cpu_timers.measure("checks"):
                 while queued and total_weight < slice_end:
                     submission = queued.popleft()
-                    if not self._control.is_redundant(submission):
+                    if submission.wire_hash not in self._in_flight:
                         total_weight += self._decode(decoded, submission)
                 candidates += self._validate(decoded)
             if queued:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Final
+from typing import Final, cast
 
 from consensus.messages import Proposal
 from consensus.ports import RequestVerification, Verdict
@@ -190,4 +190,5 @@ def payload_matches_header(payload: bytes, header: Header) -> bool:
 
 
 def _split_hashes(payload: bytes) -> list[Digest]:
-    return [Digest(payload[i : i + DIGEST_BYTES]) for i in range(0, len(payload), DIGEST_BYTES)]
+    hashes = [payload[i : i + DIGEST_BYTES] for i in range(0, len(payload), DIGEST_BYTES)]
+    return cast("list[Digest]", hashes)

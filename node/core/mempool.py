@@ -246,9 +246,11 @@ class Mempool:
         """Undo :meth:`reserve`."""
         sender = transaction.transaction.sender
         weight = transaction.weight
-        remaining = self._weight_by_sender.pop(sender) - weight
+        remaining = self._weight_by_sender[sender] - weight
         if remaining:
             self._weight_by_sender[sender] = remaining
+        else:
+            del self._weight_by_sender[sender]
         self._weight_by_organisation[organisation] -= weight
         self.weight -= weight
 
@@ -267,8 +269,12 @@ class Mempool:
         self._by_hash[transaction.wire_hash] = entry
         self._by_id[transaction.id] = entry
         self._by_nonce_key[transaction.nonce_key] = entry
-        self.reserve(transaction, organisation)
-        self.pending_weight += transaction.weight
+        # This runs for every transaction, so it repeats `reserve` to save a call.
+        weight = transaction.weight
+        self._weight_by_sender[body.sender] = self._weight_by_sender.get(body.sender, 0) + weight
+        self._weight_by_organisation[organisation] += weight
+        self.weight += weight
+        self.pending_weight += weight
         self.bytes += len(transaction.wire)
         if body.until_ms < self._earliest_expiry_ms:
             self._earliest_expiry_ms = body.until_ms

@@ -590,24 +590,27 @@ async def test_a_flood_of_expired_gossip_is_paused_without_a_penalty(harness: Ha
 
 @pytest.mark.parametrize("is_final", [True, False])
 @pytest.mark.parametrize("nonce", [0, 127, 128, 2**8, 2**16, 2**32, 2**64 - 1])
-async def test_late_or_conflicting_gossip_is_dropped_undecoded_and_does_not_pause_its_peer(
-    harness: Harness, nonce: int, is_final: bool
+async def test_late_or_conflicting_gossip_does_not_pause_its_peer_and_a_flood_is_not_decoded(
+    monkeypatch: pytest.MonkeyPatch, nonce: int, is_final: bool
 ) -> None:
     """An honest peer relays both kinds: a sender can give each node another transaction."""
-    harness.set_limits(WASTE_ALLOWANCE=1)
+    monkeypatch.setattr(control, "WASTE_ALLOWANCE", 1)
+    monkeypatch.setattr(control, "TAKEN_NONCES_PER_S", 1)
+    harness = Harness(monkeypatch)
     transaction = harness.chain.transaction("alice", PAY, nonce=nonce)
-    if is_final:
-        harness.finalize(transaction)
-    else:
-        await harness.submit_one(transaction.wire)
     rival = harness.chain.wire("alice", PAY_TWO, nonce=nonce)
-    fresh = harness.wire("bob", nonce=nonce)
-    with patch.object(pipeline, "decode_transaction", wraps=decode_transaction) as decode:
-        for wire in (transaction.wire, with_bad_signature(transaction.wire), rival, fresh):
-            harness.admission.on_gossip(PEER, [wire])
-        await until(lambda: harness.is_pending(fresh))
+    redundant = [transaction.wire, with_bad_signature(transaction.wire), rival]
+    with running(harness.admission.run()):
+        if is_final:
+            harness.finalize(transaction)
+        else:
+            await harness.submit_one(transaction.wire)
+        for sender in ("bob", "carol"):
+            fresh = harness.wire(sender, nonce=nonce)
+            with patch.object(pipeline, "decode_transaction", wraps=decode_transaction) as decode:
+                harness.admission.on_gossip(PEER, [*redundant, fresh])
+                await until(partial(harness.is_pending, fresh))
     assert decode.call_count == 1
-    assert harness.admission.rejected == {}
     assert harness.penalties == []
 
 
