@@ -45,8 +45,8 @@ SLOW_EXECUTION_S: Final = 0.17
 """Execution time above which the size limit shrinks. A new transaction may have to wait for the
 execution of up to three blocks."""
 ELAPSED_PER_CPU_MAX: Final = 4
-"""For the size limit, a block's execution time counts up to this multiple of its CPU time. Beyond
-that, the machine is busy with other work, and smaller blocks would only add more fixed costs."""
+"""The size limit counts a block's execution time up to this multiple of its CPU time. Beyond that,
+the machine is busy with other work, and smaller blocks would only add more fixed costs."""
 WEIGHT_INITIAL: Final = 150_000
 """Initial size limit, 1,000 payments. A small machine notarizes them within ``SLOW_BLOCK_S``."""
 WEIGHT_MIN: Final = 10_000

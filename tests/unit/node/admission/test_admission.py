@@ -600,6 +600,7 @@ async def test_late_or_conflicting_gossip_does_not_pause_its_peer_and_a_flood_is
     transaction = harness.chain.transaction("alice", PAY, nonce=nonce)
     rival = harness.chain.wire("alice", PAY_TWO, nonce=nonce)
     redundant = [transaction.wire, with_bad_signature(transaction.wire), rival]
+    decoded_counts = []
     with running(harness.admission.run()):
         if is_final:
             harness.finalize(transaction)
@@ -610,7 +611,8 @@ async def test_late_or_conflicting_gossip_does_not_pause_its_peer_and_a_flood_is
             with patch.object(pipeline, "decode_transaction", wraps=decode_transaction) as decode:
                 harness.admission.on_gossip(PEER, [*redundant, fresh])
                 await until(partial(harness.is_pending, fresh))
-    assert decode.call_count == 1
+            decoded_counts.append(decode.call_count)
+    assert decoded_counts[0] > decoded_counts[1] == 1
     assert harness.penalties == []
 
 
