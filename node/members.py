@@ -31,6 +31,9 @@ from p2p.addresses import split_host_port
 MEMBERS: Final = "members"
 """The directory in a node's home that holds one file ``ORGANISATION.toml`` per member."""
 
+MEMBER_FILE_BYTES_MAX: Final = 256 * 1024
+"""Limit on the size of a member file. One node takes about 250 bytes."""
+
 _HEADER: Final = """\
 # A public member file. It contains no secrets. `mbi member` rewrites it and keeps no comments.
 # licences: the asset classes that the organisation may issue
@@ -63,7 +66,9 @@ class MemberNode(Section, frozen=True, kw_only=True):
     node_key: KeyText
 
     def __post_init__(self) -> None:
-        """Reject a malformed address."""
+        """Reject a malformed name or address."""
+        if not self.name.isprintable():
+            raise ValueError(f"the name {self.name!r} must contain only printable characters")
         if self.address is not None:
             split_host_port(self.address)
 
@@ -148,6 +153,8 @@ def read_member(path: Path) -> Member:
     """Read and validate a member file, or raise ``ConfigError``."""
     if not path.is_file():
         raise ConfigError(f"{path}: there is no such member file; `mbi member new` creates one")
+    if path.stat().st_size > MEMBER_FILE_BYTES_MAX:
+        raise ConfigError(f"{path}: a member file has at most {MEMBER_FILE_BYTES_MAX} bytes")
     return parse_member(read_toml(path), str(path))
 
 

@@ -139,6 +139,8 @@ def _add_validators(
             unchanged.append(name)
     summary = _compare(_describe_set(current), _describe_set(proposed))
     preview.add("Validator set", {**summary, "unchanged": ", ".join(unchanged) or "none"})
+    if before == after:
+        preview.warnings.append("the proposed validator set is the same as the current one")
     if advice := chamber_size_advice(*chamber_sizes(proposed)):
         preview.warnings.append(advice)
 

@@ -36,7 +36,6 @@ from node.errors import NodeError
 from node.home import (
     DATA,
     MARKER,
-    VALIDATOR_KEY,
     read_genesis,
     read_node_key,
     read_validator_keys,
@@ -164,19 +163,16 @@ def _check_published_keys(
 ) -> list[CheckResult]:
     """Check that the home has the consensus key that its member file lists for its node key."""
     own_keys = {key.public_key.hex() for key in keys}
-    has_current_key = (home / VALIDATOR_KEY).exists()
     for member in read_members(member_paths(home)):
         for validator in member.validators:
-            is_this_node = validator.node_key == identity.node_id.hex()
-            if is_this_node and not has_current_key:
-                problem = f"{validator.name} is a validator, but {home / VALIDATOR_KEY} is missing"
-            elif not is_this_node and validator.consensus_key in own_keys:
+            has_node_key = validator.node_key == identity.node_id.hex()
+            has_consensus_key = validator.consensus_key in own_keys
+            if has_node_key != has_consensus_key:
                 problem = (
-                    f"the validator key belongs to {validator.name}, but the node key does not"
+                    f"keys/ has only one of the two keys of {validator.name}; restore it from its "
+                    "backup, or add the current member file with `mbi node peers`"
                 )
-            else:
-                continue
-            return [CheckResult("key pair", f"{problem}; restore keys/ from its backup", ok=False)]
+                return [CheckResult("key pair", problem, ok=False)]
     return []
 
 

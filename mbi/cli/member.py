@@ -53,6 +53,7 @@ from node.members import (
     MemberNode,
     MemberOrganisation,
     MemberValidator,
+    member_paths,
     parse_member,
     read_member,
 )
@@ -320,6 +321,7 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
     )
     content = replace(before, validators=validators)
     replace_file(file, content.encode())
+    _record_own_keys(home, content, node_key)
     _print_member(session, file, content)
     session.output.note(f"back up {next_path}, and then run: {_propose_command(file)}")
 
@@ -473,7 +475,17 @@ def _listen_host(public_host: str) -> str:
     return "::" if ":" in public_host else "0.0.0.0"
 
 
-# --- Finishing a key rotation ---------------------------------------------------------------------
+# --- Rotating a key -------------------------------------------------------------------------------
+
+
+def _record_own_keys(home: Path, content: Member, node_key: str) -> None:
+    """Update a validator's entry in its own home, with which ``mbi doctor`` compares its keys."""
+    entry = next(validator for validator in content.validators if validator.node_key == node_key)
+    for path in member_paths(home):
+        stored = read_member(path)
+        validators = tuple(entry if old.node_key == node_key else old for old in stored.validators)
+        if validators != stored.validators and os.access(path.parent, os.W_OK):
+            replace_file(path, replace(stored, validators=validators).encode())
 
 
 def _require_key_in_use(

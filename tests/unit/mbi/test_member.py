@@ -75,6 +75,7 @@ def test_genesis_shows_every_claim_and_is_written_only_after_confirmation() -> N
         ("[[val", "[[vol", "unknown field"),
         ('"commercial"', '"royal"', "organisation.kind"),
         ('["e_money"]', '["enforcement"]', "enforcement is a power"),
+        ('"bb-1"', r'"bb\u007f"', "only printable characters"),
         ("b:9", "::1:9", "must look like host:port"),
     ],
 )
@@ -118,6 +119,17 @@ def test_peers_come_from_the_member_files_and_change_only_after_confirmation() -
         config.write(f'[[p2p.peers]]\nname = "x"\nnode_id = "{peer["node_id"]}"\n')
     assert "also in p2p.peers" in mbi("node peers --home b --remove aa --yes").err
     assert not Path("b/members/aa.toml").exists()
+
+
+def test_doctor_finds_a_foreign_validator_key_but_accepts_a_rotated_one() -> None:
+    mbi(f"{GENESIS} a.toml b.toml --out g.json --yes")
+    mbi("node init --home b --genesis g.json b.toml")
+    mbi("member rotate b.toml --home b")
+    Path("b/keys/validator-next.pem").replace("b/keys/validator.pem")
+    assert "key pair" not in findings("b")
+    for name in ("validator.pem", "passphrase"):
+        Path("a/keys", name).replace(Path("b/keys", name))
+    assert "only one of the two keys of bb-1" in findings("b")["key pair"]
 
 
 def test_doctor_reports_each_problem_of_a_home_with_a_remedy() -> None:

@@ -23,7 +23,19 @@ def test_an_address_is_printed_as_it_was_written(address: str, host: str) -> Non
 
 @pytest.mark.parametrize(
     "address",
-    ["", "host", ":1", "h:0", "h:65536", "::1:26100", "[::1]", "[host]:1", "a..b:1", "http://h:1"],
+    [
+        "",
+        "host",
+        ":1",
+        "h:0",
+        "h:65536",
+        "::1:26100",
+        "[::1]",
+        "[host]:1",
+        "a..b:1",
+        "[::1%a..b]:1",
+        "http://h:1",
+    ],
 )
 def test_a_malformed_or_ambiguous_address_is_rejected(address: str) -> None:
     with pytest.raises(ValueError, match="must look like host:port"):
