@@ -52,7 +52,7 @@ def parse_node_url(text: str, headers: Mapping[str, str] | None = None) -> NodeU
     if parts is None or not text.isprintable():
         advice = "; percent-encode special characters in credentials" if "@" in text else ""
         raise UsageError(
-            f"node URL {_hide_secrets(text)!r} must look like http://127.0.0.1:26101{advice}"
+            f"node URL {_redact(text)!r} must look like http://127.0.0.1:26101{advice}"
         )
     all_headers = dict(headers or {})
     # The HTTP libraries would reject such a header too, but their errors show its value.
@@ -80,7 +80,7 @@ def _split(url: str) -> SplitResult | None:
     return parts
 
 
-def _hide_secrets(text: str) -> str:
+def _redact(text: str) -> str:
     """Replace the credentials and the query string of a malformed URL by asterisks."""
     text = re.sub(r"(?s)^(\w+://)?.*@", r"\1***@", text)
     text = re.sub(r"(?s)\?.*", "?***", text)
@@ -91,7 +91,7 @@ def _hide_secrets(text: str) -> str:
 def request_target(path: str, query: Query) -> str:
     """Return the percent-encoded path and query string. The path may already have either."""
     if not path.startswith("/"):
-        raise UsageError(f"expected a path such as /v1/status, got {_hide_secrets(path)!r}")
+        raise UsageError(f"expected a path such as /v1/status, got {_redact(path)!r}")
     target = quote(path, safe="/:%?=&,+")
     parameters = {name: value for name, value in query.items() if value is not None}
     if not parameters:
