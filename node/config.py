@@ -8,20 +8,18 @@ genesis file instead.
 from __future__ import annotations
 
 import re
-import tomllib
 from collections.abc import Mapping
 from ipaddress import IPv6Network, ip_network
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct
 
 from ledger.state import ENCODED_CACHE_BYTES
 from node.errors import ConfigError
+from node.settings import parse_settings, read_toml
 from p2p.addresses import PORT_MAX, split_host_port
-
-T = TypeVar("T")
 
 ENVIRONMENT_PREFIX: Final = "MBI_"
 PEERS_MAX: Final = 200
@@ -246,39 +244,3 @@ def load_config(home: Path, environment: Mapping[str, str]) -> NodeConfig:
             if isinstance(table, dict):  # Otherwise, parse_settings reports the invalid section.
                 table[key] = text
     return parse_settings(document, NodeConfig, source)
-
-
-def read_toml(path: Path) -> dict[str, Any]:
-    """Read a TOML file.
-
-    Raises:
-        ConfigError: The file is missing or is not valid TOML.
-    """
-    try:
-        return tomllib.loads(path.read_text(encoding="utf-8"))
-    except FileNotFoundError as error:
-        raise ConfigError(f"{path}: file not found; is this the home of a node?") from error
-    except ValueError as error:
-        raise ConfigError(f"{path}: not valid TOML: {error}") from error
-
-
-def parse_settings(document: dict[str, Any], kind: type[T], source: str) -> T:
-    """Validate raw settings and convert them to a typed record.
-
-    Args:
-        document: The settings as read from TOML or the environment.
-        kind: The ``msgspec`` struct type that describes the settings.
-        source: The origin of the settings, such as a file name, for the error message.
-
-    Returns:
-        An instance of ``kind``.
-
-    Raises:
-        ConfigError: A setting is unknown, missing or invalid.
-    """
-    try:
-        # The conversion is not strict, because numbers from the environment arrive as strings.
-        return msgspec.convert(document, kind, strict=False)
-    except msgspec.ValidationError as error:
-        # msgspec writes a key as "$.http.port". Show it as "http.port".
-        raise ConfigError(f"{source}: {str(error).replace('$.', '')}") from error

@@ -1,0 +1,52 @@
+"""Reads settings from TOML files, for nodes and for the ``mbi`` command.
+
+Every command imports this module, so it imports nothing that is slow to load.
+"""
+
+from __future__ import annotations
+
+import tomllib
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from node.errors import ConfigError
+
+T = TypeVar("T")
+
+
+def read_toml(path: Path) -> dict[str, Any]:
+    """Read a TOML file.
+
+    Raises:
+        ConfigError: The file is missing or is not valid TOML.
+    """
+    try:
+        return tomllib.loads(path.read_text(encoding="utf-8"))
+    except FileNotFoundError as error:
+        raise ConfigError(f"{path}: file not found; is this the home of a node?") from error
+    except ValueError as error:
+        raise ConfigError(f"{path}: not valid TOML: {error}") from error
+
+
+def parse_settings(document: dict[str, Any], kind: type[T], source: str) -> T:
+    """Validate raw settings and convert them to a typed record.
+
+    Args:
+        document: The settings as read from TOML or the environment.
+        kind: The ``msgspec`` struct type that describes the settings.
+        source: The origin of the settings, such as a file name, for the error message.
+
+    Returns:
+        An instance of ``kind``.
+
+    Raises:
+        ConfigError: A setting is unknown, missing or invalid.
+    """
+    try:
+        # The conversion is not strict, because numbers from the environment arrive as strings.
+        return msgspec.convert(document, kind, strict=False)
+    except msgspec.ValidationError as error:
+        # msgspec writes a key as "$.http.port". Show it as "http.port".
+        raise ConfigError(f"{source}: {str(error).replace('$.', '')}") from error
