@@ -329,7 +329,7 @@ test("every page is accessible on a phone and on a desktop", async () => {
   const pages = {
     "/": /paid/,
     [`/tx/${paid.id}`]: /in its block/,
-    [`/tx/${failed.id}`]: /insufficient_balance/,
+    [`/tx/${failed.id}`]: /balance is lower than.*insufficient_balance/s,
     [`/account/${alice.address}`]: /bob/,
     [`/block/${paid.height}`]: /paid/,
     "/asset/issuer/MYR": /Holders.*paid/s,

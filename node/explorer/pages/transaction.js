@@ -94,7 +94,8 @@ function UnknownTransaction() {
 
 /** Explain what the status means for the sender, and what to do next. */
 function explainStatus(transaction, problem, network) {
-  const cause = asSentence(transaction.detail ?? problem?.title);
+  // The detail of a failure names the operation, but only the title says what went wrong.
+  const cause = [problem?.title, transaction.detail].filter(Boolean).map(asSentence).join(" ");
   switch (transaction.status) {
     case "finalized":
       return transaction.memo
