@@ -63,7 +63,7 @@ export default function AccountPage({ id }) {
           <${Facts} rows=${otherBalances.map((balance) => [balance.name, renderAmount(balance)])} />
         <//>
         <${SideList} title="Titles" list=${titleList} isEmpty=${!titles.length}>
-          <${Facts} rows=${titles.map(titleRow)} />
+          ${titles.map(renderTitle)}
         <//>
         <${Keys} account=${account} />
         <${Section} title="Sponsoring organisation">
@@ -122,10 +122,10 @@ function renderLockedAmount(locked) {
   return html`<p>${renderAmount(locked)} by ${link}, expiry <${Expiry} ms=${locked.until_ms} /></p>`;
 }
 
-function titleRow({ asset, amount, locked }) {
+function renderTitle({ asset, amount, locked }) {
   const shares = formatCount(BigInt(amount) + BigInt(locked), "share");
   const lockedPart = locked === "0" ? "" : ` (${formatNumber(locked)} locked)`;
-  return ["Title", html`<${AssetLink} id=${asset} />, ${shares}${lockedPart}`];
+  return html`<p><${AssetLink} id=${asset} />, ${shares}${lockedPart}</p>`;
 }
 
 function Keys({ account }) {

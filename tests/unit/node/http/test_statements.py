@@ -291,6 +291,16 @@ def test_the_pages_of_the_latest_block_come_from_one_block(ledger: Ledger) -> No
     assert [item["height"] for item in first["items"] + second["items"]] == [1, 1]
 
 
+def test_the_list_of_pending_transactions_counts_those_that_it_omits(ledger: Ledger) -> None:
+    chain = ledger.chain
+    for _ in range(25):
+        ledger.node.mempool.add(
+            chain.transaction("alice", pay("bob", 1)), "bank", chain.next_time_ms
+        )
+    pending = ledger.get("mempool/transactions")
+    assert (len(pending["items"]), pending["total"]) == (20, 25)
+
+
 def test_the_commands_read_every_page(
     served: Served,
     tmp_path: Path,
@@ -315,3 +325,11 @@ def test_the_commands_read_every_page(
     assert closing_balance in mbi("account", "balances", served.bob, "--height", str(height))
     assert closing_balance not in mbi("account", "balances", served.bob, "--height", "0")
     assert closing_balance in mbi("asset", "holders", "issuer/MYR", "--height", str(height))
+
+    # The account's own response now ends after one of alice's balances.
+    alice = format_address(served.alice.sender)
+    all_balances = served.api.get(f"/v1/accounts/{alice}")["balances"]
+    monkeypatch.setattr("node.http.routes.accounts.PAGE_ITEMS_MAX", 1)
+    shown = mbi("account", "show", alice)
+    assert len(all_balances) > 1
+    assert all(balance["asset"] in shown for balance in all_balances)
