@@ -77,7 +77,7 @@ LABEL org.opencontainers.image.title="mbi-node" \
 # The peer-to-peer port and the HTTP port.
 EXPOSE 26100 26101
 
-# /readyz returns 200 when the node is synchronized and connected to a quorum.
+# /readyz returns 200 when a transaction that is submitted to this node can become final.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s --retries=3 \
     CMD ["python", "-c", "import http.client as h; c = h.HTTPConnection('127.0.0.1', 26101, timeout=4); c.request('GET', '/readyz'); raise SystemExit(c.getresponse().status != 200)"]
 

@@ -33,7 +33,8 @@ x-hardened: &hardened
 
 x-node: &node
   <<: *hardened
-  restart: unless-stopped
+  # Exit code 2 means that a restart cannot help. Docker cannot tell exit codes apart, so the attempts are limited.
+  restart: on-failure:5
   # A node normally stops within five seconds.
   stop_grace_period: 15s
   depends_on:

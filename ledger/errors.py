@@ -46,6 +46,7 @@ class InvariantViolation(Exception):
 
     def __init__(self, invariant: str, detail: str = "") -> None:
         super().__init__(f"invariant {invariant} is broken: {detail}" if detail else invariant)
+        self.invariant = invariant
 
 
 class StateUnreadable(Exception):

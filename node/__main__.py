@@ -1,23 +1,21 @@
 """The entry point of the node process: ``python -m node --home HOME``.
 
 ``mbi node start`` replaces itself with this program, which runs until SIGTERM or SIGINT. The exit
-code is 0 after such a signal, 1 after a failure, and 2 if the configuration or the home directory
-is unusable. After a failure, the last line on standard error gives the reason.
+code is 0 after such a signal, 1 after a failure that a restart may cure, and 2 after a failure that
+needs an operator. After a failure, the last line on standard error gives the reason.
 """
 
 from __future__ import annotations
 
 import argparse
+import errno
 import os
 import sys
 from pathlib import Path
-from typing import Final
 
-from node.errors import ConfigError, HomeError
+from node.errors import ConfigError, HaltedError, HomeError
 from node.keyfiles import KeyFileError
 from storage.errors import OpenError, StorageError
-
-EXIT_CONFIGURATION: Final = 2
 
 
 def main() -> int:
@@ -34,20 +32,21 @@ def main() -> int:
     # start-up time. A node trusts only the keys of its peers, so the system's list
     # is replaced by an empty file before that import.
     os.environ["SSL_CERT_FILE"] = os.devnull
-    from node.process import EXIT_FAILED, run_process
+    from node.process import EXIT_FAILED, EXIT_NEEDS_OPERATOR, exit_code_for, run_process
 
     try:
         return run_process(home, os.environ)
-    except (ConfigError, HomeError, KeyFileError, OpenError) as error:
+    except (ConfigError, HaltedError, HomeError, KeyFileError, OpenError) as error:
         _print_error(error.code, error)
-        return EXIT_CONFIGURATION
+        return EXIT_NEEDS_OPERATOR
     except StorageError as error:
         _print_error(error.code, error)
-        return EXIT_FAILED
+        return exit_code_for(error)
     except OSError as error:
         _print_error("os_error", error)
-        # An error about a specific path is one that the operator can fix in the home directory.
-        return EXIT_FAILED if error.filename is None else EXIT_CONFIGURATION
+        # An error about a specific path is one that the operator must fix in the home directory.
+        is_about_path = error.filename is not None and error.errno != errno.ENOSPC
+        return EXIT_NEEDS_OPERATOR if is_about_path else EXIT_FAILED
 
 
 def _print_error(code: str, error: Exception) -> None:

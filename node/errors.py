@@ -5,6 +5,7 @@
     NodeError
     ├── ConfigError       the configuration is invalid
     ├── HomeError         the home directory is incomplete or damaged
+    ├── HaltedError       the node halted in an earlier run
     ├── KeyFileError      a key file is unusable (``node.keyfiles``)
     ├── InvalidSnapshot   a snapshot is forged, truncated or damaged
     ├── Mismatch          an audit has found an inconsistency (``node.audit``)
@@ -40,8 +41,14 @@ class InvalidSnapshot(NodeError):
     code = "invalid_snapshot"
 
 
+class HaltedError(NodeError):
+    """The node detected a safety violation in an earlier run, and must not simply start again."""
+
+    code = "halted"
+
+
 class FatalError(NodeError):
-    """The node cannot continue. The process prints the cause and message. Its exit code is 1."""
+    """The node cannot continue. The process prints the cause and the message, and exits."""
 
     code = "fatal"
 

@@ -3,7 +3,7 @@
 SIGTERM and SIGINT stop the process within :data:`SHUTDOWN_TIMEOUT_S`. SIGHUP reloads the list of
 peers, and so does a change to the member files. An unexpected error in any task stops the process
 with a non-zero exit code and a last line on standard error that gives the reason. A supervisor,
-such as systemd, is expected to restart the process.
+such as systemd, should restart the process unless the code is :data:`EXIT_NEEDS_OPERATOR`.
 """
 
 from __future__ import annotations
@@ -21,15 +21,17 @@ from typing import Final
 import uvloop
 
 from ledger.crypto import IS_NATIVE, self_test
+from ledger.errors import InvariantViolation
 from node.config import load_config
 from node.core.clock import use_clock_file
 from node.errors import ConfigError, FatalError
-from node.home import OpenHome
+from node.home import OpenHome, require_not_halted
 from node.http.server import serve as serve_http
 from node.logs import configure_logging
 from node.members import load_peers, member_paths
 from node.node import Node
 from node.tuning import tune_garbage_collector, tune_process
+from storage.errors import StorageError
 
 SHUTDOWN_TIMEOUT_S: Final = 5.0
 """Time after a stop signal at which the process exits even if its tasks have not ended."""
@@ -39,7 +41,14 @@ PARENT_POLL_S: Final = 0.5
 """Interval at which the node checks whether its parent process has exited."""
 MEMBERS_POLL_S: Final = 1.0
 """Interval at which the node checks whether its member files have changed."""
+
 EXIT_FAILED: Final = 1
+"""The exit code after a failure that a restart may cure, such as a full disk or a port in use."""
+EXIT_NEEDS_OPERATOR: Final = 2
+"""The exit code after a failure that a restart cannot cure. A supervisor must not restart."""
+INCURABLE_CAUSES: Final = frozenset({"store_corrupt", "write_failed", "protocol_version"})
+"""The codes of the failures of a running node that need an operator. After a failed write, the
+operating system may still serve the lost data from its cache, so a restart could hide the loss."""
 
 log = logging.getLogger("process")
 
@@ -52,10 +61,11 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
         environment: The environment variables, which may override the configuration.
 
     Returns:
-        The exit code: 0 after a stop signal, or ``EXIT_FAILED`` after a failure while running.
+        The exit code: 0 after a stop signal, and otherwise the result of :func:`exit_code_for`.
 
     Raises:
-        NodeError: The configuration, the home directory or a key file is unusable.
+        NodeError: The configuration, the home directory or a key file is unusable, or the node has
+            halted in an earlier run.
         StorageError: The database cannot be opened or read.
     """
     config = load_config(home, environment)
@@ -69,6 +79,7 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
             "signatures_one_by_one",
             extra={"advice": "the native verifier is twice as fast; run `mbi doctor` for details"},
         )
+    require_not_halted(home)
     open_home = OpenHome(home, config)  # Rejects a clock file unless the genesis allows it.
     if config.dev.clock_file is not None:
         _share_clock(home / config.dev.clock_file)
@@ -78,14 +89,29 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
             runner.run(_serve(node, environment))
     except (Exception, BaseExceptionGroup) as error:
         cause = _root_cause(error)
-        if isinstance(cause, FatalError):
-            code = cause.cause  # FatalError.cause is an error code, not another exception.
-        else:
+        code = _error_code(cause)
+        if not isinstance(cause, FatalError | StorageError) and code not in INCURABLE_CAUSES:
             log.error("task_failed", exc_info=cause)
-            code = type(cause).__name__
         sys.stderr.write(f"node stopped: {code}: {cause}\n")
-        return EXIT_FAILED
+        return exit_code_for(cause)
     return 0
+
+
+def exit_code_for(error: BaseException) -> int:
+    """Return the exit code that tells a supervisor whether a restart can cure a failure."""
+    return EXIT_NEEDS_OPERATOR if _error_code(error) in INCURABLE_CAUSES else EXIT_FAILED
+
+
+def _error_code(error: BaseException) -> str:
+    match error:
+        case FatalError():
+            return error.cause  # This is an error code, not another exception.
+        case StorageError():
+            return error.code
+        case InvariantViolation():
+            return error.invariant
+        case _:
+            return type(error).__name__
 
 
 def _share_clock(path: Path) -> None:

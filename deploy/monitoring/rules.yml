@@ -1,5 +1,6 @@
 # Alerts for an MBI network. Each node reports its view of the whole network, so an organisation that scrapes only its own
 # node also learns about problems of other validators. docs/operating.md has a runbook entry for each alert.
+# Alerts about the network combine the views of all nodes of a job, so one job must contain only one network.
 groups:
   - name: mbi
     rules:
@@ -12,35 +13,72 @@ groups:
           summary: "{{ $labels.instance }} is not responding"
           runbook: docs/operating.md#mbinodedown
 
-      # An idle network makes a block only every 30 s (consensus.idle_beat_ms). The alert therefore also requires that
-      # a transaction is waiting or that several idle blocks are overdue.
-      - alert: MbiNoFinality
-        expr: |
-          changes(mbi_chain_height[1m]) == 0
-            and (mbi_mempool_oldest_age_seconds > 10 or mbi_chain_head_age_seconds > 90)
-        for: 15s
+      # This covers every reason for which /readyz fails, including those without an alert of their own.
+      - alert: MbiNodeNotReady
+        expr: mbi_node_ready == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready; its /readyz gives the reason"
+          runbook: docs/operating.md#mbinodenotready
+
+      - alert: MbiNodeHalted
+        expr: mbi_node_state{state="halted"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has not finalized a block for a minute"
+          summary: "{{ $labels.instance }} has detected a safety violation and left the network"
+          runbook: docs/operating.md#mbinodehalted
+
+      # The node is not ready beyond this number of blocks. The delay allows it to catch up after a restart.
+      - alert: MbiNodeLagging
+        expr: mbi_p2p_blocks_behind > 16
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is {{ $value }} blocks behind the network"
+          runbook: docs/operating.md#mbinodelagging
+
+      # The node notices a stall within 10 s, also on an idle chain. Scraping and evaluating every 5 s add up to 10 s, so
+      # the alert fires within 25 s. The age of the latest block is not used, because an idle chain has old blocks too.
+      - alert: MbiNoFinality
+        expr: mbi_consensus_stalled == 1
+        for: 5s
+        labels: {severity: critical}
+        annotations:
+          summary: "transactions that are sent to {{ $labels.instance }} cannot become final"
           runbook: docs/operating.md#mbinofinality
 
-      # The node is not ready beyond this offset. The median keeps a few wrong peers from raising the alert.
+      # A quorum needs more than 2/3 of all validators and half of each chamber. One of these rules has no margin left, or
+      # is already broken. The median keeps one node that is cut off from speaking for the network.
+      - alert: MbiQuorumAtRisk
+        expr: quantile by (job) (0.5, mbi_consensus_spare_validators) < 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "the network has no spare validator: one more failure can stop it, or it has stopped"
+          runbook: docs/operating.md#mbiquorumatrisk
+
+      # At least half of the nodes find that the validator is missing, or connected without voting.
+      - alert: MbiValidatorNotVoting
+        expr: avg by (job, validator) (mbi_consensus_validator_voting) <= 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the validator {{ $labels.validator }} does not vote"
+          runbook: docs/operating.md#mbivalidatornotvoting
+
+      # The node compares its clock with the validators' median and with the latest block. The comparison with the clock
+      # of Prometheus also finds an error that all nodes share. Its limit is above the scrape timeout.
       - alert: MbiClockOffset
-        expr: abs(mbi_node_clock_offset_seconds) > 0.5
+        expr: |
+          abs(mbi_node_clock_offset_seconds) > 0.5
+            or sum without (state) (mbi_node_state{state="clock_wrong"}) == 1
+            or abs(mbi_node_clock_timestamp_seconds - timestamp(mbi_node_clock_timestamp_seconds)) > 10
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "the clock of {{ $labels.instance }} differs from the clocks of the validators"
+          summary: "the clock of {{ $labels.instance }} is wrong"
           runbook: docs/operating.md#mbiclockoffset
-
-      # A quorum needs more than 2/3 of all validators and half of each chamber. One of these rules has no margin left.
-      - alert: MbiQuorumAtRisk
-        expr: mbi_consensus_spare_validators == 0
-        for: 30s
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} reports that the network may halt if one more validator fails"
-          runbook: docs/operating.md#mbiquorumatrisk
 
       # A single equivocation proves a fault. The counter covers the node's whole uptime, so the alert does not clear itself.
       - alert: MbiEvidence

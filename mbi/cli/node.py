@@ -34,6 +34,9 @@ def start(_: Session, home: Path) -> None:
     Ctrl-C or SIGTERM stops the node within five seconds. Settings are read from config.toml in the
     home directory. Environment variables such as MBI_HTTP__PORT override them.
 
+    The exit code is 1 after a failure that a restart may cure, and 2 after one that needs an
+    operator, such as a bad configuration, a corrupt database or an earlier halt.
+
     \b
     Example:
       mbi node start --home localnet/nodes/gov-1

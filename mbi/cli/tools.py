@@ -6,7 +6,7 @@ import platform
 import shutil
 import time
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 from click.shell_completion import get_completion_class
@@ -14,7 +14,7 @@ from click.shell_completion import get_completion_class
 from mbi.cli.base import EXISTING_DIRECTORY, MbiCommand, Session
 from mbi.cli.checks import CheckResult
 from mbi.cli.output import print_line
-from mbi.errors import ExitCode, MbiError, OutcomeUnknown, Unreachable, UsageError
+from mbi.errors import ExitCode, MbiError, NotReady, OutcomeUnknown, Unreachable, UsageError
 from mbi.versions import dependency_versions, installed_version
 
 WAIT_TIMEOUT_S: Final = 60.0
@@ -29,8 +29,13 @@ DISK_FREE_BYTES_MIN: Final = 1024**3
 @click.option(
     "--height", type=click.IntRange(min=0), help="Wait until the node has executed this block."
 )
-def wait(session: Session, ready: bool, height: int | None) -> None:
-    r"""Wait until a node is ready or reaches a block height.
+@click.option(
+    "--can-stop",
+    metavar="VALIDATOR",
+    help="Wait until the validators that vote form a quorum without this one.",
+)
+def wait(session: Session, ready: bool, height: int | None, can_stop: str | None) -> None:
+    r"""Wait until a node is ready, a height is reached, or a validator can be stopped safely.
 
     The command gives up after 60 seconds, or after --timeout.
 
@@ -38,15 +43,22 @@ def wait(session: Session, ready: bool, height: int | None) -> None:
     Examples:
       mbi wait --ready --timeout 30
       mbi wait --height 100 --node http://127.0.0.1:26111
+      mbi wait --can-stop gov-1
     """
-    if ready and height is not None:
-        raise UsageError("specify either --ready or --height, not both")
+    conditions = [ready, height is not None, can_stop is not None]
+    if sum(conditions) > 1:
+        raise UsageError("specify only one of --ready, --height and --can-stop")
     timeout_s = session.wait_timeout_s(WAIT_TIMEOUT_S)
     client = session.client()
     deadline = time.monotonic() + timeout_s
     last_error: MbiError
     while True:
         try:
+            if can_stop is not None:
+                _require_can_stop(client.get("/v1/consensus"), can_stop)
+                text = f"{can_stop} can be stopped: the other validators that vote form a quorum"
+                session.output.result({"can_stop": True}, text)
+                return
             if height is None:
                 client.get("/readyz")  # Raises an error unless the node is ready.
                 session.output.result({"ready": True}, f"node {client.url} is ready")
@@ -62,6 +74,20 @@ def wait(session: Session, ready: bool, height: int | None) -> None:
         if time.monotonic() > deadline:
             raise last_error
         time.sleep(POLL_INTERVAL_S)
+
+
+def _require_can_stop(consensus: dict[str, Any], name: str) -> None:
+    """Raise NotReady unless the network would keep finalizing without the named validator."""
+    validators = {item["name"]: item for item in consensus["validators"]}
+    if name not in validators:
+        raise UsageError(f"no validator is named {name}; expected {', '.join(sorted(validators))}")
+    if validators[name]["can_stop"]:
+        return
+    absent = sorted(other for other, item in validators.items() if not item["voting"])
+    reason = consensus["reason"] or "the other validators that vote are not a quorum"
+    if absent and not consensus["reason"]:
+        reason += f"; not voting: {', '.join(absent)}"
+    raise NotReady(f"do not stop {name}: {reason}")
 
 
 @click.command(cls=MbiCommand)

@@ -74,6 +74,14 @@ class Writer:
         self._store = store
         self._metrics = metrics
         self._worker = Worker(cpu_timers, stage="write")
+        self._pending_writes = 0
+        self._last_progress_s = 0.0
+        """The time at which the latest write ended, or at which the idle thread got a new one."""
+
+    @property
+    def waiting_s(self) -> float:
+        """The time that the current write has taken so far, or 0 if there is none."""
+        return time.perf_counter() - self._last_progress_s if self._pending_writes else 0.0
 
     async def write(self, batch: Batch, *, after_write: Callable[[], None] | None = None) -> None:
         """Write a batch atomically, and return when it is durable.
@@ -88,10 +96,16 @@ class Writer:
                 Failures?", USENIX ATC 2020).
         """
         started_s = time.perf_counter()
+        if not self._pending_writes:
+            self._last_progress_s = started_s
+        self._pending_writes += 1
         try:
             await self._worker.run(partial(self._write, batch, after_write))
         except StorageError as error:
             raise FatalError(f"storage write failed: {error}", cause=error.code) from error
+        finally:
+            self._pending_writes -= 1
+            self._last_progress_s = time.perf_counter()
         self._metrics.storage_write_seconds.observe(time.perf_counter() - started_s)
 
     def close(self) -> None:

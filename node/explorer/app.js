@@ -47,11 +47,17 @@ const MENU = [
 const NETWORK_STATES = {
   finalizing: { tone: "good", label: "Finalizing" },
   ready: { tone: "good", label: "Ready" },
+  starting: { tone: "", label: "Starting" },
   catching_up: { tone: "", label: "Catching up" },
-  not_voting: { tone: "", label: "Not voting" },
-  stopped: { tone: "bad", label: "Node stopped" },
-  halted: { tone: "bad", label: "Halted" },
+  quarantined: { tone: "", label: "Not voting yet" },
+  key_missing: { tone: "bad", label: "Not voting" },
+  needs_snapshot: { tone: "bad", label: "Needs a snapshot" },
+  cut_off: { tone: "bad", label: "Cut off" },
   clock_wrong: { tone: "bad", label: "Clock error" },
+  disk_stalled: { tone: "bad", label: "Disk error" },
+  no_quorum: { tone: "bad", label: "No quorum" },
+  stalled: { tone: "bad", label: "Stalled" },
+  halted: { tone: "bad", label: "Node halted" },
 };
 
 /**

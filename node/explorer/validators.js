@@ -43,14 +43,20 @@ export function SignerSeats({ validators, signers }) {
   return html`<span class="seats" role="img" aria-label=${label}>${groups}</span>`;
 }
 
+/** Return why a validator does not count toward the quorum, or null if it does. */
+export function describeAbsence({ connected, voting }) {
+  if (voting) return null;
+  return connected ? "not voting" : "offline";
+}
+
 /** Describe the quorum counts from /v1/consensus, for one chamber or for all validators. */
 export const describeQuorum = ({ present, total, needed }) =>
-  `${present} of ${total} online, ${needed} needed`;
+  `${present} of ${total} voting, ${needed} needed`;
 
 /**
- * One seat per validator of a chamber, with as many seats filled as there are validators online.
+ * One seat per validator of a chamber, with as many seats filled as validators vote.
  * A mark shows how many validators a quorum needs. `rule` holds the chamber's counts from
- * /v1/consensus: `present` (online), `needed` and `total`.
+ * /v1/consensus: `present` (voting), `needed` and `total`.
  */
 export function QuorumMeter({ chamber, rule }) {
   if (rule.total > SEATS_MAX) return null; // The text next to the meter gives the same numbers.
@@ -94,11 +100,11 @@ export function ParticipationChart({ name, blocks }) {
 }
 
 /**
- * A table of the validators in the given chambers. Offline validators come first in each chamber.
+ * A table of the validators in the given chambers. Those that do not vote come first.
  */
 export function ValidatorTable({ validators, chambers, blocks }) {
   function renderChamber(chamber) {
-    const members = chamberMembers(validators, chamber).sort((a, b) => a.connected - b.connected);
+    const members = chamberMembers(validators, chamber).sort((a, b) => a.voting - b.voting);
     const heading = html`<tr class="group">
       <th scope="rowgroup" colspan="3">${capitalize(chamber)}</th>
     </tr>`;
@@ -110,8 +116,8 @@ export function ValidatorTable({ validators, chambers, blocks }) {
   function renderValidator(validator) {
     return html`<tr key=${validator.name}>
       <th scope="row">
-        <${Seat} isFilled=${validator.connected} /> ${validator.organisation_name}
-        ${!validator.connected && html` <span class="muted">offline</span>`}
+        <${Seat} isFilled=${validator.voting} /> ${validator.organisation_name}
+        ${!validator.voting && html` <span class="muted">${describeAbsence(validator)}</span>`}
       </th>
       <td class="muted wide-only">${validator.name}</td>
       <td class="wide-only"><${ParticipationChart} name=${validator.name} blocks=${blocks} /></td>

@@ -10,20 +10,21 @@ import shutil
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, get_args
 
 from prometheus_client import ProcessCollector
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.exposition import generate_latest
 from prometheus_client.registry import Collector
 
-from ledger.validators import Chamber, ValidatorSet, chamber_quorum_size, mask_of, quorum_size
+from ledger.validators import Chamber
 from node.core.clock import now_ms
 from node.core.metrics import PREFIX
 from node.home import DATA
 from node.http.connection import ConnectionTable
 from node.node import Node
-from node.readiness import LocalCheck
+from node.readiness import State
+from node.voters import spare_validators
 
 _PROCESS_COLLECTOR = ProcessCollector(PREFIX, registry=None)
 
@@ -34,11 +35,12 @@ def render_metrics(node: Node, connections: ConnectionTable) -> bytes:
 
 
 class NodeCollector(Collector):
-    """Collects every metric of one node."""
+    """Collects every metric of one node. An instance serves one scrape."""
 
     def __init__(self, node: Node, connections: ConnectionTable) -> None:
         self._node = node
         self._connections = connections
+        self._health = node.readiness.assess()
 
     def collect(self) -> Iterable[Metric]:
         """Yield the current value of each metric family."""
@@ -60,31 +62,38 @@ class NodeCollector(Collector):
 
     def _consensus_metrics(self) -> Iterable[Metric]:
         node = self._node
-        status = node.engine.status()
+        voters = self._health.voters
         validators = node.validators
-        is_voting = (
-            status.own_index is not None and not status.quarantined and status.halted is None
-        )
-        failed_checks = [check for check in node.readiness.checks() if not check.ok]
-        # A failed LocalCheck concerns only this node. Any other failure means that no block can
-        # become final, which this metric calls "halted".
-        is_halted = any(not isinstance(check, LocalCheck) for check in failed_checks)
-        yield _gauge("consensus_epoch", "Current epoch", status.epoch)
-        yield _gauge("consensus_voting", "1 if this node is a validator and may vote", is_voting)
+        is_voting = voters.own_index is not None and voters.is_voting(voters.own_index)
+        yield _gauge("consensus_epoch", "Current epoch", node.engine.epoch)
+        yield _gauge("consensus_voting", "1 if this node is a validator and can vote", is_voting)
         yield _gauge(
-            "consensus_halted",
-            "1 if no block can become final; /readyz gives the reason",
-            is_halted,
+            "consensus_stalled",
+            "1 if this node finds that the network cannot finalize blocks",
+            self._health.is_network_stalled,
         )
+        # A node that is halted, far behind or just starting knows nothing about the validators. It
+        # exports no values instead of wrong ones.
+        spare = {}
+        voting = {}
+        if self._health.is_current:
+            spare = {(): spare_validators(validators, voters.voting)}
+            voting = {item.name: voters.is_voting(index) for index, item in enumerate(validators)}
         yield _gauge(
             "consensus_spare_validators",
-            "Further validators that may fail before the quorum is lost; negative without a quorum",
-            spare_validators(validators, status.connected),
+            "Further voting validators that may fail without losing the quorum; negative if lost",
+            spare,
+        )
+        yield _gauge(
+            "consensus_validator_voting",
+            "1 for each validator that is connected and votes",
+            voting,
+            "validator",
         )
         yield _gauge(
             "consensus_validators",
             "Members of the validator set, by connection state",
-            {"connected": len(status.connected), "missing": len(status.missing)},
+            {"connected": voters.connected.bit_count(), "missing": voters.missing.bit_count()},
             "state",
         )
         chamber_sizes = {
@@ -128,7 +137,7 @@ class NodeCollector(Collector):
     def _p2p_metrics(self) -> Iterable[Metric]:
         node = self._node
         peers = node.network.peers()
-        behind = node.readiness.network_height() - node.progress.height
+        behind = self._health.network_height - node.progress.height
         yield _gauge("p2p_peers", "Connected peers", sum(peer.is_connected for peer in peers))
         yield _gauge("p2p_blocks_behind", "Blocks by which this node trails the network", behind)
         round_trips_s = {
@@ -181,6 +190,9 @@ class NodeCollector(Collector):
     def _node_metrics(self) -> Iterable[Metric]:
         node = self._node
         free_bytes = shutil.disk_usage(node.home.path / DATA).free
+        states = {state: state == self._health.state for state in get_args(State)}
+        yield _gauge("node_ready", "1 if /readyz returns 200", self._health.reason is None)
+        yield _gauge("node_state", "1 for the state that /v1/status shows", states, "state")
         yield _counter(
             "node_stage_cpu_seconds", "CPU time, by stage", node.cpu_timers.seconds, "stage"
         )
@@ -188,7 +200,7 @@ class NodeCollector(Collector):
         yield _gauge(
             "node_clock_offset_seconds",
             "Time by which the local clock is ahead of the median of the validators' clocks",
-            node.clocks.own_offset_ms(node.validators) / 1000,
+            self._health.clock_offset_ms / 1000,
         )
         yield _gauge("node_disk_free_bytes", "Free space on the database's disk", free_bytes)
 
@@ -220,19 +232,3 @@ def _family(
 
 _gauge = partial(_family, GaugeMetricFamily)
 _counter = partial(_family, CounterMetricFamily)
-
-
-def spare_validators(validators: ValidatorSet, connected: Iterable[int]) -> int:
-    """Return how many connected validators may fail, in the worst case, without losing the quorum.
-
-    Zero means that one more failure can stop the chain. A negative number means that the connected
-    validators do not form a quorum now.
-    """
-    connected_mask = mask_of(connected)
-    margins = [connected_mask.bit_count() - quorum_size(validators.size)]
-    for chamber in Chamber:
-        chamber_mask = validators.chamber_mask(chamber)
-        if chamber_mask:
-            needed = chamber_quorum_size(chamber_mask.bit_count())
-            margins.append((connected_mask & chamber_mask).bit_count() - needed)
-    return min(margins)

@@ -128,8 +128,8 @@ async def require_start_block(node: Node, height: Height) -> None:
     try:
         await wait_for_height(node, height)
     except HeightNotReached as error:
-        is_ready = all(check.ok for check in node.readiness.checks())
-        if not is_ready or node.readiness.network_height() > node.progress.height:
+        health = node.readiness.assess()
+        if health.reason is not None or health.network_height > node.progress.height:
             raise
         raise CursorAhead(
             f"the stream was to start at block {height}, but the latest block of the chain has "

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import resource
-import signal
 from functools import partial
 from typing import Final
 
@@ -44,7 +43,7 @@ def fill_disk(node: Node, _: Load) -> None:
     # With this limit, appending to the database's write-ahead log fails as on a full disk.
     resource.prlimit(node.pid, resource.RLIMIT_FSIZE, (FILE_BYTES_MAX, FILE_BYTES_MAX))
     code = node.wait_exit()
-    assert code not in (0, -signal.SIGXFSZ), f"exit code {code}"
+    assert code == 1  # A restart helps once there is space again.
     last = node.log().splitlines()[-1]
     assert last.startswith("node stopped: disk_full: ")
     assert "Free space" in last
@@ -95,7 +94,7 @@ def test_chain_halts_while_two_of_four_validators_are_stopped(cluster: Cluster) 
     def sees_halt(node: Node) -> bool:
         seen = node.consensus()
         assert sorted(seen["missing"]) == names, seen
-        return seen["state"] == "halted" and "1 more" in seen["reason"]
+        return seen["state"] == "no_quorum" and "1 more" in seen["reason"]
 
     for node in remaining:
         wait_until(f"{node.name} names the missing validators", partial(sees_halt, node))

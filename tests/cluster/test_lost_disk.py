@@ -172,8 +172,15 @@ def test_validator_restored_from_a_full_backup_halts(cluster: Cluster, tmp_path:
     assert "restored from an old copy" in reason
     assert "halted" in damaged.why_not_ready("consensus")
     wait_until("the node has left the network", lambda: not damaged.connected())
+    status = damaged.api.status()
+    assert status["state"] == "halted"
+    assert "catching up" not in status["reason"]
+    assert damaged.api.request("GET", "/readyz/reads").status == 503
 
     damaged.kill()
+    damaged.start()
+    assert damaged.wait_exit() == 2
+    assert damaged.log().splitlines()[-1].startswith("halted: ")
     damaged.rejoin()
     cluster.start([stopped])
     damaged.wait_ready()

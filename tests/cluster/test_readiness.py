@@ -10,9 +10,11 @@ from typing import Final
 
 import pytest
 
+from mbi.errors import ExitCode
 from mbi.localnet.processes import child_environment
 from tests.cluster.clock import WallClock
 from tests.cluster.cluster import Cluster
+from tests.cluster.membership import Membership
 from tests.cluster.programs import MBI
 from tests.cluster.waiting import DEADLINE_S, wait_until
 from tests.unit.mbi.commands import mbi
@@ -86,3 +88,37 @@ def test_quarantined_validator_does_not_count_toward_readiness(pair: Cluster) ->
     wait_until(
         "the quorum check names the node", lambda: expected in remaining.why_not_ready("quorum")
     )
+
+
+def test_a_bank_layout_and_a_validator_with_its_previous_key(tmp_path: Path) -> None:
+    """One observer is behind a validator, and a second observer is behind the first."""
+    with Cluster.build(tmp_path / "net", validators=4, observers=2) as cluster:
+        own, restored, stopped, other, near, far = cluster.nodes
+        for node in (restored, stopped, other):
+            node.keep_peers({validator.name for validator in cluster.validators})
+        own.keep_peers({node.name for node in cluster.others(far)})
+        near.keep_peers({own.name, far.name})
+        far.keep_peers({near.name})
+        cluster.start()
+        assert far.connected() == {near.name}
+        cluster.finalize_one(far)
+        can_stop = f"wait --can-stop {stopped.name} --node {own.entry.http}"
+        mbi(can_stop)
+
+        Membership(cluster).rotate(restored)
+        far.wait_for("/v1/consensus", epoch=1)
+        restored.kill()
+        (restored.home / "keys" / "validator-next.pem").unlink()
+        restored.rejoin()
+        restored.wait_for("/v1/status", state="key_missing", ready=False, role="validator")
+        for node in (own, far):
+            node.wait_for("/v1/consensus", not_voting=[restored.name], missing=[], reason=None)
+        rejection = mbi(f"{can_stop} --timeout 1", None)
+        assert rejection.code == ExitCode.UNREACHABLE
+        assert f"not voting: {restored.name}" in rejection.err
+
+        stopped.terminate()
+        far.wait_for("/v1/consensus", state="no_quorum", missing=[stopped.name])
+        assert far.api.request("GET", "/readyz/reads").status == 200
+        own.terminate()
+        far.wait_for("/v1/status", state="cut_off")

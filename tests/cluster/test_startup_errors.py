@@ -85,7 +85,7 @@ def test_flipped_bit_in_a_database_file_is_detected(
     path.write_bytes(data)
 
     started = run(*NODE, "--home", str(home))
-    assert started.returncode not in (0, None)
+    assert started.returncode == 2
     last = started.stderr.splitlines()[-1]
     assert "store_corrupt" in last
     assert "mbi node rejoin" in last

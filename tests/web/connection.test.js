@@ -167,9 +167,9 @@ test("ages, expiries, payments and proofs follow a moved clock", async (context)
 test("a problem of one node is not reported as a halt of the network", async () => {
   const network = await (await fetch(`${nodeUrl}/v1/consensus`)).json();
   const page = await openPage(nodeUrl);
-  const json = { ...network, state: "not_voting", quarantined: true, reason: "lost votes" };
+  const json = { ...network, state: "quarantined", quarantined: true, reason: "lost votes" };
   await page.route("**/v1/consensus", (route) => route.fulfill({ json }));
   await waitForText(page, /This node is not voting yet/);
-  assert.doesNotMatch(await page.locator("body").innerText(), /halted/i);
+  assert.doesNotMatch(await page.locator("body").innerText(), /halted|not finalizing/i);
   await page.close();
 });

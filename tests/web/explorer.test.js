@@ -135,6 +135,7 @@ test("a large chamber is shown as a table with the offline validators first", as
       name: `com-${number}`,
       organisation_name: `Company ${number}`,
       connected: number !== 9,
+      voting: number !== 9,
     });
   }
   const page = await openPage(nodeUrl);

@@ -6,12 +6,12 @@ import { accounts, assertAccessible, closeBrowser, nodeUrl, nodes, openPage } fr
 
 after(closeBrowser);
 
-test("the explorer reports a halt and names the offline validators", async () => {
+test("the explorer reports the loss of the quorum and names the offline validators", async () => {
   const page = await openPage(nodeUrl);
   await page.getByText(/^(Ready|Finalizing)$/).waitFor();
   const stopped = nodes.filter((node) => node.chamber === "commercial");
   for (const { pid } of stopped) process.kill(pid);
-  await page.getByText("Halted", { exact: true }).waitFor();
+  await page.getByText("No quorum", { exact: true }).waitFor();
   const reason = await page.locator(".reason").textContent();
   for (const { name } of stopped) assert.ok(reason.includes(name), reason);
   await page.close();

@@ -14,6 +14,7 @@ import {
   Seat,
   ValidatorTable,
   chamberMembers,
+  describeAbsence,
   describeQuorum,
 } from "../validators.js";
 
@@ -24,29 +25,29 @@ const STATS_INTERVAL_MS = 5000;
 
 export default function OverviewPage() {
   const { network, blocks, status } = useLive();
-  const isHalted = network?.state === "halted";
-  // Here "halted" means that no block can become final, for example because too many validators
+  const isStalled = Boolean(network?.stalled);
+  // Here "stalled" means that no block can become final, for example because too many validators
   // are offline. The page then reloads the pending transactions every second. Otherwise, it
   // reloads the latest transactions when there is a new block (`blocks[0]` is the newest).
-  const transactionsPath = isHalted
+  const transactionsPath = isStalled
     ? "/v1/mempool/transactions"
     : `/v1/transactions?limit=${LIST_ROWS}`;
-  const refreshKey = useThrottled(isHalted ? Math.floor(Date.now() / 1000) : blocks[0]?.height);
+  const refreshKey = useThrottled(isStalled ? Math.floor(Date.now() / 1000) : blocks[0]?.height);
   const { data: page, error } = useResource(transactionsPath, refreshKey);
   const stats = useResource("/v1/stats", Math.floor(Date.now() / STATS_INTERVAL_MS)).data;
   if (!network || !status || !page) return html`<${LoadingOrError} error=${error} />`;
 
   const transactions = page.items;
   const isHistoryComplete = !page.next_cursor && !status.first_height;
-  const isNewNetwork = transactions.length === 0 && isHistoryComplete && !isHalted;
+  const isNewNetwork = transactions.length === 0 && isHistoryComplete && !isStalled;
   const height = blocks[0]?.height ?? 0;
   const { title, lead } = headline({ network, status, isNewNetwork, height });
-  const offersTestPayment = status.dev && !isNewNetwork && !isHalted;
+  const offersTestPayment = status.dev && !isNewNetwork && !isStalled;
   const activity = html`<${RecentActivity}
     transactions=${transactions}
     blocks=${blocks}
     validators=${network.validators}
-    isHalted=${isHalted}
+    isStalled=${isStalled}
   />`;
   return html`
     <section class="network-summary">
@@ -55,7 +56,7 @@ export default function OverviewPage() {
         <p class="lead">${lead}</p>
         ${offersTestPayment && html`<p class="actions"><${TestPayment} /></p>`}
       </div>
-      ${!isNewNetwork && stats && html`<${Statistics} stats=${stats} isHalted=${isHalted} />`}
+      ${!isNewNetwork && stats && html`<${Statistics} stats=${stats} isStalled=${isStalled} />`}
     </section>
     ${isNewNetwork && html`<${GettingStarted} isDevelopment=${status.dev} />`}
     <${Validators} network=${network} blocks=${blocks} />
@@ -64,37 +65,40 @@ export default function OverviewPage() {
 
 /** The heading for each state that concerns only this node. The network may well be running. */
 const NODE_PROBLEMS = {
-  clock_wrong: "This node has a clock problem",
+  starting: "This node is starting",
   catching_up: "This node is catching up",
-  not_voting: "This node is not voting yet",
-  stopped: "This node has left the network",
+  quarantined: "This node is not voting yet",
+  key_missing: "This node cannot vote",
+  needs_snapshot: "This node needs a snapshot",
+  clock_wrong: "This node has a clock problem",
+  disk_stalled: "This node has a disk problem",
+  halted: "This node has halted and left the network",
 };
 
 /** Return the page's heading (`title`) and the paragraph below it (`lead`). */
 function headline({ network, status, isNewNetwork, height }) {
-  const online = network.validators.filter((validator) => validator.connected);
-  const hasPeers = online.some((validator) => validator.name !== network.validator);
-  if (network.state === "halted" && !hasPeers && network.missing.length > 0) {
+  if (network.state === "cut_off") {
     return {
-      title: "This node cannot reach the other validators",
-      lead: "Either this node is cut off, or the network is halted. Another node may know more.",
-    };
-  }
-  if (network.state === "halted") {
-    return {
-      title: `${status.network} is halted`,
-      lead:
-        "No new transactions can become final until enough validators are back online. " +
-        "Transactions that are already final are not affected.",
+      title: "This node cannot reach the validators",
+      lead: "Either this node is cut off, or the network has stopped. Another node may know more.",
     };
   }
   if (network.state in NODE_PROBLEMS)
     return { title: NODE_PROBLEMS[network.state], lead: asSentence(network.reason) };
+  if (network.stalled) {
+    const until = network.state === "no_quorum" ? "until enough validators vote again" : "now";
+    return {
+      title: `${status.network} is not finalizing`,
+      lead:
+        `No new transactions can become final ${until}. ` +
+        "Transactions that are already final are not affected.",
+    };
+  }
   if (isNewNetwork) {
     return {
       title: "Your network is ready",
       lead:
-        `It has ${formatCount(online.length, "validator")} online. ` +
+        `It has ${formatCount(network.quorum.all.present, "validator")} online. ` +
         "An idle network creates only an occasional empty block.",
     };
   }
@@ -109,7 +113,7 @@ function headline({ network, status, isNewNetwork, height }) {
 
 // --- Statistics ----------------------------------------------------------------------------------
 
-function Statistics({ stats, isHalted }) {
+function Statistics({ stats, isStalled }) {
   // The last point covers an interval that has not ended, so it is used only if there is no other.
   const points = stats.points.length > 1 ? stats.points.slice(0, -1) : stats.points;
   const series = (field) => points.map((point) => point[field]).filter((value) => value !== null);
@@ -127,7 +131,7 @@ function Statistics({ stats, isHalted }) {
   return html`<dl class="figures">
     <${Statistic} name="Transactions" unit="per second" values=${throughput} />
     <${Statistic} name="Block interval" unit="seconds" values=${blockIntervals} />
-    ${isHalted ? pending : finality}
+    ${isStalled ? pending : finality}
   </dl>`;
 }
 
@@ -222,13 +226,11 @@ function Chamber({ chamber, network, blocks }) {
 }
 
 function ValidatorTile({ validator, isLeader, blocks }) {
-  let note = null;
-  if (!validator.connected) note = "offline";
-  else if (isLeader) note = "proposing";
-  return html`<li class="tile ${isLeader ? "leader" : ""} ${validator.connected ? "" : "offline"}">
+  const note = describeAbsence(validator) ?? (isLeader ? "proposing" : null);
+  return html`<li class="tile ${isLeader ? "leader" : ""} ${validator.voting ? "" : "offline"}">
     <a href="organisations#${validator.organisation}">${validator.organisation_name}</a>
     <p class="small muted">
-      <${Seat} isFilled=${validator.connected} /> ${validator.name}
+      <${Seat} isFilled=${validator.voting} /> ${validator.name}
       ${note && html`<span class="note">${note}</span>`}
     </p>
     ${blocks.length > 1 && html`<${ParticipationChart} name=${validator.name} blocks=${blocks} />`}
@@ -237,14 +239,14 @@ function ValidatorTile({ validator, isLeader, blocks }) {
 
 // --- Recent transactions and blocks --------------------------------------------------------------
 
-function RecentActivity({ transactions, blocks, validators, isHalted }) {
+function RecentActivity({ transactions, blocks, validators, isStalled }) {
   const [isPaused, setPaused] = useState(false);
-  const emptyText = isHalted ? "No transactions are pending." : "No recent transactions.";
+  const emptyText = isStalled ? "No transactions are pending." : "No recent transactions.";
   const togglePause = () => setPaused(!isPaused);
   return html`<div class="lists">
     <section class="section">
       <header>
-        <h2>${isHalted ? "Pending transactions" : "Latest transactions"}</h2>
+        <h2>${isStalled ? "Pending transactions" : "Latest transactions"}</h2>
         <button class="button quiet" type="button" aria-pressed=${isPaused} onClick=${togglePause}>
           ${isPaused ? "Resume" : "Pause"}
         </button>

@@ -2,28 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal
-
 from ledger.records import Parameters
-from ledger.validators import Chamber, Validator, ValidatorSet, Vote
+from ledger.validators import Chamber, Validator, Vote
 from ledger.values import PublicKey
 from node.http.problems import NotFound
 from node.http.routing import ResponseModel, get
 from node.http.transaction_models import organisation_name
 from node.node import Node
-
-NetworkState = Literal[
-    "finalizing", "ready", "catching_up", "not_voting", "stopped", "halted", "clock_wrong"
-]
-
-_STATE_BY_FAILED_CHECK: Final[dict[str, NetworkState]] = {
-    "clock": "clock_wrong",
-    "clock_offset": "clock_wrong",
-    "synced": "catching_up",
-    "voting": "not_voting",
-    "consensus": "stopped",
-}
-"""The state to report when a readiness check fails. Any other failed check means ``halted``."""
+from node.readiness import Health, State
+from node.voters import Voters
 
 
 class ValidatorStatus(ResponseModel):
@@ -41,7 +28,13 @@ class ValidatorStatus(ResponseModel):
     node_key: PublicKey
     """The public key that identifies the validator's node to its peers."""
     connected: bool
-    """Whether the validator is connected to this node, or is this node."""
+    """Whether the validator is connected to this node, or is this node. An observer also counts
+    the validators that it reaches through its peers."""
+    voting: bool
+    """Whether the validator is connected, says that it is able to vote, and its votes arrive."""
+    can_stop: bool
+    """Whether the network keeps finalizing without this validator, because the other voting
+    validators form a quorum. It is false if this node cannot tell, or the network is stalled."""
     proposed: int
     """The number of final blocks that the validator proposed."""
     signed: int
@@ -54,7 +47,7 @@ class QuorumRule(ResponseModel):
     """The quorum requirement for one group of validators: one chamber, or all validators."""
 
     present: int
-    """The number of validators in the group that are connected."""
+    """The number of validators in the group that are connected and vote."""
     total: int
     """The number of validators in the group."""
     needed: int
@@ -72,14 +65,20 @@ class Quorum(ResponseModel):
 class Consensus(ResponseModel):
     """The state of consensus, as this node sees it."""
 
-    state: NetworkState
-    """`finalizing`: the network is producing blocks. `ready`: the network is healthy but idle.
-    `catching_up`: this node is behind its peers. `clock_wrong`: this node's clock is behind the
-    latest block or differs from the validators' clocks. `not_voting`: this node is `quarantined`,
-    but the network is running. `stopped`: this node has left the network for the reason in the
-    field `halted`. `halted`: no block can become final, usually because there is no quorum."""
+    state: State
+    """The state of this node. It is ready in two states: `finalizing` (the network is producing
+    blocks) and `ready` (the network is idle). Otherwise the first of these that applies is given.
+    `halted`: the node has detected a safety violation and left the network. `disk_stalled`: a
+    database write hangs. `starting`: the node has not reached a validator yet. `cut_off`: it no
+    longer reaches any. `needs_snapshot`: its peers have pruned the blocks that it lacks.
+    `catching_up`: it is far behind. `key_missing`: it is a validator without its current consensus
+    key. `quarantined`: it may have lost votes, and does not vote yet. `no_quorum`: too few
+    validators vote. `clock_wrong`: its clock differs from the validators' clocks or is behind the
+    latest block. `stalled`: work is waiting, but no block becomes final."""
     reason: str | None
-    """An explanation of the problem, or null if the state is `finalizing` or `ready`."""
+    """An explanation of all problems, or null if the state is `finalizing` or `ready`."""
+    stalled: bool
+    """Whether this node finds that the network cannot finalize blocks, whatever its own state."""
     epoch: int
     """The current epoch, starting at 0. A change of validators or parameters starts a new epoch."""
     view: int
@@ -95,10 +94,11 @@ class Consensus(ResponseModel):
     """Whether this node has temporarily stopped voting, because it may have lost the record of its
     earlier votes."""
     halted: str | None
-    """The reason why this node has permanently stopped voting, or null if it has not. This differs
-    from the value `halted` of `state`, which can be temporary."""
+    """The reason why this node has permanently stopped voting, or null if it has not."""
     missing: tuple[str, ...]
     """The names of the validators that are not connected."""
+    not_voting: tuple[str, ...]
+    """The names of the validators that are connected, but do not vote."""
     votes: dict[str, tuple[str, ...]]
     """The names of the validators that have voted in the current view, by kind of vote: `notarize`
     (the block is valid), `nullify` (skip the view) or `finalize` (make the block final)."""
@@ -121,34 +121,30 @@ class Equivocation(ResponseModel):
 
 @get("/v1/consensus")
 async def consensus(node: Node) -> Consensus:
-    """Get the state of consensus, including the validators that are online and the quorum."""
+    """Get the state of consensus, including the validators that vote and the quorum."""
     engine = node.engine.status()
     names = [validator.name for validator in node.validators]
-    failed_checks = [check for check in node.readiness.checks() if not check.ok]
-    # A quarantine is reported only if nothing else is wrong, because it could hide a halt.
-    failed_check = min(failed_checks, key=lambda check: check.name == "voting", default=None)
-    state: NetworkState
-    if failed_check is not None:
-        state = _STATE_BY_FAILED_CHECK.get(failed_check.name, "halted")
-    else:
-        state = "finalizing" if engine.active else "ready"
+    health = node.readiness.assess()
+    voters = health.voters
     return Consensus(
-        state=state,
-        reason=None if failed_check is None else failed_check.detail,
+        state=health.state,
+        reason=health.reason,
+        stalled=health.is_network_stalled,
         epoch=engine.epoch,
         view=engine.view,
         leader=names[engine.leader],
         active=engine.active,
-        validator=None if engine.own_index is None else names[engine.own_index],
+        validator=None if voters.own_index is None else names[voters.own_index],
         quarantined=engine.quarantined,
         halted=engine.halted,
-        missing=tuple(names[index] for index in engine.missing),
+        missing=voters.names(voters.missing),
+        not_voting=voters.names(voters.connected & ~voters.voting),
         votes={
-            kind.name.lower(): tuple(names[index] for index in voters)
-            for kind, voters in engine.votes.items()
+            kind.name.lower(): tuple(names[index] for index in indexes)
+            for kind, indexes in engine.votes.items()
         },
-        quorum=_describe_quorum(node.validators, set(engine.connected)),
-        validators=_validator_statuses(node),
+        quorum=_describe_quorum(voters),
+        validators=_validator_statuses(node, health),
         changes=node.state.validators.changes,
     )
 
@@ -156,7 +152,7 @@ async def consensus(node: Node) -> Consensus:
 @get("/v1/validators")
 async def validators(node: Node) -> dict[str, tuple[ValidatorStatus, ...]]:
     """List the current validators."""
-    return {"items": _validator_statuses(node)}
+    return {"items": _validator_statuses(node, node.readiness.assess())}
 
 
 @get("/v1/validators/{name}")
@@ -166,7 +162,7 @@ async def validator(node: Node, name: str) -> ValidatorStatus:
     Args:
         name: The validator's name, such as `gov-1`.
     """
-    for status in _validator_statuses(node):
+    for status in _validator_statuses(node, node.readiness.assess()):
         if status.name == name:
             return status
     raise NotFound(f"no current validator is named {name}; /v1/validators lists them")
@@ -194,8 +190,9 @@ async def evidence(node: Node) -> dict[str, list[Equivocation]]:
     return {"items": items}
 
 
-def _validator_statuses(node: Node) -> tuple[ValidatorStatus, ...]:
-    connected = node.engine.status().connected
+def _validator_statuses(node: Node, health: Health) -> tuple[ValidatorStatus, ...]:
+    voters = health.voters
+    is_finalizing = health.is_current and not health.is_network_stalled
     participation = node.participation
     return tuple(
         ValidatorStatus(
@@ -206,7 +203,9 @@ def _validator_statuses(node: Node) -> tuple[ValidatorStatus, ...]:
             chamber=member.chamber,
             consensus_key=member.consensus_key,
             node_key=member.node_key,
-            connected=index in connected,
+            connected=bool(voters.connected & (1 << index)),
+            voting=voters.is_voting(index),
+            can_stop=is_finalizing and voters.has_quorum_without(index),
             proposed=participation.proposed[member.name],
             signed=participation.signed[member.name],
             missed=participation.missed[member.name],
@@ -215,16 +214,19 @@ def _validator_statuses(node: Node) -> tuple[ValidatorStatus, ...]:
     )
 
 
-def _describe_quorum(members: ValidatorSet, connected: set[int]) -> Quorum:
+def _describe_quorum(voters: Voters) -> Quorum:
+    members = voters.validators
     # With an empty mask of voters, the votes that are still missing are a whole quorum.
-    quorum_sizes = members.missing_for_quorum(mask=0)
+    sizes = members.missing_for_quorum(mask=0)
 
-    def chamber_rule(chamber: Chamber, needed: int) -> QuorumRule:
-        indices = {index for index, member in enumerate(members) if member.chamber == chamber}
-        return QuorumRule(present=len(indices & connected), total=len(indices), needed=needed)
+    def rule(group: int, needed: int) -> QuorumRule:
+        present = (group & voters.voting).bit_count()
+        return QuorumRule(present=present, total=group.bit_count(), needed=needed)
 
+    government = members.chamber_mask(Chamber.GOVERNMENT)
+    commercial = members.chamber_mask(Chamber.COMMERCIAL)
     return Quorum(
-        all=QuorumRule(present=len(connected), total=members.size, needed=quorum_sizes.members),
-        government=chamber_rule(Chamber.GOVERNMENT, quorum_sizes.government),
-        commercial=chamber_rule(Chamber.COMMERCIAL, quorum_sizes.commercial),
+        all=rule(government | commercial, sizes.members),
+        government=rule(government, sizes.government),
+        commercial=rule(commercial, sizes.commercial),
     )

@@ -18,7 +18,7 @@ from node.http.connection import CONNECTION_TABLE
 from node.http.problems import COMMON_HEADERS, NotReady
 from node.http.routing import JSON_TYPE, VERSION, ResponseModel, get
 from node.node import Node
-from node.readiness import Check, failure_summary
+from node.readiness import Check, State, failure_summary
 
 GENESIS_CHUNK_BYTES: Final = 64 * 1024
 """Amount of the genesis file that is read and sent at a time."""
@@ -61,6 +61,8 @@ class Status(ResponseModel):
     network_height: Height
     """The height of the chain, as far as this node has evidence for it. It is greater than `height`
     while the node catches up."""
+    state: State
+    """The state of this node in one word. `/v1/consensus` explains the values."""
     ready: bool
     """Whether all checks of `/readyz` pass."""
     reason: str | None
@@ -73,11 +75,11 @@ class Status(ResponseModel):
 async def status(node: Node) -> Status:
     """Get this node's identity, latest block and readiness."""
     head = node.chain.head()
-    reason = failure_summary(node.readiness.checks())
+    health = node.readiness.assess()
     return Status(
         name=node.home.config.name,
         node_id=PublicKey(node.home.node_id),
-        role="observer" if node.engine.config.own_index is None else "validator",
+        role="observer" if health.voters.own_index is None else "validator",
         version=VERSION,
         network=node.genesis.network,
         dev=node.genesis.dev,
@@ -88,9 +90,10 @@ async def status(node: Node) -> Status:
         state_root=head.state_root,
         first_height=node.chain.first_height,
         first_time_ms=node.chain.first_time_ms,
-        network_height=node.readiness.network_height(),
-        ready=reason is None,
-        reason=reason,
+        network_height=health.network_height,
+        state=health.state,
+        ready=health.reason is None,
+        reason=health.reason,
         now_ms=now_ms(),
     )
 
@@ -121,7 +124,10 @@ def _read_chunk(path: Path, offset: int) -> bytes:
 
 @get("/healthz")
 async def health(node: Node) -> dict[str, str]:
-    """Liveness probe. Returns 200 while the process is responsive."""
+    """Liveness probe. Returns 200 while the process is responsive.
+
+    It also succeeds on a halted node and without a quorum, because a restart would cure neither.
+    """
     return {"status": "alive"}
 
 
@@ -136,9 +142,10 @@ class ReadinessReport(ResponseModel):
 async def readiness(node: Node) -> ReadinessReport:
     """Readiness probe. Returns 200 if a transaction submitted now can become final.
 
-    Otherwise the response has status 503, and its problem document includes the `checks`.
+    A validator must also be able to vote. Otherwise the response has status 503, and its problem
+    document includes the `checks`.
     """
-    return _require_passed(tuple(node.readiness.checks()))
+    return _require_passed(node.readiness.assess().checks)
 
 
 @get("/readyz/reads")
@@ -148,7 +155,7 @@ async def read_readiness(node: Node) -> ReadinessReport:
     Unlike `/readyz`, it also succeeds while the network has no quorum. It fails with status 503
     while the node is starting, far behind or halted, or has been cut off for more than a minute.
     """
-    return _require_passed(tuple(node.readiness.read_checks()))
+    return _require_passed(node.readiness.assess().read_checks)
 
 
 def _require_passed(checks: tuple[Check, ...]) -> ReadinessReport:

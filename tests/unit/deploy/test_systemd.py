@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.__main__ import EXIT_CONFIGURATION
+from node.process import EXIT_NEEDS_OPERATOR
 
 UNIT = Path(__file__).parents[3] / "deploy" / "systemd" / "mbi-node.service"
 
@@ -17,7 +17,7 @@ UNIT = Path(__file__).parents[3] / "deploy" / "systemd" / "mbi-node.service"
 def test_a_failure_that_needs_an_operator_is_not_restarted() -> None:
     lines = UNIT.read_text().splitlines()
     assert "Restart=on-failure" in lines
-    assert f"RestartPreventExitStatus={EXIT_CONFIGURATION}" in lines
+    assert f"RestartPreventExitStatus={EXIT_NEEDS_OPERATOR}" in lines
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")

@@ -7,14 +7,12 @@ from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
-from msgspec.structs import replace as replace_fields
 
 from consensus.ports import PeerId
 from ledger.values import View
 from node.config import NodeConfig, P2pConfig, PeerEntry
 from node.http.collector import NodeCollector
 from node.http.connection import ConnectionTable
-from node.http.routes.consensus import consensus
 from node.http.routes.status import peers
 from node.node import Node
 from node.readiness import Check
@@ -48,13 +46,13 @@ def report(node: Node, peer_ids: list[PeerId], height: int = 0, offset_ms: int =
 
 
 def check(node: Node, name: str) -> Check:
-    return next(check for check in node.readiness.checks() if check.name == name)
+    return next(check for check in node.readiness.assess().checks if check.name == name)
 
 
 def test_a_false_height_of_one_validator_and_all_observers_is_ignored(node: Node) -> None:
     report(node, [*OBSERVERS, validators(node)[0]], height=10**9)
     assert [peer.height for peer in node.network.peers()].count(10**9) == 11
-    assert node.readiness.network_height() == 0
+    assert node.readiness.assess().network_height == 0
     assert check(node, "synced").ok
 
 
@@ -64,16 +62,16 @@ def test_a_claim_counts_up_to_the_height_that_a_finalization_allows(
     status = replace(node.engine.status(), certified_view=View(100))
     monkeypatch.setattr(node.engine, "status", lambda: status)
     report(node, OBSERVERS[:1], height=80)
-    assert node.readiness.network_height() == 80
+    assert node.readiness.assess().network_height == 80
     assert not check(node, "synced").ok
     report(node, OBSERVERS[:1], height=10**9)
-    assert node.readiness.network_height() == 100
+    assert node.readiness.assess().network_height == 100
 
 
 def test_a_height_counts_if_an_honest_validator_must_be_among_its_sources(node: Node) -> None:
     report(node, validators(node)[:1], height=10**9)
     report(node, validators(node)[1:2], height=500)
-    assert node.readiness.network_height() == 500
+    assert node.readiness.assess().network_height == 500
 
 
 @pytest.mark.parametrize("honest_count", [0, 1, 2, 3])
@@ -112,35 +110,6 @@ def test_the_offset_of_a_peer_is_exported_and_logged_once_per_change(
     metrics = NodeCollector(node, ConnectionTable(node.home.config.http, node.metrics)).collect()
     family = next(family for family in metrics if family.name == "mbi_p2p_clock_offset_seconds")
     assert [(sample.labels, sample.value) for sample in family.samples] == [({"peer": "obs-0"}, -5)]
-
-
-def test_reads_need_a_peer_and_current_data_but_no_quorum(node: Node) -> None:
-    def failed() -> list[str]:
-        return [check.name for check in node.readiness.read_checks() if not check.ok]
-
-    assert failed() == ["peers"]
-    report(node, validators(node)[:1])
-    assert not check(node, "quorum").ok
-    assert failed() == []
-    report(node, validators(node), height=500)
-    assert failed() == ["synced"]
-
-
-@pytest.mark.parametrize(
-    ("failed", "state"),
-    [
-        (["voting"], "not_voting"),
-        (["consensus", "quorum"], "stopped"),
-        (["quorum", "voting"], "halted"),
-        (["voting", "progress"], "halted"),
-    ],
-)
-async def test_the_network_is_called_halted_only_if_the_problem_is_not_local(
-    node: Node, monkeypatch: pytest.MonkeyPatch, failed: list[str], state: str
-) -> None:
-    checks = [replace_fields(each, ok=each.name not in failed) for each in node.readiness.checks()]
-    monkeypatch.setattr(node.readiness, "checks", lambda: checks)
-    assert (await consensus(node)).state == state
 
 
 async def test_only_a_disconnected_peer_has_a_reason(node: Node) -> None:

@@ -43,6 +43,7 @@ from p2p.messages import (
     GetChain,
     GetTransactions,
     Goodbye,
+    HealthReport,
     Hello,
     Message,
     Ping,
@@ -82,8 +83,9 @@ EXAMPLES: list[Message] = [
     GetChain(4, 1, 64),
     ChainResponse(4, (b"one", b"two"), CERTIFICATE, 2),
     EvidenceMessage(VOTE, VOTE),
+    HealthReport(1, (KEY,), (KEY,), 0, -100, is_stalled=False),
 ]
-ENCODINGS_HASH = "3da83a8a"
+ENCODINGS_HASH = "d587b5d9"
 """Prefix of the hash of all encoded examples. If it changes, the wire protocol has changed."""
 PROPOSAL = Net().proposal(Net().chain(2)[1], [CERTIFICATE])
 ODD_VALUES = [None, True, -(2**63), 2**64 - 1, 1.0, float("nan"), "é", b"", [], [[None]], {"a": 1}]
@@ -153,7 +155,7 @@ def test_tags_are_unique_and_only_consensus_uses_tags_below_32() -> None:
     tags = [kind.__struct_config__.tag for kind in get_args(Message) if issubclass(kind, Struct)]
     assert len(tags) == len(set(tags)) == len(KNOWN_TAGS)
     p2p_types = {Hello, Goodbye, Ping, Pong, TimedPong, TransactionBatch, EvidenceMessage}
-    p2p_types |= {*RESPONSE_TYPES, *RESPONSE_TYPES.values()}
+    p2p_types |= {HealthReport, *RESPONSE_TYPES, *RESPONSE_TYPES.values()}
     assert all(
         (kind.__struct_config__.tag >= 32) == (kind in p2p_types) for kind in get_args(Message)
     )
@@ -253,7 +255,7 @@ def test_every_field_received_from_a_peer_is_bounded() -> None:
     assert [path for path, kind in found if getattr(kind, "max_length", 0) is None] == []
 
 
-@pytest.mark.parametrize("tag", [0, 10, 19, 31, 45, 99, 127])
+@pytest.mark.parametrize("tag", [0, 10, 19, 31, 46, 99, 127])
 def test_an_unknown_tag_has_its_own_error_code(tag: int) -> None:
     """The peer may run a newer version, so the penalty is lower than for a malformed message."""
     assert rejection_code(msgspec.msgpack.encode([tag, 1, 2])) == "unknown_message"

@@ -8,7 +8,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from ledger.validators import members_of
-from node.http.collector import spare_validators
+from node.voters import spare_validators
 from tests.world.engine import validators
 from tests.world.node import metrics_page
 
@@ -20,11 +20,11 @@ def test_spare_validators_is_the_number_of_failures_that_the_quorum_survives(
     """It is negative without a quorum, and otherwise one more than after the worst failure."""
     members = validators(*sizes)
     for mask in range(1 << len(members)):
-        up = set(members_of(mask))
-        spare = spare_validators(members, up)
+        spare = spare_validators(members, mask)
         assert (spare >= 0) == members.has_quorum(mask)
         if spare >= 0:
-            assert spare == 1 + min(spare_validators(members, up - {lost}) for lost in up)
+            remaining = [mask & ~(1 << lost) for lost in members_of(mask)]
+            assert spare == 1 + min(spare_validators(members, rest) for rest in remaining)
 
 
 def test_every_metric_has_the_prefix_a_known_group_and_a_description() -> None:

@@ -190,7 +190,7 @@ def test_cursor_above_the_node_is_retryable_only_if_the_node_is_behind(
     monkeypatch.setattr(routing, "HEIGHT_WAIT_S", 0.01)
     path = f"/v1/events?cursor={served.node.chain_id.hex()[:8]}:999999-end:00000000"
     wait_until(lambda: served.api.request("GET", path).document["code"] == "cursor_ahead")
-    monkeypatch.setattr(Readiness, "network_height", lambda _: served.node.progress.height + 1)
+    monkeypatch.setattr(Readiness, "_proven_height", lambda *_: served.node.progress.height + 1)
     assert served.api.request("GET", path).document["code"] == "height_not_reached"
 
 

@@ -1,0 +1,285 @@
+"""In every state of a node, all health signals agree with each other and with the facts."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from time import monotonic
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace as replace_fields
+from prometheus_client.parser import text_string_to_metric_families
+
+from consensus import ports
+from consensus.ports import PeerId
+from ledger.errors import InvariantViolation
+from ledger.values import PublicKey
+from node import readiness, voters
+from node.config import NodeConfig, P2pConfig, PeerEntry, load_config
+from node.errors import FatalError
+from node.home import OpenHome
+from node.http.collector import render_metrics
+from node.http.connection import ConnectionTable
+from node.http.routes.consensus import consensus
+from node.http.routes.status import status
+from node.node import Node
+from node.process import exit_code_for
+from p2p.messages import HOPS_MAX, HealthReport
+from p2p.protocol import ClockOffset
+from storage.errors import StoreCorrupt, WriteError
+from tests.world.chain import Chain
+from tests.world.genesis import make_network
+from tests.world.node import make_homes, make_observer, until
+
+OTHER_OBSERVER = PeerId(b"p" * 32)
+
+
+@pytest.fixture
+def observer() -> Node:
+    """An observer whose possible peers are the validators and another observer."""
+    entries = (PeerEntry("obs-2", OTHER_OBSERVER.hex()),)
+    return make_observer(Chain(make_network()), NodeConfig(p2p=P2pConfig(peers=entries)))
+
+
+@pytest.fixture
+def validator(tmp_path: Path) -> Iterator[Node]:
+    """One of four validators. The others are connected and say that they vote."""
+    home = make_homes(tmp_path, 4)[0]
+    with closing(Node(OpenHome(home, load_config(home, {})))) as node:
+        node.engine.start(now_ms=0)
+        for peer in others(node):
+            connect(node, peer)
+        yield node
+
+
+def members(node: Node) -> list[PeerId]:
+    return [PeerId(member.node_key) for member in node.validators]
+
+
+def others(node: Node) -> list[PeerId]:
+    return [peer for peer in members(node) if peer != node.home.node_id]
+
+
+def keys(peers: Sequence[PeerId]) -> tuple[PublicKey, ...]:
+    return tuple(PublicKey(peer) for peer in peers)
+
+
+def connect(node: Node, peer_id: PeerId, height: int = 0, ahead_ms: int = 0, **report: Any) -> None:
+    """Connect a peer whose report describes a healthy network, except for the given fields."""
+    offset = ClockOffset(ahead_ms, 0)
+    connection = Mock(peer_height=height, clock_offset=offset, round_trip_s=0.02)
+    peer = next(peer for peer in node.network.peers() if peer.peer_id == peer_id)
+    peer.on_connected(Mock(connection=connection))
+    if node.engine.config.own_index is not None:
+        node.engine.step(0, ports.PeerConnected(peer_id))
+    everyone = keys(members(node))
+    healthy = HealthReport(0, everyone, everyone, 0, 0, is_stalled=False)
+    node.on_message(peer_id, replace_fields(healthy, **report))
+
+
+def metrics(node: Node) -> dict[str, float]:
+    """Return the node's metrics. The values of the labels are appended to each name."""
+    page = render_metrics(node, ConnectionTable(node.home.config.http, node.metrics)).decode()
+    families = text_string_to_metric_families(page)
+    samples = [sample for family in families for sample in family.samples]
+    return {":".join([item.name, *item.labels.values()]): item.value for item in samples}
+
+
+async def assert_state(node: Node, state: str, *, reads: bool, stalled: bool = False) -> None:
+    """Assert that the probes, both status routes, the metrics and the log show one state."""
+    node.readiness.update()
+    health = node.readiness.assess()
+    identity = await status(node)
+    network = await consensus(node)
+    exported = metrics(node)
+    is_ready = state == "ready"
+    assert (identity.state, network.state) == (state, state)
+    assert exported[f"mbi_node_state:{state}"] == 1
+    assert all(check.ok for check in health.checks) == is_ready
+    assert identity.ready == exported["mbi_node_ready"] == is_ready
+    assert (network.reason is None) == (node.readiness.reason is None) == is_ready
+    assert all(check.ok for check in health.read_checks) == reads
+    assert network.stalled == exported["mbi_consensus_stalled"] == stalled
+
+
+@pytest.fixture(autouse=True)
+def _data_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The observer's home is the current directory, and the metrics measure its disk."""
+    (tmp_path / "data").mkdir()
+    monkeypatch.chdir(tmp_path)
+
+
+# --- Observers ------------------------------------------------------------------------------------
+
+
+async def test_an_observer_follows_the_reports_of_its_only_validator(observer: Node) -> None:
+    own, second, *_ = members(observer)
+    await assert_state(observer, "starting", reads=False)
+    connect(observer, own)
+    await assert_state(observer, "ready", reads=True)
+    assert metrics(observer)["mbi_consensus_spare_validators"] == 1
+
+    connect(observer, own, connected=keys([own, second]), voting=keys([own, second]))
+    await assert_state(observer, "no_quorum", reads=True, stalled=True)
+    assert len((await consensus(observer)).missing) == observer.validators.size - 2
+
+    connect(observer, own, blocks_behind=500)
+    await assert_state(observer, "catching_up", reads=False)
+    connect(observer, own, height=500)
+    await assert_state(observer, "catching_up", reads=False)
+
+
+async def test_an_observer_that_is_cut_off_serves_reads_only_for_a_while(
+    observer: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    connect(observer, OTHER_OBSERVER, hops=1)
+    await assert_state(observer, "ready", reads=True)
+    for hops in (None, HOPS_MAX):
+        connect(observer, OTHER_OBSERVER, hops=hops)
+        await assert_state(observer, "cut_off", reads=True, stalled=True)
+    monkeypatch.setattr(readiness, "CUT_OFF_S_MAX", 0)
+    await assert_state(observer, "cut_off", reads=False, stalled=True)
+
+
+async def test_an_observer_cannot_overrule_a_validator(observer: Node) -> None:
+    connect(observer, members(observer)[0], voting=())
+    connect(observer, OTHER_OBSERVER, hops=0)
+    await assert_state(observer, "no_quorum", reads=True, stalled=True)
+
+
+async def test_one_lying_validator_cannot_make_an_observer_unready(observer: Node) -> None:
+    liar, honest, *_ = members(observer)
+    lies = {"voting": (), "blocks_behind": 10**9, "clock_offset_ms": 10**9, "is_stalled": True}
+    connect(observer, liar, height=10**9, ahead_ms=0, **lies)
+    connect(observer, honest)
+    await assert_state(observer, "ready", reads=True)
+
+
+async def test_an_observer_behind_one_validator_finds_out_whose_clock_is_wrong(
+    observer: Node,
+) -> None:
+    own = members(observer)[0]
+    connect(observer, own, ahead_ms=5000, clock_offset_ms=5000)
+    await assert_state(observer, "ready", reads=True)
+    connect(observer, own, ahead_ms=5000)
+    await assert_state(observer, "clock_wrong", reads=True)
+
+
+async def test_an_idle_observer_learns_of_a_stall_from_its_validator(
+    observer: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    connect(observer, members(observer)[0], is_stalled=True)
+    later_s = monotonic() + 3600
+    monkeypatch.setattr(readiness, "monotonic", lambda: later_s)
+    await assert_state(observer, "stalled", reads=True, stalled=True)
+    connect(observer, members(observer)[0])
+    await assert_state(observer, "ready", reads=True)
+
+
+# --- Validators -----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("fields", "state", "reads"),
+    [
+        ({"quarantined": True}, "quarantined", True),
+        ({"own_index": None}, "key_missing", True),
+        ({"halted": "two final blocks"}, "halted", False),
+    ],
+)
+async def test_a_validator_that_cannot_vote_says_so(
+    validator: Node,
+    monkeypatch: pytest.MonkeyPatch,
+    fields: dict[str, Any],
+    state: str,
+    reads: bool,
+) -> None:
+    await assert_state(validator, "ready", reads=True)
+    engine_status = replace(validator.engine.status(), **fields)
+    monkeypatch.setattr(validator.engine, "status", lambda: engine_status)
+    await assert_state(validator, state, reads=reads)
+    assert metrics(validator)["mbi_consensus_voting"] == 0
+    assert (await status(validator)).role == "validator"
+
+
+async def test_a_validator_whose_clock_is_far_behind_does_not_count(validator: Node) -> None:
+    for ahead_ms, is_voting in ((-5000, 1), (1000, 1), (5000, 0)):
+        for peer in others(validator):
+            connect(validator, peer, ahead_ms=ahead_ms)
+        await assert_state(validator, "clock_wrong", reads=True)
+        assert metrics(validator)["mbi_consensus_voting"] == is_voting
+
+
+async def test_a_hanging_disk_is_not_blamed_on_the_network(
+    validator: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(readiness, "WRITE_S_MAX", 0)
+    released = threading.Event()
+
+    def hang() -> None:
+        released.wait()
+
+    batch = validator.home.store.batch()
+    write = asyncio.create_task(validator.writer.write(batch, after_write=hang))
+    try:
+        await until(lambda: validator.writer.waiting_s > 0)
+        await assert_state(validator, "disk_stalled", reads=True)
+    finally:
+        released.set()
+    await write
+    await assert_state(validator, "ready", reads=True)
+
+
+async def test_a_peer_that_says_that_it_cannot_vote_does_not_count(validator: Node) -> None:
+    first, second, _ = others(validator)
+    connect(validator, first, voting=())
+    await assert_state(validator, "ready", reads=True)
+    listed = (await consensus(validator)).validators
+    assert [item.node_key for item in listed if item.can_stop] == list(keys([first]))
+    assert metrics(validator)["mbi_consensus_spare_validators"] == 0
+    connect(validator, second, voting=())
+    await assert_state(validator, "no_quorum", reads=True, stalled=True)
+
+
+async def test_a_peer_whose_votes_do_not_arrive_does_not_count(
+    validator: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Time alone proves nothing, because nobody votes on an idle chain."""
+    monkeypatch.setattr(voters, "VOTING_PERIOD_S_MIN", 0)
+    mute, *active = others(validator)
+
+    async def not_voting_after_periods(voting: list[PeerId]) -> int:
+        for _ in range(voters.MISSED_PERIODS_MAX + 1):
+            for peer in voting:
+                validator.voter_tracker.on_vote(peer)
+            validator.readiness.update()
+        return len((await consensus(validator)).not_voting)
+
+    assert await not_voting_after_periods([]) == 0
+    assert await not_voting_after_periods(active) == 1
+    assert await not_voting_after_periods([mute]) == 0
+
+
+# --- Exit codes -----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("error", "code"),
+    [
+        (StoreCorrupt(Path("data"), "a block", "wrong hash"), 2),
+        (FatalError("found while writing", cause="store_corrupt"), 2),
+        (WriteError(Path("data"), "input/output error"), 2),
+        (InvariantViolation("protocol_version"), 2),
+        (WriteError(Path("data"), "no space", is_disk_full=True), 1),
+        (FatalError("port in use", cause="address_unusable"), 1),
+        (KeyError("a bug"), 1),
+    ],
+)
+def test_the_exit_code_says_whether_a_restart_can_help(error: Exception, code: int) -> None:
+    assert exit_code_for(error) == code
