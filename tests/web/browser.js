@@ -22,7 +22,9 @@ export async function openPage(url, options = {}) {
   page.setDefaultTimeout(120_000); // This only ends a hung test.
   page.on("pageerror", (error) => pageErrors.push(error.message));
   page.on("console", (message) => {
-    if (message.type() === "error") pageErrors.push(message.text());
+    // Chromium cancels requests when a network interface appears, as it does for a new container.
+    const isFromHost = message.text().includes("ERR_NETWORK_CHANGED");
+    if (message.type() === "error" && !isFromHost) pageErrors.push(message.text());
   });
   page.on("request", (request) => {
     if (new URL(request.url()).origin !== new URL(url).origin)
