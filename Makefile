@@ -134,6 +134,18 @@ web-test: setup ## test the explorer, the other languages and nginx (may install
 deploy-test: setup ## run the slow Docker tests: Prometheus, load, and the commands in the Kubernetes manifests
 	$(BIN)/pytest -m "docker and slow" tests/docker $(ARGS)
 
+.PHONY: alert-test
+alert-test: $(STAMP) ## test the alert rules with promtool (may download Debian's Prometheus)
+	tests/alerts/install $(VENV)/prometheus
+	$(VENV)/prometheus/promtool check config deploy/monitoring/prometheus.yml
+	$(VENV)/prometheus/promtool test rules tests/alerts/rules_test.yml
+
+# The tests mostly wait for the delays of the rules, so several networks run at once.
+.PHONY: alert-drill
+alert-drill: $(STAMP) ## produce the fault of each alert and watch a real Prometheus (about 11 minutes)
+	tests/alerts/install $(VENV)/prometheus
+	PATH="$(abspath $(VENV))/prometheus:$$PATH" $(BIN)/pytest -n 4 --maxschedchunk 1 -rA -m prometheus tests/alerts $(ARGS)
+
 .PHONY: simulate
 simulate: setup ## run the simulator, for example SEEDS=0..2000 JOBS=2; ARGS=--mutants checks that it finds planted bugs
 	$(BIN)/python -m tests.simulation --seeds $(SEEDS) --jobs $(JOBS) $(ARGS)

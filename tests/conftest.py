@@ -42,7 +42,8 @@ def tmp_path(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
     The other tests simulate crashes and corruption themselves, so syncing to a real disk would
     only slow them down.
     """
-    needs_disk = any(request.node.get_closest_marker(name) for name in ("cluster", "docker"))
+    markers = ("cluster", "docker", "prometheus")
+    needs_disk = any(request.node.get_closest_marker(name) for name in markers)
     if (
         needs_disk
         or not RAM_DISK.exists()

@@ -2,6 +2,7 @@
 
 ``TEST_CLOCK`` names a file with an offset for the wall clock; see :mod:`tests.cluster.clock`.
 ``TEST_NO_RESOLVER`` simulates an unresponsive DNS server, so that name lookups hang.
+``TEST_SLOW_DISK`` names a file. While it exists, every write to the database is delayed.
 """
 
 import os
@@ -10,6 +11,7 @@ import time
 from typing import Any
 
 LOOKUP_HANG_S = 3600.0
+SLOW_WRITE_S = 2.0
 
 if "TEST_CLOCK" in os.environ:
     offset_file = os.open(os.environ["TEST_CLOCK"], os.O_RDONLY)
@@ -32,3 +34,16 @@ if "TEST_NO_RESOLVER" in os.environ:
         return real_getaddrinfo(host, *arguments, **named)
 
     socket.getaddrinfo = getaddrinfo
+
+if "TEST_SLOW_DISK" in os.environ:
+    from storage.leveldb import LevelDBStore
+
+    real_write = LevelDBStore.write
+
+    def write(store: LevelDBStore, batch: Any, /) -> None:
+        """Delay the write while the file exists."""
+        if os.access(os.environ["TEST_SLOW_DISK"], os.F_OK):
+            time.sleep(SLOW_WRITE_S)
+        real_write(store, batch)
+
+    LevelDBStore.write = write  # type: ignore[method-assign]

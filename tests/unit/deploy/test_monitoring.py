@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 import yaml
 
+from node.readiness import State
 from tests.unit.deploy.monitoring import (
     COMPOSE,
     MONITORING,
@@ -46,6 +47,20 @@ def test_alert_links_to_its_runbook_entry(rule: dict[str, Any]) -> None:
     assert rule["annotations"]["runbook"] == f"docs/operating.md#{rule['alert'].lower()}"
     assert rule["annotations"]["summary"]
     assert rule["labels"]["severity"] in {"warning", "critical"}
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_alert_is_tested_with_promtool_and_with_its_real_fault(name: str) -> None:
+    for file in ("rules_test.yml", "test_faults.py"):
+        assert f'"{name}"' in (ROOT / "tests" / "alerts" / file).read_text()
+
+
+def test_every_state_of_a_node_is_documented_and_has_a_label_in_the_explorer() -> None:
+    guide = (ROOT / "docs" / "operating.md").read_text()
+    explorer = (ROOT / "node" / "explorer" / "app.js").read_text()
+    for state in get_args(State):
+        assert f"`{state}`" in guide
+        assert f"  {state}: {{ tone:" in explorer
 
 
 def test_every_node_of_the_compose_network_is_scraped() -> None:
