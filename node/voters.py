@@ -199,12 +199,11 @@ class VoterTracker:
         )
 
     def _peers_not_voting(self) -> Iterable[PeerId]:
-        """Yield the peers that say that they do not vote, or whose votes have stopped arriving."""
-        for peer, report in self._reports.items():
-            if PublicKey(peer) not in report.voting:
-                yield peer
-        for peer, count in self._missed_periods.items():
-            if count > MISSED_PERIODS_MAX:
+        """Yield the peers that have not said that they vote, or whose votes do not arrive."""
+        for peer in self._network.connected():
+            report = self._reports.get(peer)
+            claims_to_vote = report is not None and PublicKey(peer) in report.voting
+            if not claims_to_vote or self._missed_periods[peer] > MISSED_PERIODS_MAX:
                 yield peer
 
 

@@ -39,6 +39,7 @@ from node.home import (
     read_genesis,
     read_node_key,
     read_validator_keys,
+    require_not_halted,
 )
 from node.members import MEMBERS, load_peers, member_paths, read_members
 from p2p.addresses import join_host_port, split_host_port
@@ -136,8 +137,9 @@ def _is_open_to_all(path: Path) -> bool:
 
 def _check_database(home: Path) -> CheckResult:
     try:
+        require_not_halted(home)
         marker = read_marker(home / MARKER)
-    except StorageError as error:
+    except (NodeError, StorageError) as error:
         return CheckResult("database", str(error), ok=False)
     if os.access(home / DATA / "CURRENT", os.R_OK):
         return CheckResult("database", "present; `mbi audit verify` checks its content")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import closing
@@ -19,7 +20,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from consensus import ports
 from consensus.ports import PeerId
 from ledger.errors import InvariantViolation
-from ledger.values import PublicKey
+from ledger.validators import VoteKind
+from ledger.values import PublicKey, View
 from node import readiness, voters
 from node.config import NodeConfig, P2pConfig, PeerEntry, load_config
 from node.errors import FatalError
@@ -92,7 +94,7 @@ def metrics(node: Node) -> dict[str, float]:
 
 
 async def assert_state(node: Node, state: str, *, reads: bool, stalled: bool = False) -> None:
-    """Assert that the probes, both status routes, the metrics and the log show one state."""
+    """Assert that the probes, both status routes and the metrics show one state."""
     node.readiness.update()
     health = node.readiness.assess()
     identity = await status(node)
@@ -206,6 +208,52 @@ async def test_a_validator_that_cannot_vote_says_so(
     await assert_state(validator, state, reads=reads)
     assert metrics(validator)["mbi_consensus_voting"] == 0
     assert (await status(validator)).role == "validator"
+
+
+def test_a_validator_promises_to_vote_only_after_it_has_seen_another_one(
+    validator: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    published: list[HealthReport] = []
+    monkeypatch.setattr(validator.voter_tracker, "publish", published.append)
+    validator.readiness.update()
+    for peer in others(validator):
+        validator.engine.step(0, ports.PeerDisconnected(peer))
+    validator.readiness.update()
+    assert [len(report.voting) for report in published] == [4, 0]
+
+
+def test_each_lasting_change_is_logged_once(
+    validator: Node, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO)
+    everyone = keys(members(validator))
+    for voting, updates in ((everyone, 3), ((), 1), (everyone, 3), ((), 3)):
+        for peer in others(validator):
+            connect(validator, peer, voting=voting)
+        for _ in range(updates):
+            validator.readiness.update()
+    assert caplog.messages == ["ready", "not_ready", "voters_changed"]
+    assert vars(caplog.records[1])["state"] == "no_quorum"
+
+
+def test_a_restarted_node_tells_its_peers_its_height_before_the_next_block() -> None:
+    chain = Chain(make_network())
+    chain.blocks(1)
+    node = make_observer(chain)
+    assert node.network.height == node.progress.height > 0
+
+
+async def test_a_validator_that_alone_wants_an_empty_block_reports_no_stall(
+    validator: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    engine_status = replace(validator.engine.status(), active=True, votes={VoteKind.NULLIFY: (0,)})
+    monkeypatch.setattr(validator.engine, "status", lambda: engine_status)
+    clock = Mock(return_value=monotonic() + 3600)
+    monkeypatch.setattr(readiness, "monotonic", clock)
+    await assert_state(validator, "ready", reads=True)
+    engine_status = replace(engine_status, view=View(5))  # Now the whole network is failing.
+    clock.return_value += 3600
+    await assert_state(validator, "stalled", reads=True, stalled=True)
 
 
 async def test_a_validator_whose_clock_is_far_behind_does_not_count(validator: Node) -> None:
