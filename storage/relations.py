@@ -36,15 +36,20 @@ def put_relations(batch: Batch, outcome: BlockOutcome) -> None:
     if outcome.height == 0:
         put_record_relations(batch, outcome.state_writes)
         return
-    for key in outcome.new_keys:
-        if key.startswith(Holding.prefix):
-            batch.put(_holder_key(key), b"")
+    put_holder_relations(batch, outcome.new_keys)
     for receipt in outcome.receipts:
         for event in receipt.events:
             if type(event) is Locked:
                 batch.put(_key_prefix(Topic.account(event.giver)) + event.settlement, b"")
             elif type(event) is Delivered:  # The funds were paid out, or returned to the giver.
                 batch.delete(_key_prefix(Topic.account(event.giver)) + event.settlement)
+
+
+def put_holder_relations(batch: Batch, state_keys: Iterable[bytes]) -> None:
+    """Add to a batch the relation of each holding among these state keys."""
+    for key in state_keys:
+        if key.startswith(Holding.prefix):
+            batch.put(_holder_key(key), b"")
 
 
 def put_record_relations(batch: Batch, records: Iterable[tuple[bytes, StateRecord]]) -> None:

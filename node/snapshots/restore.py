@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
+from itertools import islice
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 
@@ -25,9 +26,10 @@ from ledger.block import Header, block_hash
 from ledger.errors import InvariantViolation, LedgerError
 from ledger.execution import BlockOutcome, execute_genesis
 from ledger.genesis import Genesis, chain_id, genesis_block
+from ledger.instruments.settlements import Settlement
 from ledger.merkle import History, dense_root, history_leaf, path_pages
 from ledger.movements import movements
-from ledger.records import Holding, ValidatorsRecord
+from ledger.records import Asset, Holding, ValidatorsRecord
 from ledger.state import StateProof, StateRecord, build_tree
 from ledger.transaction import Receipt, receipt_leaf, wire_hash
 from ledger.validators import Validator, ValidatorSet
@@ -38,8 +40,8 @@ from node.home import DATA, MARKER
 from node.snapshots.format import FRAME_RECORDS_MAX, FrameReader, SnapshotBlock
 from node.sync.fetches import BadResponse, decode_and_match
 from storage.chain import ChainStore
-from storage.kv import KeyValueStore
-from storage.relations import put_record_relations
+from storage.kv import KeyValueStore, prefix_end
+from storage.relations import put_holder_relations, put_record_relations
 from storage.schema import SPAN_HEIGHTS, STATE, Topic
 from storage.signer import initialize_store, staged_database
 from storage.totals import rebase_totals, totals_in_records
@@ -212,8 +214,6 @@ class _Restore:
         """The epoch to which the next block must belong."""
         self._balances: dict[bytes, int] = {}
         """The balance after the latest movement of each holding, by the holding's state key."""
-        self._totals: Counter[Topic] = Counter()
-        """The supplies and locked amounts in the records that were read so far."""
 
     # --- Blocks -----------------------------------------------------------------------------------
 
@@ -328,8 +328,33 @@ class _Restore:
             raise InvalidSnapshot("its records do not match the certified state root")
         if self._balances:
             raise InvalidSnapshot("the balances in its blocks do not lead to those in its state")
+        self._add_indexes()
+
+    def _add_indexes(self) -> None:
+        """Rebuild the relations and the totals from the stored records.
+
+        This is a separate pass so that the records are written in the order of their keys. LevelDB
+        then stores them without having to merge any files.
+        """
+        # Holdings are most of the state, and their keys are enough, so they are not decoded.
+        prefix = STATE.prefix + Holding.prefix
+        holdings = self._store.iterate(prefix, prefix_end(prefix))
+        keys = (key.removeprefix(STATE.prefix) for key, _ in holdings)
+        while holding_keys := list(islice(keys, FRAME_RECORDS_MAX)):
+            batch = self._store.batch()
+            put_holder_relations(batch, holding_keys)
+            self._store.write(batch)
+
+        totals: Counter[Topic] = Counter()
+        for record_type in (Asset, Settlement):
+            stored = STATE.scan(self._store, record_type.prefix, prefix_end(record_type.prefix))
+            while records := list(islice(stored, FRAME_RECORDS_MAX)):
+                batch = self._store.batch()
+                put_record_relations(batch, records)
+                self._store.write(batch)
+                totals.update(totals_in_records(records))
         batch = self._store.batch()
-        rebase_totals(batch, self._store, self._totals)
+        rebase_totals(batch, self._store, totals)
         self._store.write(batch)
 
     def _store_records(self) -> Iterator[tuple[bytes, StateRecord]]:
@@ -344,8 +369,6 @@ class _Restore:
                 batch.put(prefix + key, encode(record))
                 if key in unconfirmed and unconfirmed[key] == _decode_holding(record.value).amount:
                     del unconfirmed[key]
-            put_record_relations(batch, records)
-            self._totals.update(totals_in_records(records))
             self._store.write(batch)
             yield from records
             count += len(records)

@@ -66,7 +66,8 @@ def start(directory: Path) -> None:
 @_directory_argument
 def restore(directory: Path) -> None:
     """Compare a validator's recovery from a snapshot with a normal restart."""
-    _print_rows(measurements.measure_restore(directory))
+    with measurements.running_copy_of(directory) as copy:
+        _print_rows(measurements.measure_restore(copy))
 
 
 @main.command()
@@ -76,7 +77,8 @@ def restore(directory: Path) -> None:
 @click.option("--pairs", default=3, help="Number of runs without and with a download.")
 def serve(directory: Path, rate: int, duration: int, pairs: int) -> None:
     """Compare the p99 latency of payments without and with a snapshot download."""
-    _print_rows(measurements.measure_serving(directory, rate, duration, pairs))
+    with measurements.running_copy_of(directory) as copy:
+        _print_rows(measurements.measure_serving(copy, rate, duration, pairs))
 
 
 @main.command()

@@ -87,6 +87,15 @@ def copy_of(directory: Path) -> Iterator[NetworkCopy]:
         yield copy
 
 
+@contextmanager
+def running_copy_of(directory: Path) -> Iterator[NetworkCopy]:
+    """Yield a temporary copy of a network once all its nodes are ready."""
+    with copy_of(directory) as copy:
+        copy.start(*copy.nodes)
+        wait_ready(copy.nodes, START_TIMEOUT_S)
+        yield copy
+
+
 def disk_mib(node: NodeEntry) -> float:
     """Return the size of a node's database."""
     size_bytes = 0
@@ -138,44 +147,41 @@ def _is_listening(api: Api) -> bool:
     return False
 
 
-def measure_restore(directory: Path) -> Iterator[Row]:
+def measure_restore(copy: NetworkCopy) -> Iterator[Row]:
     """Compare the time until a validator may vote again after a restart and after a lost disk."""
-    with copy_of(directory) as copy:
-        source, *_, node = copy.nodes
-        copy.start(*copy.nodes)
-        wait_ready(copy.nodes, START_TIMEOUT_S)
+    source, *_, node = copy.nodes
 
-        stop_nodes([node])
-        started_s = time.monotonic()
-        copy.start(node)
-        wait_ready([node], START_TIMEOUT_S)
-        restart_s = time.monotonic() - started_s
-        restart_cpu_s = _cpu_s(node)
-        yield {"step": "restart", "s": round(restart_s, 1), "cpu_s": round(restart_cpu_s, 1)}
+    stop_nodes([node])
+    started_s = time.monotonic()
+    copy.start(node)
+    wait_ready([node], START_TIMEOUT_S)
+    restart_s = time.monotonic() - started_s
+    restart_cpu_s = _cpu_s(node)
+    yield {"step": "restart", "s": round(restart_s, 1), "cpu_s": round(restart_cpu_s, 1)}
 
-        stop_nodes([node])
-        shutil.rmtree(node.home_path / DATA)
-        source_cpu_s = _cpu_s(source)
-        started_s = time.monotonic()
-        command_cpu_s, peak_mib = _run_restore(node, source)
-        yield {
-            "step": "mbi node restore",
-            "s": round(time.monotonic() - started_s, 1),
-            "cpu_s": round(command_cpu_s, 1),
-            "peak_memory_mib": peak_mib,
-            "source_cpu_s": round(_cpu_s(source) - source_cpu_s, 1),
-        }
-        copy.start(node)
-        wait_ready([node], START_TIMEOUT_S)
-        recovery_s = time.monotonic() - started_s
-        recovery_cpu_s = command_cpu_s + _cpu_s(node)
-        yield {
-            "step": "restore and start",
-            "s": round(recovery_s, 1),
-            "cpu_s": round(recovery_cpu_s, 1),
-            "ratio": round(recovery_s / restart_s, 2),
-            "cpu_ratio": round(recovery_cpu_s / restart_cpu_s, 2),
-        }
+    stop_nodes([node])
+    shutil.rmtree(node.home_path / DATA)
+    source_cpu_s = _cpu_s(source)
+    started_s = time.monotonic()
+    command_cpu_s, peak_mib = _run_restore(node, source)
+    yield {
+        "step": "mbi node restore",
+        "s": round(time.monotonic() - started_s, 1),
+        "cpu_s": round(command_cpu_s, 1),
+        "peak_memory_mib": peak_mib,
+        "source_cpu_s": round(_cpu_s(source) - source_cpu_s, 1),
+    }
+    copy.start(node)
+    wait_ready([node], START_TIMEOUT_S)
+    recovery_s = time.monotonic() - started_s
+    recovery_cpu_s = command_cpu_s + _cpu_s(node)
+    yield {
+        "step": "restore and start",
+        "s": round(recovery_s, 1),
+        "cpu_s": round(recovery_cpu_s, 1),
+        "ratio": round(recovery_s / restart_s, 2),
+        "cpu_ratio": round(recovery_cpu_s / restart_cpu_s, 2),
+    }
 
 
 def _run_restore(node: NodeEntry, source: NodeEntry) -> tuple[float, int]:
@@ -192,14 +198,12 @@ def _run_restore(node: NodeEntry, source: NodeEntry) -> tuple[float, int]:
     return times.user + times.system, peak_mib
 
 
-def measure_serving(directory: Path, rate: int, duration_s: int, pairs: int) -> Iterator[Row]:
+def measure_serving(copy: NetworkCopy, rate: int, duration_s: int, pairs: int) -> Iterator[Row]:
     """Compare the p99 latency of alternating runs without and with snapshot downloads.
 
     The snapshots come from a validator that also receives its share of the payments.
     """
-    with copy_of(directory) as copy, ThreadPoolExecutor() as pool:
-        copy.start(*copy.nodes)
-        wait_ready(copy.nodes, START_TIMEOUT_S)
+    with ThreadPoolExecutor() as pool:
         ratios = []
         for _ in range(pairs):
             baseline = _run_benchmark(copy.network, rate, duration_s)
