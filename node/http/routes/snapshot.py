@@ -24,9 +24,16 @@ Both normally take a fraction of a second."""
 RETRY_AFTER_S: Final = 5
 SLICE_S: Final = 0.001
 """Time after which the export pauses. It limits how long votes and payments are delayed."""
-PAUSE_FACTOR: Final = 1.5
-"""Length of a pause as a multiple of the preceding work. The export thus takes at most 40% of the
-event loop's time, even for a trusted client."""
+PAUSE_FACTOR: Final = 3
+"""Length of a pause as a multiple of the preceding work. The export thus takes at most a quarter of
+the event loop's time, even for a trusted client. That is as fast as a restore can read."""
+LAG_FACTOR: Final = 8
+"""A pause that ends late shows that the node or its machine is busy. The next pause is extended by
+this multiple of the delay, so that the export gives way to payments."""
+TIMER_RESOLUTION_S: Final = 0.001
+"""A shorter delay is caused by the event loop's timers, and does not count."""
+EXTENSION_S_MAX: Final = 0.03
+"""Limit on that extension, so that an overloaded node still completes the export."""
 
 EXPORT_LOCK: Final = web.AppKey[asyncio.Lock]("export_lock")
 """The key of the lock that is held while a snapshot is being sent. Requests never wait for it."""
@@ -81,6 +88,7 @@ async def _prepare_export(node: Node, cleanup: ExitStack) -> Iterator[bytes]:
 
 async def _send(request: web.Request, response: web.StreamResponse, parts: Iterator[bytes]) -> None:
     """Send the file in slices, with a pause after each."""
+    lag_s = 0.0
     while True:
         started_s = perf_counter()
         data = bytearray()
@@ -90,7 +98,10 @@ async def _send(request: web.Request, response: web.StreamResponse, parts: Itera
                 break
         if not data:
             return
-        resume_s = started_s + (perf_counter() - started_s) * (1 + PAUSE_FACTOR)
+        work_s = perf_counter() - started_s
         await response.write(data)
         await request.writer.drain()  # This bounds the memory that a slow client occupies.
-        await asyncio.sleep(max(resume_s - perf_counter(), 0))
+        pause_s = PAUSE_FACTOR * work_s + min(LAG_FACTOR * lag_s, EXTENSION_S_MAX)
+        resume_s = perf_counter() + pause_s
+        await asyncio.sleep(pause_s)
+        lag_s = max(perf_counter() - resume_s - TIMER_RESOLUTION_S, 0)
