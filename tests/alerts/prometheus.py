@@ -20,6 +20,8 @@ from tests.unit.deploy.monitoring import MONITORING
 DEADLINE_S: Final = 900.0
 """Longest wait for an alert. It is above the ten minutes that the slowest rule needs."""
 POLL_S: Final = 0.5
+NOT_DISK: Final = 'alertname!="MbiDiskLow"'
+"""A matcher that leaves out the one alert that other programs on this machine can cause."""
 
 
 class Prometheus:
@@ -40,7 +42,7 @@ class Prometheus:
 
     def ever_fired(self) -> set[str]:
         """Return the names of all alerts that have fired since Prometheus started."""
-        series = self.query('count_over_time(ALERTS{alertstate="firing"}[1h])')
+        series = self.query(f'count_over_time(ALERTS{{alertstate="firing",{NOT_DISK}}}[1h])')
         return {item["metric"]["alertname"] for item in series}
 
     def wait_firing(self, alert: str, **labels: str) -> float:
@@ -53,7 +55,8 @@ class Prometheus:
 
     def wait_all_clear(self) -> None:
         """Wait until no alert is firing or pending, and every node is being scraped."""
-        _wait("all alerts have cleared", lambda: not self.query("ALERTS or up == 0"))
+        problems = f"ALERTS{{{NOT_DISK}}} or up == 0"
+        _wait("all alerts have cleared", lambda: not self.query(problems))
 
     def close(self) -> None:
         """Close the connection."""
