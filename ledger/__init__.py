@@ -6,6 +6,7 @@ result from the same blocks. It imports none of the project's other packages.
 Each module imports only from the lines below it in this list:
 
 - ``execution``: executes finalized blocks. Start reading here.
+- ``payments``: a shortcut with which ``execution`` handles ordinary payments faster.
 - ``genesis``: the genesis file and the initial state.
 - ``json_codec``, ``state``, ``block_rules``: the JSON form, the Merkle state, and body validation.
 - ``movements``: the changes to balances that follow from a receipt, for statements.

@@ -137,7 +137,8 @@ class ExecutionContext(RecordReader):
             height: The height of the block.
             time_ms: The time of the block. It is the only clock that operations can read.
         """
-        self._load = load
+        self.load = load
+        """Returns the record under a key as it was before the block, or None."""
         self.chain_id = chain_id
         self.height = height
         self.time_ms = time_ms
@@ -149,11 +150,11 @@ class ExecutionContext(RecordReader):
         """The current transaction. ``ledger.execution`` sets it before running any operation."""
 
     def record(self, key: bytes, /) -> Any:
-        return self.changed.get(key) or self._load(key)
+        return self.changed.get(key) or self.load(key)
 
     def put(self, key: bytes, record: Record) -> None:
         """Write a record. Later reads in this block see it unless it is rolled back."""
-        self.journal.append((key, self.changed.get(key) or self._load(key), record))
+        self.journal.append((key, self.changed.get(key) or self.load(key), record))
         self.changed[key] = record
 
     def commit(self) -> None:
@@ -165,7 +166,7 @@ class ExecutionContext(RecordReader):
         while self.journal:
             key, old_record, _ = self.journal.pop()
             # If this restores the record from before the block, the key is no longer changed.
-            if old_record == self._load(key):
+            if old_record == self.load(key):
                 self.changed.pop(key, None)
             else:
                 self.changed[key] = old_record
@@ -193,7 +194,7 @@ class ExecutionContext(RecordReader):
 
     def holding(self, key: bytes) -> Holding:
         """Return the holding under a ``Holding.key``, or an empty holding if there is none."""
-        return self.changed.get(key) or self._load(key) or EMPTY_HOLDING
+        return self.changed.get(key) or self.load(key) or EMPTY_HOLDING
 
     def has_signed(self, address: Address, *, as_admin: bool = False) -> bool:
         """Return whether the current transaction's signatures reach an account's threshold.

@@ -10,7 +10,7 @@ import pytest
 
 from consensus.messages import Certificate
 from ledger.errors import InvariantViolation
-from ledger.execution import BlockOutcome, execute_genesis
+from ledger.execution import BlockExecution, BlockOutcome, execute_genesis
 from ledger.instruments.assets import Transfer
 from ledger.values import ZERO_DIGEST
 from node.blocks import executor as executor_module
@@ -84,7 +84,8 @@ async def test_execution_yields_to_the_event_loop_between_slices(
     """A vote must not wait until a full block is executed."""
     monkeypatch.setattr(executor_module, "SLICE_SECONDS", 0.0)
     seen = set()
-    with patch.object(Transfer, "apply", autospec=True, side_effect=Transfer.apply) as applied:
+    apply = BlockExecution.apply
+    with patch.object(BlockExecution, "apply", autospec=True, side_effect=apply) as applied:
         executing = asyncio.create_task(harness.execute(1))
         while not executing.done():
             seen.add(applied.call_count)
@@ -97,6 +98,7 @@ async def test_a_bug_in_a_rule_is_logged_once_per_block(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """All nodes fail the transaction and continue, so only the log reveals the bug."""
+    monkeypatch.setattr("ledger.execution.apply_ordinary_payment", lambda *_: None)
     monkeypatch.setattr(Transfer, "apply", lambda *_: 1 // 0)
     assert await harness.execute(1) == [(1, 1, "execution_error")]
     (recorded,) = [record for record in caplog.records if record.levelname == "ERROR"]

@@ -1,0 +1,101 @@
+"""A shortcut for executing *ordinary payments*, which are nearly all transactions.
+
+An ordinary payment has one ``Transfer`` from the sender's own account, concerns an asset without
+any restriction, and succeeds. The shortcut executes it in half the usual time, because it needs no
+journal: it checks everything before it writes, and it credits exactly the amount that it debits.
+
+This module defines no rule and raises no ledger error. If anything about a transaction is unusual,
+the shortcut changes nothing and leaves it to ``ledger.execution``. A test checks that both give the
+same results. A new rule for transfers therefore needs a condition here that excludes the
+transactions to which the rule applies.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ledger.context import ExecutionContext, RecordReader
+from ledger.instruments.assets import Transfer, Transferred
+from ledger.records import EMPTY_HOLDING, Account, AccountStatus, Asset, AssetPolicy, Holding
+from ledger.transaction import Transaction
+from ledger.values import AMOUNT_MAX, Amount
+
+_UNRESTRICTED: Final = AssetPolicy()
+
+# Module constants are faster than class attributes.
+_ACTIVE: Final = AccountStatus.ACTIVE
+_ACCOUNT_PREFIX: Final = Account.prefix
+_ASSET_PREFIX: Final = Asset.prefix
+_HOLDING_PREFIX: Final = Holding.prefix
+
+
+def ordinary_sender(transaction: Transaction, state: RecordReader, time_ms: int) -> Account | None:
+    """Return the sender's account if it acts alone, and one signature gives it the authority.
+
+    Args:
+        transaction: Any transaction.
+        state: The state to read.
+        time_ms: The time at which the account must not be frozen.
+
+    Returns:
+        The account, or None if the general rules must decide.
+    """
+    operations = transaction.operations
+    if len(operations) != 1 or operations[0].source is not None:
+        return None
+    sender: Account | None = state.record(_ACCOUNT_PREFIX + transaction.sender)
+    if sender is None or sender.status is not _ACTIVE or time_ms <= sender.frozen_until_ms:
+        return None
+    for key in sender.keys:
+        if key.public_key in transaction.signers and key.weight >= sender.transfer_threshold:
+            return sender
+    return None
+
+
+def apply_ordinary_payment(
+    transaction: Transaction, context: ExecutionContext
+) -> tuple[Transferred, list[int]] | None:
+    """Execute a transaction if it is an ordinary payment.
+
+    Returns:
+        The event, and the new balances of the sender and the receiver. The result is None for any
+        other transaction, and the context is then unchanged.
+    """
+    transfer = transaction.operations[0]
+    if type(transfer) is not Transfer:
+        return None
+    sender = ordinary_sender(transaction, context, context.time_ms)
+    if sender is None:
+        return None
+
+    # Each lookup inlines `context.record`, to save a call.
+    changed = context.changed
+    load = context.load
+    receiver_key = _ACCOUNT_PREFIX + transfer.to
+    receiver: Account | None = changed.get(receiver_key) or load(receiver_key)
+    if receiver is None or receiver.status is not _ACTIVE or transfer.to == sender.address:
+        return None
+
+    asset_id = transfer.asset.encode()
+    asset_key = _ASSET_PREFIX + asset_id
+    asset: Asset | None = changed.get(asset_key) or load(asset_key)
+    if asset is None or asset.is_paused or asset.policy != _UNRESTRICTED:
+        return None
+    if asset.document is not None or asset.encumbrances:  # The asset is a title.
+        return None
+
+    debit_key = _HOLDING_PREFIX + sender.address + asset_id
+    credit_key = _HOLDING_PREFIX + receiver.address + asset_id
+    sending = changed.get(debit_key) or load(debit_key) or EMPTY_HOLDING
+    receiving = changed.get(credit_key) or load(credit_key) or EMPTY_HOLDING
+    debited = Amount(sending.amount - transfer.amount)
+    credited = Amount(receiving.amount + transfer.amount)
+    if debited < 0 or credited > AMOUNT_MAX:
+        return None
+
+    changed[debit_key] = Holding(debited, sending.is_authorised, sending.day, sending.day_sent)
+    changed[credit_key] = Holding(
+        credited, receiving.is_authorised, receiving.day, receiving.day_sent
+    )
+    event = Transferred(asset.id, sender.address, receiver.address, transfer.amount)
+    return event, [debited, credited]
