@@ -10,7 +10,8 @@ thread too. All other methods are fast enough to be called from the event loop.
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right, insort
+from itertools import islice, takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -22,6 +23,9 @@ LOWEST_KEY: Final = b"\x00"
 
 HIGHEST_KEY: Final = b"\xff"
 """A key that sorts after every key of the schema. It is reserved for the store's own use."""
+
+_SEGMENT_KEYS_MAX: Final = 1024
+"""Number of keys at which a segment of :class:`_SortedKeys` is split."""
 
 
 class Batch(Protocol):
@@ -104,6 +108,48 @@ class MemoryBatch:
         self.changes[key] = None
 
 
+class _SortedKeys:
+    """Keys in ascending order. They are held in short lists, so that inserting one stays cheap."""
+
+    def __init__(self) -> None:
+        self._segments: list[list[bytes]] = [[]]
+        self._lower_bounds = [b""]
+        """For each segment, the lowest key that belongs into it."""
+
+    def add(self, key: bytes) -> None:
+        """Insert a key that is not present."""
+        number = self._segment_of(key)
+        segment = self._segments[number]
+        insort(segment, key)
+        if len(segment) >= _SEGMENT_KEYS_MAX:
+            middle = len(segment) // 2
+            self._lower_bounds.insert(number + 1, segment[middle])
+            self._segments.insert(number + 1, segment[middle:])
+            del segment[middle:]
+
+    def remove(self, key: bytes) -> None:
+        """Remove a key that is present."""
+        segment = self._segments[self._segment_of(key)]
+        del segment[bisect_left(segment, key)]
+
+    def ascending(self, start: bytes) -> Iterator[bytes]:
+        """Iterate upwards over the keys that are at or above ``start``."""
+        for number in range(self._segment_of(start), len(self._segments)):
+            segment = self._segments[number]
+            for index in range(bisect_left(segment, start), len(segment)):
+                yield segment[index]
+
+    def descending(self, stop: bytes) -> Iterator[bytes]:
+        """Iterate downwards over the keys that are below ``stop``."""
+        for number in range(self._segment_of(stop), -1, -1):
+            segment = self._segments[number]
+            for index in reversed(range(bisect_left(segment, stop))):
+                yield segment[index]
+
+    def _segment_of(self, key: bytes) -> int:
+        return bisect_right(self._lower_bounds, key) - 1
+
+
 class MemoryStore(KeyValueStore):
     """An in-memory store, used to replay the chain during an audit and in tests."""
 
@@ -111,8 +157,7 @@ class MemoryStore(KeyValueStore):
 
     def __init__(self) -> None:
         self._values: dict[bytes, bytes] = {}
-        self._sorted_keys: list[bytes] | None = None
-        """Cache for iteration, which every write resets to None."""
+        self._keys = _SortedKeys()
 
     def get(self, key: bytes, /) -> bytes | None:
         """Return the value of a key, or None if the key does not exist."""
@@ -126,11 +171,13 @@ class MemoryStore(KeyValueStore):
         """Apply a batch."""
         assert isinstance(batch, MemoryBatch)
         for key, value in batch.changes.items():
-            if value is None:
-                self._values.pop(key, None)
-            else:
+            if value is not None:
+                if key not in self._values:
+                    self._keys.add(key)
                 self._values[key] = value
-        self._sorted_keys = None
+            elif key in self._values:
+                self._keys.remove(key)
+                del self._values[key]
 
     def iterate(
         self, start: bytes, stop: bytes, *, reverse: bool = False, limit: int | None = None
@@ -143,14 +190,12 @@ class MemoryStore(KeyValueStore):
             reverse: Whether to iterate in descending order of keys.
             limit: Maximum number of entries, or None for all of them.
         """
-        if self._sorted_keys is None:
-            self._sorted_keys = sorted(self._values)
-        first = bisect_left(self._sorted_keys, start)
-        end = bisect_left(self._sorted_keys, stop)
-        keys = self._sorted_keys[first:end]
         if reverse:
-            keys.reverse()
-        return iter([(key, self._values[key]) for key in keys[:limit]])
+            keys = takewhile(lambda key: key >= start, self._keys.descending(stop))
+        else:
+            keys = takewhile(lambda key: key < stop, self._keys.ascending(start))
+        # The entries are copied at once, so that later writes do not affect the iterator.
+        return iter([(key, self._values[key]) for key in islice(keys, limit)])
 
     def frozen(self) -> MemoryStore:
         """Return a copy of the store."""
