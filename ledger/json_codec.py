@@ -61,7 +61,6 @@ from ledger.values import (
 S = TypeVar("S", bound=Struct)
 
 _DECIMAL = re.compile(r"0|[1-9][0-9]{0,19}", re.ASCII)
-_HEX = re.compile(r"(?:[0-9a-f]{2})*", re.ASCII)
 
 _QUOTED_CHARACTERS_MAX: Final = 64
 """The length at which a rejected string is cut off in an error message."""
@@ -204,13 +203,7 @@ def load_json(data: bytes, bytes_max: int) -> Any:
     if len(data) > bytes_max:
         raise TooLarge(f"expected at most {bytes_max} bytes of JSON, got {len(data)}")
     try:
-        document = json.loads(
-            data.decode("utf-8"),
-            object_pairs_hook=_build_object,
-            parse_float=_reject_non_integer,
-            parse_constant=_reject_non_integer,
-            parse_int=_parse_integer,
-        )
+        document = _JSON_DECODER.decode(data.decode("utf-8"))
         if b"\\u" in data:
             # An escape can produce an unpaired surrogate, and encoding one raises ValueError.
             json.dumps(document, ensure_ascii=False).encode()
@@ -236,6 +229,15 @@ def _parse_integer(text: str) -> int:
     return int(text)
 
 
+_JSON_DECODER = json.JSONDecoder(
+    object_pairs_hook=_build_object,
+    parse_float=_reject_non_integer,
+    parse_constant=_reject_non_integer,
+    parse_int=_parse_integer,
+)
+"""Creating a decoder takes longer than parsing a small document, so all calls share this one."""
+
+
 def parse_decimal(text: object, path: str, minimum: int = 0, maximum: int = UINT64_MAX) -> int:
     """Parse a string of ASCII digits that has no sign and no leading zeros.
 
@@ -258,6 +260,18 @@ def parse_decimal(text: object, path: str, minimum: int = 0, maximum: int = UINT
     _reject(path, _describe_decimal(minimum, maximum), text)
 
 
+def hex_to_bytes(text: object) -> bytes | None:
+    """Return the bytes that a string of lower-case hex digits encodes, or None for other values."""
+    if type(text) is not str:
+        return None
+    try:
+        data = bytes.fromhex(text)
+    except ValueError:
+        return None
+    # `fromhex` also accepts capitals and spaces. This check is much faster than a pattern.
+    return data if data.hex() == text else None
+
+
 def parse_hex(text: object, path: str, size: int) -> bytes:
     """Parse a string of lower-case hex digits with a fixed length.
 
@@ -272,8 +286,9 @@ def parse_hex(text: object, path: str, size: int) -> bytes:
     Raises:
         InvalidField: The value is not such a string.
     """
-    if type(text) is str and len(text) == 2 * size and _HEX.fullmatch(text):
-        return bytes.fromhex(text)
+    data = hex_to_bytes(text)
+    if data is not None and len(data) == size:
+        return data
     _reject(path, _describe_hex(size), text)
 
 

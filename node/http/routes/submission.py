@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from functools import cache
 from typing import Annotated, Any, Final, Literal
 
@@ -14,6 +13,7 @@ from msgspec import Meta, Struct
 from ledger.block_rules import NonceUsed
 from ledger.errors import Expired, InvalidSignature
 from ledger.execution import AdmissionRules, simulate
+from ledger.json_codec import hex_to_bytes
 from ledger.registry import AnyEvent
 from ledger.transaction import OK_CODE, DecodedTransaction, Receipt, decode_transaction
 from ledger.values import Digest, Height, time_text
@@ -59,9 +59,7 @@ class SignedTransaction(Struct):
 def _decode_json_transaction(item: object) -> bytes:
     """Return the bytes of ``"HEX"`` or ``{"tx": "HEX"}``, or empty bytes for any other value."""
     text = item.get("tx") if isinstance(item, dict) and len(item) == 1 else item
-    if isinstance(text, str) and len(text) % 2 == 0 and re.fullmatch("[0-9a-f]+", text):
-        return bytes.fromhex(text)
-    return b""
+    return hex_to_bytes(text) or b""
 
 
 async def _read_transaction(request: web.Request) -> bytes:
