@@ -120,11 +120,21 @@ async function validateKey(key) {
 // --- Transactions --------------------------------------------------------------------------------
 
 const TRANSACTION_VERSION = 1;
+const YEAR_2000_MS = 946_684_800_000;
 const IDEMPOTENCY_KEY = /^[A-Za-z0-9][A-Za-z0-9./-]{0,63}$/;
 
 function operationsToWire(schema, operations, countMax = OPERATIONS_MAX) {
   const anyOperation = { kind: "union", members: schema.operations };
-  return toWire(operations, list(anyOperation, countMax), "operations");
+  const wire = toWire(operations, list(anyOperation, countMax), "operations");
+  for (const [index, operation] of operations.entries()) {
+    rejectSeconds(operation.until_ms, `operations[${index}].until_ms`);
+  }
+  return wire;
+}
+
+/** Reject a time before the year 2000. The exception is 0, which lifts a freeze. */
+function rejectSeconds(timeMs, path) {
+  expect(!timeMs || timeMs >= YEAR_2000_MS, path, "milliseconds since 1970, not seconds", timeMs);
 }
 
 /**
@@ -149,6 +159,7 @@ export async function sign(schema, chainId, key, transaction) {
     toWire(memo, MEMO, "memo"),
     [unhex(key.publicKey)],
   ];
+  rejectSeconds(untilMs, "until_ms");
   const message = tagged("MBI-TX-v1", toWire(chainId, BYTES_32, "chainId"), pack(body));
   const signature = await ed25519.signAsync(message, unhex(key.secret));
   return {
@@ -398,10 +409,21 @@ export class Client {
       }
       // Only an expired transaction can be replaced, because it can never be executed.
       if (code !== "expired" || performance.now() >= deadlineMs) {
-        const message = `the transaction did not take effect: ${detail ?? code}`;
+        const failure = status === "failed" ? await this.#explainFailure(signed.id, height) : null;
+        const message = `the transaction did not take effect: ${failure ?? detail ?? code}`;
         throw new MbiError(code, message, { transactionId: signed.id });
       }
       await sleep(RESUBMIT_AFTER_MS);
+    }
+  }
+
+  /** Return the node's description of the operation that failed, or null if it is unavailable. */
+  async #explainFailure(id, height) {
+    try {
+      const { code, detail } = await this.request(`/v1/transactions/${id}?min_height=${height}`);
+      return detail ? `${code}: ${detail}` : null;
+    } catch {
+      return null; // The outcome is certain, so a failed lookup must not replace it.
     }
   }
 

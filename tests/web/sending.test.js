@@ -161,6 +161,18 @@ test("concurrent and repeated calls with one key pay once, and a changed call co
   await assert.rejects(pay(client, "7", { ...options, memo: "" }), conflict);
 });
 
+test("a failed transaction names the operation that failed, and its accounts", async () => {
+  const sending = client.send(key, key.address, [payment("1"), payment("9999999999999")]);
+  const expected = new RegExp(`insufficient_balance.*operation 2 of 2.*${bob.address}`);
+  await assert.rejects(sending, expected);
+});
+
+test("a time in seconds is not signed", async () => {
+  const terms = { holder: "com-2", licence_class: "e_money", scope: "", until_ms: 1830268799 };
+  const signing = client.sign(key, key.address, [{ type: "grant_licence", ...terms }]);
+  await assert.rejects(signing, { ...INVALID, message: /until_ms.*not seconds/ });
+});
+
 test("a failed transaction does not use up its key", async () => {
   const options = { idempotencyKey: randomUUID() };
   await assert.rejects(pay(client, "9999999999999", options), { code: "insufficient_balance" });

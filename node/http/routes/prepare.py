@@ -20,6 +20,7 @@ from ledger.transaction import (
 )
 from ledger.values import MEMO_BYTES_MAX, Address, Digest, Nonce, PublicKey, TimeMs, encode
 from node.core.clock import now_ms
+from node.http.periods import YEAR_2000_MS
 from node.http.problems import InvalidBody
 from node.http.request_body import json_body
 from node.http.routing import ResponseModel, post
@@ -88,6 +89,7 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
     `mbi tx decode --chain-id ID`, read the operations, and compare the printed id with the SHA-256
     hash of `message`.
     """
+    _reject_seconds(body.operations)
     sender = body.sender or address_of(body.public_key)
     operations = body.operations
     request_hash = None
@@ -130,3 +132,14 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
         sender=sender,
         request_hash=request_hash,
     )
+
+
+def _reject_seconds(operations: tuple[AnyOperation, ...]) -> None:
+    """Reject a time before the year 2000. The exception is 0, which lifts a freeze."""
+    for index, operation in enumerate(operations):
+        until_ms = getattr(operation, "until_ms", None)
+        if until_ms and until_ms < YEAR_2000_MS:
+            raise InvalidBody(
+                f"$.operations[{index}].until_ms: {until_ms} is before the year 2000; "
+                "expected milliseconds, not seconds"
+            )

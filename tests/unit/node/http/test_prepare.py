@@ -75,6 +75,15 @@ def test_anchor_of_a_pruned_block_has_no_transaction(
     assert (anchor["transaction"], anchor["height"]) == (None, None)
 
 
+LICENCE_IN_SECONDS = {
+    "type": "grant_licence",
+    "holder": "com-2",
+    "licence_class": "e_money",
+    "scope": "",
+    "until_ms": 1830268799,
+}
+
+
 def anchor_of(reference: str) -> dict[str, str]:
     return {"type": "anchor_record", "reference": reference, "document": 64 * "d"}
 
@@ -89,6 +98,10 @@ def anchor_of(reference: str) -> dict[str, str]:
         ({"operations": [anchor_of("not valid")]}, "reference"),
         ({"operations": 100 * [anchor_of("a")], "idempotency_key": "a"}, "at most 99"),
         ({"operations": [{"type": "burn", "asset": "issuer/MYR", "amount": 5}]}, "decimal string"),
+        (
+            {"operations": [anchor_of("a"), LICENCE_IN_SECONDS]},
+            "[1].until_ms: 1830268799 is before",
+        ),
         ({"memo": 200 * "é"}, "256"),
         ({"public_key": "ab"}, "$.public_key"),
     ],
