@@ -152,8 +152,8 @@ def init(
 ) -> None:
     r"""Create a network in DIRECTORY.
 
-    This writes the genesis file, and the keys, certificates, configuration and database of each
-    node. It does not start the nodes.
+    This writes the genesis file, and the keys, configuration and database of each node. It does
+    not start the nodes.
 
     \b
     Examples:
