@@ -70,6 +70,8 @@ def describe_period(page: Mapping[str, Any]) -> str:
         text = f"Period: blocks {page['from_height']} to {page['to_height']}."
     if 0 < page["from_height"] <= page["first_height"]:
         text += " The node does not retain earlier blocks."
+    if page["is_partial"]:
+        text += " The requested period has not ended yet, so more lines may follow."
     if page["opening_balance"] is not None:
         opening = units_text(int(page["opening_balance"]), page["decimals"])
         closing = units_text(int(page["closing_balance"]), page["decimals"])

@@ -132,6 +132,11 @@ def require_reached(node: Node, height: int) -> None:
         raise NotFound(f"block {height} does not exist yet; the latest block has height {latest}")
 
 
+def is_in_future(node: Node, time_ms: int) -> bool:
+    """Return whether a time is after both the node's clock and its latest block."""
+    return time_ms > max(now_ms(), node.chain.head().header.time_ms)
+
+
 def _height_at(node: Node, time_ms: int) -> int:
     """Return the height of the last block at or before a time that has passed."""
     if time_ms > node.chain.head().header.time_ms:
@@ -188,10 +193,16 @@ def period_heights(
         to_height: The last height, which is included.
 
     Raises:
-        Problem: The bounds conflict, or this node does not have the end of the period yet.
+        Problem: The bounds conflict, or this node has not reached one of them yet.
         HistoryPruned: A bound is before the first retained block.
     """
     _validate_bounds(from_ms, to_ms, from_height, to_height)
+    # The opening balance of a period in the future is unknown. A client that polls for new lines
+    # may start at the next block.
+    if from_ms is not None and is_in_future(node, from_ms):
+        raise InvalidParameter(f"from: {time_text(from_ms)} has not passed yet")
+    if from_height is not None and from_height > node.progress.height + 1:
+        require_reached(node, from_height)
     chain = node.chain
     earliest_bound_ms = to_ms if from_ms is None else from_ms
     if earliest_bound_ms is not None and earliest_bound_ms < chain.first_time_ms:

@@ -25,7 +25,14 @@ from ledger.values import (
 )
 from node import statement_csv
 from node.http.connection import CONNECTION
-from node.http.periods import EndTime, StartTime, history_in_period, period_heights, require_reached
+from node.http.periods import (
+    EndTime,
+    StartTime,
+    history_in_period,
+    is_in_future,
+    period_heights,
+    require_reached,
+)
 from node.http.problems import COMMON_HEADERS, InvalidCursor
 from node.http.routes.accounts import history_topic, require_asset
 from node.http.routing import (
@@ -89,6 +96,9 @@ class StatementSummary(ResponseModel):
     height, which can rise from one page to the next on a node that prunes its history."""
     to_height: int
     """The last height of the period. It is below `from_height` if the period has no blocks."""
+    is_partial: bool
+    """Whether the time in `to` had not passed when the first page was read. The lines and the
+    closing balance then cover only the period up to `to_height`."""
     opening_balance: Amount | None
     """The available balance before the period, or else in the genesis, in minor units. It is null
     without the parameter `asset`, and for a period that ended before the chain began."""
@@ -105,6 +115,7 @@ class _Statement(NamedTuple):
     asset: str | None
     topic: Topic
     heights: range
+    is_partial: bool
 
 
 class _Position(NamedTuple):
@@ -139,17 +150,21 @@ async def account_statement(
     heights = period_heights(
         node, from_ms=from_, to_ms=to, from_height=from_height, to_height=to_height
     )
+    is_partial = to is not None and is_in_future(node, to)
     after = None
     numbers = decode_position(page, count=4)
     if numbers is not None:
         last_height, height, index, line = numbers
         require_reached(node, last_height)
+        is_partial |= to is not None and last_height + 1 < heights.stop
         heights = range(heights.start, last_height + 1)
         if height > last_height or index >= _transaction_count(node, height):
             raise InvalidCursor(INVALID_CURSOR_DETAIL)
         after = _Position(Location(Height(height), index), line)
 
-    statement = _Statement(address=address, asset=asset, topic=topic, heights=heights)
+    statement = _Statement(
+        address=address, asset=asset, topic=topic, heights=heights, is_partial=is_partial
+    )
     lines, end = await _read_lines(node, statement, after, page)
     position = None
     if end is not None:
@@ -164,7 +179,7 @@ def _transaction_count(node: Node, height: int) -> int:
 
 
 def _summarize(node: Node, statement: _Statement) -> StatementSummary:
-    address, asset, _topic, heights = statement
+    address, asset, _topic, heights, is_partial = statement
     opening = None
     closing = None
     if asset is not None and heights.stop > 0:
@@ -173,6 +188,7 @@ def _summarize(node: Node, statement: _Statement) -> StatementSummary:
     return StatementSummary(
         from_height=heights.start,
         to_height=heights.stop - 1,
+        is_partial=is_partial,
         opening_balance=opening,
         closing_balance=closing,
         decimals=None if asset is None else require_asset(node, asset).decimals,
@@ -280,7 +296,10 @@ async def account_statement_csv(
     heights = period_heights(
         node, from_ms=from_, to_ms=to, from_height=from_height, to_height=to_height
     )
-    statement = _Statement(address=address, asset=asset, topic=topic, heights=heights)
+    is_partial = to is not None and is_in_future(node, to)
+    statement = _Statement(
+        address=address, asset=asset, topic=topic, heights=heights, is_partial=is_partial
+    )
     request[CONNECTION].reserve(PAGE_MEMORY_BYTES)
     disposition = f'attachment; filename="statement-{format_address(address)}.csv"'
     response = web.StreamResponse(headers=COMMON_HEADERS | {"Content-Disposition": disposition})
