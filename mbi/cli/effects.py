@@ -53,6 +53,12 @@ _SHORT_PHRASE: Final = re.compile(r"(?=.{,40}$)\S+( \S+)*")
 """Matches words with single spaces that are too few to reach the next line of a terminal."""
 
 
+def field_label(name: str) -> str:
+    """Return the name under which a field of the API is shown to people."""
+    # An asset's field `holders` counts the authorisations that were ever granted, not its holders.
+    return "authorisations" if name == "holders" else name.removesuffix("_ms")
+
+
 def describe_fields(view: NodeView, structure: type[Wire], values: Json) -> dict[str, str]:
     """Describe every value in a structure, with amounts in asset units and times in UTC.
 
@@ -83,7 +89,8 @@ def _describe(
         asset = asset_of(value_type, value) or asset
         for name, item in value.items():
             item_type = field_types(value_type).get(name)
-            label = name.removesuffix("_ms") if base_type(item_type) is TimeMs else name
+            is_duration = name.endswith("_ms") and base_type(item_type) is not TimeMs
+            label = name if is_duration else field_label(name)
             yield from _describe(view, item_type, item, f"{path}.{label}".lstrip("."), asset)
     else:
         yield path, _describe_scalar(view, value_type, value, asset)

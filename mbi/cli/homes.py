@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from ledger.genesis import Genesis, chain_id, parse_genesis
+from ledger.errors import GenesisError
+from ledger.genesis import GENESIS_BYTES_MAX, Genesis, chain_id, parse_genesis
 from ledger.values import PublicKey
-from mbi.cli.base import Session
+from mbi.cli.base import Session, read_file
 from mbi.cli.confirm import Preview, change_text, fingerprint
 from mbi.errors import UsageError
 from node.config import PEERS_MAX, NodeConfig, load_config
@@ -41,33 +43,54 @@ def use_own_node(session: Session, config: NodeConfig) -> None:
     session.flags.setdefault("node", own_node_url(config))
 
 
-def install_genesis(home: Path, file: Path | None, expected_id: str | None) -> tuple[Genesis, str]:
-    """Copy a genesis file into a home that has none.
+def read_genesis_file(path: Path) -> Genesis:
+    """Read and validate a genesis file. An error names the file."""
+    return _parse_genesis_file(path, read_file(path, GENESIS_BYTES_MAX))
+
+
+def _parse_genesis_file(path: Path, content: bytes) -> Genesis:
+    try:
+        return parse_genesis(content)
+    except GenesisError as error:
+        raise GenesisError(f"{path} is not a valid genesis file: {error}") from error
+
+
+@contextmanager
+def install_genesis(
+    home: Path, file: Path | None, expected_id: str | None
+) -> Iterator[tuple[Genesis, str]]:
+    """Copy a genesis file into a home that has none, for a ``with`` block that creates a database.
+
+    If the block fails, the copy is removed, so that the next attempt can use another genesis.
 
     Args:
         home: The node's home directory.
         file: The genesis file, or None if the home already has it.
         expected_id: The chain id in hex that the genesis must have, or None to accept any.
 
-    Returns:
+    Yields:
         The home's genesis, and its chain id in hex.
 
     Raises:
         UsageError: The chain id differs from the expected one or from that of the home's genesis.
     """
     target = home / "genesis.json"
-    content = None if file is None else file.read_bytes()
-    genesis = read_genesis(home) if content is None else parse_genesis(content)
+    content = b"" if file is None else read_file(file, GENESIS_BYTES_MAX)
+    genesis = read_genesis(home) if file is None else _parse_genesis_file(file, content)
     genesis_id = chain_id(genesis).hex()
     if expected_id is not None and expected_id != genesis_id:
         raise UsageError(f"{file or target} has the chain id {genesis_id}, not {expected_id}")
-    if content is None:
-        return genesis, genesis_id
-    if not target.exists():
+    is_new = not target.exists()
+    if is_new:
         create_file(target, content)
-    elif chain_id(read_genesis(home)).hex() != genesis_id:
+    elif file is not None and chain_id(read_genesis(home)).hex() != genesis_id:
         raise UsageError(f"{target} belongs to another chain than {file}; use a new home directory")
-    return genesis, genesis_id
+    try:
+        yield genesis, genesis_id
+    except BaseException:
+        if is_new:
+            target.unlink()
+        raise
 
 
 def setup_warnings(home: Path, genesis: Genesis) -> list[str]:

@@ -86,8 +86,8 @@ def _create_database(
     from node.members import read_members
 
     update = MemberUpdate(home, read_members(member_files))
-    genesis, genesis_id = install_genesis(home, genesis_file, chain_id)
-    message = init_home(home, rejoin=rejoin)
+    with install_genesis(home, genesis_file, chain_id) as (genesis, genesis_id):
+        message = init_home(home, rejoin=rejoin)
     update.apply()
     warnings = setup_warnings(home, genesis) if member_files else []
     document = {"home": str(home), "created": True, "chain_id": genesis_id, "warnings": warnings}

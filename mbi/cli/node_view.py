@@ -163,6 +163,29 @@ class NodeView:
         return None
 
 
+class OfflineView(NodeView):
+    """A view that never consults a node.
+
+    Args:
+        known_decimals: Decimals from a trusted source, by asset id.
+        stated_decimals: The values of ``--asset-decimals``, by asset id.
+    """
+
+    def __init__(
+        self, known_decimals: Mapping[str, int], stated_decimals: Mapping[str, int]
+    ) -> None:
+        unused_client = Client("http://offline.invalid")
+        super().__init__(unused_client, chain_id=None, stated_decimals=stated_decimals)
+        self._known_decimals = known_decimals
+
+    @cached_property
+    def _status(self) -> Json | Unreachable | UsageError:
+        return UsageError("this command does not use a node")
+
+    def _chain_decimals(self, asset: str) -> int | None:
+        return self._known_decimals.get(_register_of(asset))
+
+
 def _register_of(asset: str) -> str:
     """Return the id of a title's register. Any other asset id is returned unchanged."""
     return asset.partition(TITLE_SEPARATOR)[0]

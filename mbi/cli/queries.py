@@ -15,9 +15,9 @@ import click
 
 from ledger.registry import COLLECTIONS
 from ledger.values import time_text, units_text
-from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, require_asset_id
+from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, path_segment, require_asset_id
 from mbi.cli.catalog import RECORD_COMMANDS
-from mbi.cli.effects import describe_fields
+from mbi.cli.effects import describe_fields, field_label
 from mbi.cli.keys import new_account
 from mbi.cli.operation_options import resolve_hash
 from mbi.cli.statements import (
@@ -96,11 +96,12 @@ def block_show(session: Session, reference: str, transactions: bool) -> None:
       mbi block show 12 --transactions
     """
     client = session.client()
+    path = f"/v1/blocks/{path_segment(reference)}"
     if transactions:
-        items = client.items(f"/v1/blocks/{reference}/transactions")
+        items = client.items(f"{path}/transactions")
         _print_list(session, items, TRANSACTION_COLUMNS)
     else:
-        response = client.get(f"/v1/blocks/{reference}")
+        response = client.get(path)
         session.output.document(response)
         names = (*BLOCK_COLUMNS, "signers", "state_root")
         session.output.fields({name: _display_value(response, name) for name in names}, "Block")
@@ -175,7 +176,7 @@ def account_history(session: Session, address: str, limit: int | None) -> None:
 
     ADDRESS is an account address or the name of one of your keys.
     """
-    path = f"/v1/accounts/{session.resolve_address(address)}/transactions"
+    path = f"/v1/accounts/{path_segment(session.resolve_address(address))}/transactions"
     _print_list(session, session.client().items(path), TRANSACTION_COLUMNS, limit)
     _warn_if_pruned(session)
 
@@ -238,7 +239,8 @@ def make_record_group(kind: str) -> click.Group:
             if not matches:
                 session.output.note("no results")
             return
-        response = session.client().get(f"{path}/{_resolve_id(session, path, identifier)}")
+        record_id = _resolve_id(session, path, identifier)
+        response = session.client().get(f"{path}/{path_segment(record_id)}")
         # Some routes wrap the record, as in {"account": {...}, "balances": [...]}.
         record = response.get(collection.name.removesuffix("s"), response)
         if is_account:
@@ -299,7 +301,7 @@ def _print_table(session: Session, items: list[Json], columns: Sequence[str]) ->
         return
     shown = [name for name in columns if any(item.get(name) is not None for item in items)]
     rows = ([_shorten_hash(_display_value(item, name)) for name in shown] for item in items)
-    session.output.table([name.removesuffix("_ms") for name in shown], rows)
+    session.output.table([field_label(name) for name in shown], rows)
 
 
 def _display_value(item: Json, name: str) -> Any:

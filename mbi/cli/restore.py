@@ -10,7 +10,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -103,10 +103,15 @@ def restore(
     trusted_hashes = parse_checkpoints(checkpoints)
     require_no_database(home / DATA)
     peers = MemberUpdate(home, read_members(member_files))
-    genesis, _ = install_genesis(home, genesis_file, chain_id)
-    start = GenesisBlock(genesis)
     try:
-        with _interrupt_on_sigterm(), _open_source(session, source) as file:
+        with (
+            _interrupt_on_sigterm(),
+            install_genesis(home, genesis_file, chain_id) as (genesis, _),
+            ExitStack() as resources,
+        ):
+            # Hashing a large genesis takes long, so it is done before the download starts.
+            start = GenesisBlock(genesis)
+            file = resources.enter_context(_open_source(session, source))
             reader = FrameReader(file)
             proof = reader.read_bytes(PROOF_BYTES_MAX)
             verify_proof(proof, genesis, trusted_hashes)

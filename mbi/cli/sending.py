@@ -12,7 +12,6 @@ import secrets
 import time
 from collections.abc import Iterable, Sequence
 from typing import Final
-from urllib.parse import quote
 
 import click
 from msgspec.structs import replace
@@ -22,7 +21,7 @@ from ledger.instruments.accounts import address_of
 from ledger.instruments.settlements import AffirmSettlement
 from ledger.transaction import DecodedTransaction, decode_transaction, sign_transaction
 from ledger.values import DAY_MS, Address, Nonce, PublicKey, encode, parse_address, time_text
-from mbi.cli.base import KEY_OPTIONS, OFFLINE_OPTIONS, Session
+from mbi.cli.base import KEY_OPTIONS, OFFLINE_OPTIONS, Session, path_segment
 from mbi.cli.confirm import YES_OPTION, Preview, confirm
 from mbi.cli.effects import (
     add_operations,
@@ -348,7 +347,7 @@ def _post(session: Session, decoded: DecodedTransaction, *, wait: bool) -> Json:
 
 def look_up(session: Session, transaction_id: str) -> Json:
     """Return the node's document of a transaction, whose ``status`` may be ``unknown``."""
-    return dict(session.client().get(f"/v1/transactions/{quote(transaction_id, safe='')}"))
+    return dict(session.client().get(f"/v1/transactions/{path_segment(transaction_id)}"))
 
 
 def wait_for_outcome(session: Session, transaction_id: str, started: float) -> Json:

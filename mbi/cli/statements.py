@@ -13,8 +13,8 @@ from typing import Any, Final
 import click
 
 from ledger.values import time_text, units_text
-from mbi.cli.base import KEY_OPTIONS, PATH, MbiCommand, Session, require_asset_id
-from mbi.errors import IntegrityViolation
+from mbi.cli.base import KEY_OPTIONS, PATH, MbiCommand, Session, path_segment, require_asset_id
+from mbi.errors import IntegrityViolation, UsageError
 from node import statement_csv
 from node.files import replace_file
 
@@ -61,7 +61,9 @@ def account_statement(
       mbi account statement alice
       mbi account statement alice --asset issuer/MYR --from 2027-01-01 --to 2027-01-31 --csv jan.csv
     """
-    path = f"/v1/accounts/{session.resolve_address(address)}/statement"
+    if csv_path == Path("-"):
+        raise UsageError("--csv needs the name of a file; to print the statement, omit --csv")
+    path = f"/v1/accounts/{path_segment(session.resolve_address(address))}/statement"
     statement = read_list(session, path, {**filters, "from": start, "to": end, "order": "asc"})
     lines = statement["items"]
     output = session.output
@@ -109,7 +111,7 @@ def account_balances(session: Session, address: str, **query: str | int | None) 
     Example:
       mbi account balances alice --at 2027-01-31
     """
-    path = f"/v1/accounts/{session.resolve_address(address)}/balances"
+    path = f"/v1/accounts/{path_segment(session.resolve_address(address))}/balances"
     balances = read_list(session, path, query)
     session.output.document(balances)
     session.output.text(f"Balances {_describe_block(balances)}")
@@ -154,7 +156,7 @@ def asset_holders(session: Session, asset: str, **query: str | int | None) -> No
     Example:
       mbi asset holders issuer/MYR --at 2027-01-31
     """
-    path = f"/v1/assets/{require_asset_id(asset)}/holders"
+    path = f"/v1/assets/{path_segment(require_asset_id(asset))}/holders"
     holders = read_list(session, path, query)
     decimals = holders["decimals"]
     supply = units_text(int(holders["supply"]), decimals)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, unquote
 
 CHAIN_ID = "11" * 32
 ID = "ab" * 32
@@ -63,7 +63,7 @@ class FakeNode:
             self.posted[path].append(
                 bytes.fromhex(json.loads(body)["tx"]) if is_transaction else body
             )
-        document = self.documents.get(path, problem(404, "not_found"))
+        document = self.documents.get(unquote(path), problem(404, "not_found"))
         if isinstance(document, bytes):
             return document
         if isinstance(document, list):

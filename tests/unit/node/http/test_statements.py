@@ -213,12 +213,22 @@ def test_a_date_means_a_whole_day_in_utc(ledger: Ledger, monkeypatch: pytest.Mon
     assert ledger.get(f"{path}&to={times[-1] + 5}")["code"] == "not_ready"
 
 
+def test_a_period_that_has_not_ended_is_marked_as_partial(ledger: Ledger) -> None:
+    ledger.chain.expect_ok("alice", pay("bob", 1))
+    for query, is_partial in (("to=2999-01-01", True), ("to_height=1", False), ("", False)):
+        assert ledger.get(f"accounts/{ALICE}/statement?{query}")["is_partial"] is is_partial
+        *_rows, end = ledger.rows(ALICE, query)
+        assert ("has not ended yet" in end["memo"]) is is_partial
+    assert ledger.get(f"accounts/{ALICE}/statement?from_height=2")["items"] == []
+
+
 def test_a_request_that_cannot_match_is_an_error_and_not_an_empty_list(ledger: Ledger) -> None:
     stranger = format_address(address("stranger"))
     for path in (
         *(f"{stranger}/{name}" for name in ("statement", "balances", "locked", "transactions")),
         f"{ALICE}/statement.csv?asset=MYR",
         f"{ALICE}/statement?to_height=9",
+        f"{ALICE}/statement?from_height=9",
         f"{ALICE}/balances?height=9",
         f"{ALICE}/balances?at=2001-01-01",
     ):
@@ -233,6 +243,7 @@ def test_a_request_that_cannot_match_is_an_error_and_not_an_empty_list(ledger: L
         "statement?from=2027-02-01&from_height=0",
         "balances?height=0&at=2027-01-01",
         "balances?at=2999-01-01",
+        "statement?from=2999-01-01",
     ):
         assert ledger.get(f"accounts/{ALICE}/{query}")["code"] == "invalid_parameter", query
 
@@ -325,6 +336,21 @@ def test_the_commands_read_every_page(
     assert closing_balance in mbi("account", "balances", served.bob, "--height", str(height))
     assert closing_balance not in mbi("account", "balances", served.bob, "--height", "0")
     assert closing_balance in mbi("asset", "holders", "issuer/MYR", "--height", str(height))
+
+    # The field `holders` counts authorisations, so under that name it would be a false figure.
+    for shown in (mbi("asset", "list"), mbi("asset", "show", "issuer/MYR")):
+        assert ("authorisations" in shown, "holders" in shown) == (True, False)
+
+    # An argument never selects another route.
+    for arguments in (
+        ("account", "show", f"{served.bob}/statement"),
+        ("asset", "show", "issuer/MYR/holders"),
+        ("asset", "show", "issuer/MY%52"),
+        ("organisation", "show", "issuer/accounts"),
+        ("block", "show", "0/transactions"),
+    ):
+        assert run([*arguments, "--node", served.network.nodes[0].http]) == 1, arguments
+    assert run([*statement, "--csv", "-"]) == 2
 
     # The account's own response now ends after one of alice's balances.
     alice = format_address(served.alice.sender)

@@ -319,6 +319,13 @@ def test_a_new_node_takes_its_genesis_from_an_option(home: Path, file: Path) -> 
     command = f"node restore --home {home} {file} --trust-validator-changes --genesis {genesis}"
     assert "has the chain id" in mbi(f"{command} --chain-id {ZERO_DIGEST.hex()}", 2).err
     assert names_in(home) == set()
+    # The copy of a wrong genesis must not block the next attempt.
+    wrong = home.parent / "wrong.json"
+    wrong.write_bytes(genesis_json(replace(make_genesis_with_everything(), network="another")))
+    mbi(f"node restore --home {home} {file} --genesis {wrong}", 5)
+    assert names_in(home) == set()
+    wrong.write_text("{")
+    assert f"{wrong} is not a valid genesis" in mbi(f"genesis verify {wrong}", 2).err
     mbi(command)
     assert names_in(home) >= {"genesis.json", DATA, MARKER}
 
