@@ -58,9 +58,12 @@ RUN mkdir -p /var/lib/mbi /network \
 
 COPY --from=build /opt/mbi /opt/mbi
 COPY --from=native /native /opt/mbi/native
+COPY deploy/run-as-owner /opt/mbi/bin/
 
-# The node writes only to its home, so the root file system can be read-only.
-ENV PATH=/opt/mbi/bin:$PATH PYTHONPATH=/opt/mbi/native HOME=/var/lib/mbi PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
+# The node writes only to its home, so the root file system can be read-only. PYTHONSAFEPATH keeps Python from importing
+# the source code in a mounted working directory instead of the installed packages.
+ENV PATH=/opt/mbi/bin:$PATH HOME=/var/lib/mbi \
+    PYTHONPATH=/opt/mbi/native PYTHONSAFEPATH=1 PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 WORKDIR /var/lib/mbi
 # The user is numeric so that an orchestrator can verify that it is not root. It has no entry in /etc/passwd.
 USER 10001:10001

@@ -123,7 +123,8 @@ cluster: setup ## run only the tests that start real node processes
 	$(BIN)/pytest -m cluster $(ARGS)
 
 .PHONY: compose-test
-compose-test: setup ## test the Docker Compose network (needs a running Docker engine)
+compose-test: setup ## test the Docker Compose network (needs a running Docker engine; may install Compose)
+	tests/docker/install
 	$(BIN)/pytest -m "docker and not slow" tests/docker $(ARGS)
 
 .PHONY: web-test
@@ -132,6 +133,7 @@ web-test: setup ## test the explorer, the other languages and nginx (may install
 
 .PHONY: deploy-test
 deploy-test: setup ## run the slow Docker tests: Prometheus, load, and the commands in the Kubernetes manifests
+	tests/docker/install
 	$(BIN)/pytest -m "docker and slow" tests/docker $(ARGS)
 
 .PHONY: alert-test

@@ -1,12 +1,14 @@
-# A network of four validators and one observer on this machine, for evaluation and testing.
+# A network of 4 validators and 1 observer on this machine, for evaluation and testing.
 #
-#   docker-compose up -d --build      create the keys (first run only) and start; the API is at http://127.0.0.1:26101
-#   docker-compose run --rm mbi tx send --from alice --to bob --asset issuer/MYR --amount 100 --wait
-#   docker-compose run --rm bench --rate 500 --duration 60
-#   docker-compose --profile monitoring up -d      add Prometheus (127.0.0.1:9090) and Grafana (127.0.0.1:3000)
-#   docker-compose --profile monitoring down -v    remove everything, including the keys and the chain
+#   docker compose up -d --build      create the keys (first run only) and start; the API is at http://127.0.0.1:26101
+#   docker compose run --rm mbi tx send --from alice --to bob --asset issuer/MYR --amount 100 --wait
+#   docker compose run --rm shell     open a shell in which the tutorials work as they are written
+#   docker compose run --rm bench --rate 500 --duration 60
+#   docker compose --profile monitoring up -d      add Prometheus (127.0.0.1:9090) and Grafana (127.0.0.1:3000)
+#   docker compose --profile monitoring down -v    remove everything, including the keys and the chain
 #
-# This file works with Compose v1.29 and v2, and reads these optional variables:
+# This file was written by: mbi localnet compose --validators 4 --observers 1
+# It reads these optional variables:
 #
 #   MBI_HTTP_PORT, PROMETHEUS_PORT, GRAFANA_PORT    published ports
 #   MBI_IMAGE, PROMETHEUS_IMAGE, GRAFANA_IMAGE      image names
@@ -41,9 +43,27 @@ x-node: &node
     init: {condition: service_completed_successfully}
   networks: [nodes]
 
+# The tools run only through `docker compose run`. They work in the folder that contains this file.
+x-tool: &tool
+  <<: *hardened
+  profiles: [tools]
+  # The entry point run-as-owner needs these privileges to become the owner of that folder, and then gives them up.
+  user: "0:0"
+  cap_add: [CHOWN, DAC_OVERRIDE, KILL, SETGID, SETPCAP, SETUID]
+  # `mbi bench run` can start a whole network inside the container.
+  pids_limit: 1024
+  mem_limit: 8g
+  working_dir: /work
+  environment:
+    MBI_NODE: http://obs-1:26101
+    MBI_KEYS: /var/lib/mbi/accounts
+  healthcheck: {disable: true}
+  networks: [nodes]
+  volumes: [".:/work", "network:/network:ro", "tools:/var/lib/mbi"]
+
 x-monitoring: &monitoring
   <<: *hardened
-  pull_policy: if_not_present
+  pull_policy: missing
   profiles: [monitoring]
   restart: unless-stopped
   # These services reach the nodes through `nodes` and publish their ports through `edge`.
@@ -70,6 +90,8 @@ services:
       - gov-2:/network/nodes/gov-2
       - com-2:/network/nodes/com-2
       - obs-1:/network/nodes/obs-1
+      # `docker compose down -v` overlooks a volume that only the services of a profile use.
+      - tools:/tools:ro
 
   gov-1:
     <<: *node
@@ -87,36 +109,38 @@ services:
     <<: *node
     volumes: ["com-2:/var/lib/mbi"]
 
-  # The observer is the only node that is reachable from the host.
+  # Only nodes that are also on the network `edge` are reachable from the host.
   obs-1:
     <<: *node
     networks: [nodes, edge]
     ports: ["127.0.0.1:${MBI_HTTP_PORT:-26101}:26101"]
     volumes: ["obs-1:/var/lib/mbi"]
 
-  # The `mbi` command with the keys of the funded accounts. It runs only through `docker-compose run`.
+  # The `mbi` command, with the keys of the test accounts. Keys that you create are kept in the `tools` volume.
   mbi:
-    <<: *hardened
-    profiles: [tools]
-    environment:
-      MBI_NODE: http://obs-1:26101
-      MBI_KEYS: /network/accounts
-    healthcheck: {disable: true}
-    networks: [nodes]
-    volumes: ["network:/network:ro"]
+    <<: *tool
+    entrypoint: [run-as-owner, mbi]
+    command: [--help]
 
-  # The load generator, which sends to all validators in turn. It saves its reports in the `bench` volume.
+  # A shell with the `mbi` command, the same keys, and Python with the SDK.
+  shell:
+    <<: *tool
+    entrypoint: [run-as-owner, bash]
+
+  # The load generator, which sends to all validators in turn. It saves its report in a new folder bench-TIMESTAMP.
   bench:
-    <<: *hardened
+    <<: *tool
     profiles: [bench]
-    entrypoint: [mbi, bench, run, --url, "http://gov-1:26101", --url, "http://com-1:26101",
-                 --url, "http://gov-2:26101", --url, "http://com-2:26101"]
+    entrypoint:
+      - run-as-owner
+      - mbi
+      - bench
+      - run
+      - --url=http://gov-1:26101
+      - --url=http://com-1:26101
+      - --url=http://gov-2:26101
+      - --url=http://com-2:26101
     command: [--rate, "200", --duration, "20"]
-    environment:
-      MBI_KEYS: /network/accounts
-    healthcheck: {disable: true}
-    networks: [nodes]
-    volumes: ["network:/network:ro", "bench:/var/lib/mbi"]
 
   prometheus:
     <<: *monitoring
@@ -130,6 +154,7 @@ services:
     ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
     volumes:
       - ./deploy/monitoring:/etc/prometheus:ro
+      - ./deploy/monitoring/targets.json:/etc/prometheus/targets.json:ro
       - prometheus:/prometheus
 
   grafana:
@@ -159,11 +184,11 @@ networks:
 
 volumes:
   network: {}
+  tools: {}
   gov-1: {}
   com-1: {}
   gov-2: {}
   com-2: {}
   obs-1: {}
-  bench: {}
   prometheus: {}
   grafana: {}

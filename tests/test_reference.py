@@ -59,7 +59,7 @@ def _examples(page: Path) -> Iterator[list[str]]:
     """Yield the words after `mbi` of each command line in the code blocks of a page."""
     text = re.sub(r"\\\n\s*", " ", page.read_text())
     for line in text.splitlines():
-        found = re.match(r"\s*(?:\.venv/bin/|docker-compose run --rm (?:-T )?)?(mbi [a-z].*)", line)
+        found = re.match(r"\s*(?:\.venv/bin/|docker compose run --rm (?:-T )?)?(mbi [a-z].*)", line)
         if found and (line.startswith(("    ", ".venv", "docker")) or line == found[1]):
             for part in re.split(r"\s(?:&&|\|)\s", found[1]):
                 words = shlex.split(part, comments=True)

@@ -30,6 +30,13 @@ from mbi.cli.output import Output, escape_controls, print_stream_line
 from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.localnet import processes
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network
+from mbi.localnet.compose import (
+    COMPOSE_FILE,
+    TARGETS_FILE,
+    compose_file,
+    find_source,
+    prometheus_targets,
+)
 from mbi.localnet.genesis import DEV_ASSET_DECIMALS
 from mbi.localnet.network import (
     NETWORK_FILE,
@@ -43,6 +50,7 @@ from mbi.localnet.network import (
     plan_nodes,
     require_free_ports,
 )
+from node.files import replace_file
 from node.keyfiles import replace_private_file
 
 DIRECTORY_DEFAULT: Final = Path("localnet")
@@ -66,7 +74,12 @@ NETWORK_OPTIONS: Final = (
         help="Derive all keys from this text, so that keys and chain id are reproducible.",
     ),
 )
-"""Options shared by ``mbi localnet init`` and ``mbi dev``."""
+"""Options shared by ``mbi localnet init``, ``mbi localnet compose`` and ``mbi dev``."""
+GOVERNMENT_OPTION: Final = click.Option(
+    ["--government"],
+    type=int,
+    help="Number of validators in the government chamber.  [default: half, rounded up]",
+)
 
 CommandFunction = Callable[..., Any]
 
@@ -127,13 +140,8 @@ def localnet() -> None:
 localnet.add_command(advance)
 
 
-@localnet.command(params=[*NETWORK_OPTIONS])
+@localnet.command(params=[*NETWORK_OPTIONS, GOVERNMENT_OPTION])
 @click.argument("directory", type=PATH, default=DIRECTORY_DEFAULT)
-@click.option(
-    "--government",
-    type=int,
-    help="Number of validators in the government chamber.  [default: half, rounded up]",
-)
 @click.option(
     "--containers",
     is_flag=True,
@@ -174,6 +182,57 @@ def init(
         session.output.note(f"start it with: {command_line('localnet', 'start', directory)}")
     if advice := chamber_size_advice(*chamber_sizes(nodes)):
         session.output.note(advice)
+
+
+@localnet.command(params=[*NETWORK_OPTIONS, GOVERNMENT_OPTION, YES_OPTION])
+@click.argument("directory", type=PATH, default=Path())
+@click.option(
+    "--source",
+    type=PATH,
+    help="Clone of the project, which has the Dockerfile and the monitoring configuration.  "
+    "[default: the current directory, or the clone that this command runs from]",
+)
+def compose(
+    session: Session,
+    directory: Path,
+    validators: int,
+    government: int | None,
+    observers: int,
+    port: int,
+    seed: str | None,
+    source: Path | None,
+    yes: bool,
+) -> None:
+    r"""Write a Docker Compose file to DIRECTORY.
+
+    This writes docker-compose.yml, and the matching Prometheus targets in
+    deploy/monitoring/targets.json. Docker creates the keys when it first starts the network.
+
+    The first observer publishes its API on the port after --port, and further observers are ten
+    ports apart. Without observers, the first validator publishes its API.
+
+    \b
+    Example:
+      mbi localnet compose seven --validators 7 --observers 2 --port 26300
+      cd seven && docker compose up -d --build
+    """
+    nodes = plan_nodes(validators, observers, port, government, in_containers=True)
+    relative_source = os.path.relpath(find_source(source), directory.resolve())
+    contents = {
+        directory / COMPOSE_FILE: compose_file(nodes, port, seed, relative_source).encode(),
+        directory / TARGETS_FILE: prometheus_targets(nodes).encode(),
+    }
+    changed = [path for path in contents if path.exists() and path.read_bytes() != contents[path]]
+    if changed:
+        session.output.note("if the old network exists, first remove it: docker compose down -v")
+        confirm(f"Replace {' and '.join(map(str, changed))}?", yes=yes)
+    (directory / TARGETS_FILE).parent.mkdir(parents=True, exist_ok=True)
+    for path, content in contents.items():
+        replace_file(path, content)
+    files = [str(path) for path in contents]
+    session.output.result({"files": files}, f"wrote {' and '.join(files)}")
+    enter = "" if directory == Path() else f"cd {shlex.quote(str(directory))} && "
+    session.output.note(f"start the network with: {enter}docker compose up -d --build")
 
 
 @localnet.command()

@@ -3,6 +3,7 @@
 * :mod:`~mbi.localnet.network` assigns the names, chambers and ports of the nodes.
 * :mod:`~mbi.localnet.genesis` defines the initial organisations, accounts and assets.
 * :mod:`~mbi.localnet.builder` writes the network's directory.
+* :mod:`~mbi.localnet.compose` describes a network for Docker Compose.
 * :mod:`~mbi.localnet.processes` starts, stops and queries the node processes.
 
 Do not use a local network in production. Its private keys are stored unencrypted and are protected

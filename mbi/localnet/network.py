@@ -19,7 +19,7 @@ from __future__ import annotations
 import errno
 import re
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -231,6 +231,11 @@ def chamber_sizes(nodes: Iterable[NodeEntry]) -> tuple[int, int]:
     """Return the numbers of government and commercial validators."""
     chambers = [node.chamber for node in nodes]
     return chambers.count("government"), chambers.count("commercial")
+
+
+def entry_node(nodes: Sequence[NodeEntry]) -> NodeEntry:
+    """Return the node that clients use in containers: the first observer, or the first node."""
+    return next((node for node in nodes if node.role == "observer"), nodes[0])
 
 
 def describe_quorum(government: int, commercial: int) -> str:

@@ -10,6 +10,7 @@ import contextlib
 import json
 import os
 import subprocess
+import tempfile
 from pathlib import Path
 from typing import Any, Final
 
@@ -81,17 +82,9 @@ def missing_tools() -> str:
     """Return a message that names the missing tool, or an empty string if none is missing."""
     if not succeeds("docker", "info"):
         return "no Docker engine responds to `docker info`: install and start one, then try again"
-    if not compose_command():
-        return "neither `docker-compose` nor `docker compose` works: install Compose"
+    if not succeeds("docker", "compose", "version"):
+        return "`docker compose` does not work: run tests/docker/install, then try again"
     return ""
-
-
-def compose_command() -> tuple[str, ...]:
-    """Return the command for Compose, preferring version 2; empty if neither is installed."""
-    for words in (("docker", "compose"), ("docker-compose",)):
-        if succeeds(*words, "version"):
-            return words
-    return ()
 
 
 class ComposeNetwork:
@@ -111,7 +104,7 @@ class ComposeNetwork:
         """The host port on which the observer's HTTP API is published."""
         self.directory = directory
         self.variables = {"MBI_HTTP_PORT": self.port, "MBI_IMAGE": IMAGE, **variables}
-        self._compose = (*compose_command(), "-p", name)
+        self._compose = ("docker", "compose", "-p", name)
 
     def compose(self, *words: str, timeout_s: float = COMMAND_TIMEOUT_S) -> str:
         """Run Compose for this network."""
@@ -181,8 +174,11 @@ class ComposeNetwork:
 
     def network_file(self) -> Any:
         """Return ``network.json``: chain id and funded accounts with their keys."""
-        command = ("run", "--rm", "-T", "--entrypoint", "cat", "mbi", "/network/network.json")
-        return json.loads(self.compose(*command))
+        source = f"{self.container('init')}:/network/network.json"
+        # `docker cp` works on the stopped container, and is faster than starting another one.
+        with tempfile.TemporaryDirectory() as directory:
+            run("docker", "cp", source, directory)
+            return json.loads((Path(directory) / "network.json").read_text())
 
     def resources(self) -> list[str]:
         """Return the ids of all containers, volumes and networks of this project."""

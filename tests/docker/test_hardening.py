@@ -114,6 +114,14 @@ def test_no_process_is_root_or_has_a_capability(network: ComposeNetwork, service
             assert int(process[name][0], 16) == 0, process
 
 
+def test_tools_give_up_their_privileges_before_they_run_a_command(network: ComposeNetwork) -> None:
+    status = network.compose("run", "--rm", "-T", "shell", "-c", "cat /proc/self/status")
+    fields = {line.split()[0]: line.split()[1:] for line in status.splitlines()}
+    assert set(fields["Uid:"]) == {str(ROOT.stat().st_uid)}
+    for name in ("CapEff:", "CapPrm:", "CapBnd:"):
+        assert int(fields[name][0], 16) == 0, name
+
+
 @pytest.mark.parametrize("service", NODES)
 def test_root_file_system_cannot_be_written(network: ComposeNetwork, service: str) -> None:
     """This also applies to root. Only the home and ``/tmp`` are writable."""

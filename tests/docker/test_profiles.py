@@ -44,7 +44,7 @@ def monitored(image: None) -> Iterator[ComposeNetwork]:
         wait_until("the observer is ready", lambda: network.get("/readyz").status == 200)
         yield network
     finally:
-        network.compose("--profile", "monitoring", "--profile", "bench", "down", "-v")
+        network.compose("--profile", "monitoring", "down", "-v")
     assert network.resources() == []
 
 
@@ -100,6 +100,7 @@ def test_prometheus_is_hardened(monitored: ComposeNetwork) -> None:
 def test_load_generator_measures_the_network(monitored: ComposeNetwork) -> None:
     """The run ends with an integrity check of all nodes and balances."""
     options = ("--rate", "50", "--duration", "5", "--accounts", "20", "--json")
-    result = json.loads(monitored.compose("run", "--rm", "-T", "bench", *options))
+    report = ("--report", "/tmp/report")  # The default would be a folder in the repository.
+    result = json.loads(monitored.compose("run", "--rm", "-T", "bench", *options, *report))
     assert result["integrity"]["verdict"] == "passed"
     assert result["transactions"]["finalized"] > 0

@@ -11,10 +11,11 @@ from tests.unit.deploy.monitoring import COMPOSE
 
 SERVICES: Final = COMPOSE["services"]
 NODES: Final = ("gov-1", "com-1", "gov-2", "com-2", "obs-1")
+TOOLS: Final = ("mbi", "shell", "bench")
 IMAGE: Final = re.compile(r"\$\{[A-Z_]+:-[a-z/-]+:v?\d+\.\d+\.\d+\}")
 
 
-@pytest.mark.parametrize("name", SERVICES)
+@pytest.mark.parametrize("name", [name for name in SERVICES if name not in TOOLS])
 def test_every_service_is_hardened(name: str) -> None:
     """This includes the services of optional profiles."""
     service = SERVICES[name]
@@ -28,6 +29,16 @@ def test_every_service_is_hardened(name: str) -> None:
         assert forbidden not in service
 
 
+@pytest.mark.parametrize("name", TOOLS)
+def test_tools_start_through_the_script_that_gives_up_root(name: str) -> None:
+    service = SERVICES[name]
+    assert service["entrypoint"][0] == "run-as-owner"
+    for key in ("read_only", "cap_drop", "security_opt"):
+        assert service[key] == COMPOSE["x-hardened"][key], key
+    assert service["networks"] == ["nodes"]
+    assert [volume for volume in service["volumes"] if volume[0] in "./"] == [".:/work"]
+
+
 @pytest.mark.parametrize("name", SERVICES)
 def test_every_port_is_published_on_loopback(name: str) -> None:
     """Validators publish no ports at all."""
@@ -36,7 +47,7 @@ def test_every_port_is_published_on_loopback(name: str) -> None:
     assert bool(ports) == (name in {"obs-1", "prometheus", "grafana"})
 
 
-@pytest.mark.parametrize("name", SERVICES)
+@pytest.mark.parametrize("name", [name for name in SERVICES if name not in TOOLS])
 def test_host_files_are_mounted_read_only(name: str) -> None:
     """Only the monitoring configuration is mounted, and in particular not the Docker socket."""
     for volume in SERVICES[name].get("volumes", ()):
@@ -56,8 +67,3 @@ def test_validators_are_on_the_internal_network_only() -> None:
     assert COMPOSE["networks"] == {"nodes": {"internal": True}, "edge": {}}
     for name in NODES[:-1]:
         assert SERVICES[name]["networks"] == ["nodes"]
-
-
-def test_load_generator_sends_to_every_validator() -> None:
-    urls = [word for word in SERVICES["bench"]["entrypoint"] if word.startswith("http")]
-    assert urls == [f"http://{name}:26101" for name in NODES if name != "obs-1"]

@@ -1,0 +1,156 @@
+"""Describes a local network for Docker Compose, and lists its nodes for Prometheus.
+
+The text of the compose file is in ``mbi/assets/docker-compose.template``. This module fills in the
+parts that depend on the nodes. The repository's ``docker-compose.yml`` is the result for the
+default network, so run ``mbi localnet compose`` after you change the template.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import string
+from collections.abc import Sequence
+from importlib import resources
+from pathlib import Path
+from typing import Final
+
+from mbi.errors import UsageError
+from mbi.localnet.network import PORT_DEFAULT, PORT_STEP, NodeEntry, chamber_sizes, entry_node
+from mbi.versions import installed_version
+
+COMPOSE_FILE: Final = "docker-compose.yml"
+TARGETS_FILE: Final = "deploy/monitoring/targets.json"
+SOURCE_FILES: Final = ("Dockerfile", "deploy/monitoring/prometheus.yml")
+"""Files by which a clone of the project is recognized."""
+
+_UNPUBLISHED_NODE: Final = """\
+  {name}:
+    <<: *node
+    volumes: ["{name}:/var/lib/mbi"]"""
+
+_PUBLISHED_NODE: Final = """\
+  # Only nodes that are also on the network `edge` are reachable from the host.
+  {name}:
+    <<: *node
+    networks: [nodes, edge]
+    ports: ["127.0.0.1:{host_port}:{http_port}"]
+    volumes: ["{name}:/var/lib/mbi"]"""
+
+
+class _Template(string.Template):
+    """A template whose placeholders start with ``@``, because Compose itself uses ``$``."""
+
+    delimiter = "@"
+
+
+def find_source(given: Path | None) -> Path:
+    """Return the absolute path of the clone from which Compose builds the image.
+
+    Without a given path, this is the current directory or the clone that contains this module.
+
+    Raises:
+        UsageError: None of these directories is a clone of the project.
+    """
+    candidates = [given] if given else [Path(), Path(__file__).parents[2]]
+    for candidate in candidates:
+        if all((candidate / name).is_file() for name in SOURCE_FILES):
+            return candidate.resolve()
+    raise UsageError(
+        f"{given or 'the current directory'} does not contain {' and '.join(SOURCE_FILES)}; "
+        "name a clone of the project with --source"
+    )
+
+
+def compose_file(nodes: Sequence[NodeEntry], port: int, seed: str | None, source: str) -> str:
+    """Return the text of a compose file.
+
+    Args:
+        nodes: The nodes, from :func:`mbi.localnet.network.plan_nodes` for containers.
+        port: The first node that is reachable from the host publishes its API on the next port.
+        seed: Text from which all keys are derived, or None for random keys.
+        source: Path of the project's clone, relative to the compose file's directory.
+
+    Returns:
+        The file in YAML, with comments.
+    """
+    validators = [node for node in nodes if node.role == "validator"]
+    observers = [node for node in nodes if node.role == "observer"]
+    counts = {"--validators": len(validators), "--observers": len(observers)}
+    government, commercial = chamber_sizes(nodes)
+    is_default_split = government - commercial in (0, 1)
+    if not is_default_split:
+        counts["--government"] = government
+
+    init_options = [f'{option}, "{count}"' for option, count in counts.items()]
+    command = ["mbi localnet compose", *(f"{option} {count}" for option, count in counts.items())]
+    if port != PORT_DEFAULT:
+        command.append(f"--port {port}")
+    if seed is not None:
+        init_options.append(_scalar(f"--seed={seed}"))
+        command.append("--seed ...")
+
+    # Compose takes a path without a leading dot for the name of a volume.
+    context = source if source.partition("/")[0] in (".", "..") else f"./{source}"
+    template = (resources.files("mbi") / "assets" / "docker-compose.template").read_text("utf-8")
+    return _Template(template).substitute(
+        size=f"{_count(len(validators), 'validator')} and {_count(len(observers), 'observer')}",
+        command=" ".join(command),
+        version=installed_version("mbi-node"),
+        http_port=port + 1,
+        entry_url=entry_node(nodes).http,
+        context=_scalar(context),
+        init_options=", ".join(init_options),
+        home_mounts="\n".join(f"      - {node.name}:/network/nodes/{node.name}" for node in nodes),
+        node_services=_node_services(nodes, observers or [entry_node(nodes)], port),
+        bench_urls="\n".join(f"      - --url={node.http}" for node in validators),
+        prometheus_mount=_mount(context, "", "/etc/prometheus"),
+        provisioning_mount=_mount(context, "/grafana/provisioning", "/etc/grafana/provisioning"),
+        boards_mount=_mount(context, "/grafana/boards", "/etc/grafana/boards"),
+        home_volumes="\n".join(f"  {node.name}: {{}}" for node in nodes),
+    )
+
+
+def prometheus_targets(nodes: Sequence[NodeEntry]) -> str:
+    """Return the JSON file from which Prometheus discovers the nodes, with one line per node."""
+    lines = []
+    for node in nodes:
+        labels = {"node": node.name, "role": node.role}
+        if node.chamber:
+            labels["chamber"] = node.chamber
+        group = {"targets": [node.http.removeprefix("http://")], "labels": labels}
+        lines.append(f"  {json.dumps(group)}")
+    return "[\n" + ",\n".join(lines) + "\n]\n"
+
+
+def _node_services(nodes: Sequence[NodeEntry], published: Sequence[NodeEntry], port: int) -> str:
+    services = []
+    for node in nodes:
+        if node not in published:
+            services.append(_UNPUBLISHED_NODE.format(name=node.name))
+            continue
+        index = published.index(node)
+        host_port = str(port + 1 + PORT_STEP * index)
+        if index == 0:
+            host_port = "${MBI_HTTP_PORT:-" + host_port + "}"
+        _, http_port = node.ports
+        services.append(
+            _PUBLISHED_NODE.format(name=node.name, host_port=host_port, http_port=http_port)
+        )
+    return "\n\n".join(services)
+
+
+def _mount(context: str, subfolder: str, target: str) -> str:
+    """Return a read-only mount of a folder of the clone's monitoring configuration."""
+    return _scalar(f"{context}/deploy/monitoring{subfolder}:{target}:ro")
+
+
+def _scalar(text: str) -> str:
+    """Return text as a YAML value that Compose takes literally. A plain path is not quoted."""
+    if re.fullmatch(r"\.[\w./:-]*", text, re.ASCII):
+        return text
+    return json.dumps(text.replace("$", "$$"), ensure_ascii=False)
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
