@@ -123,16 +123,18 @@ class MerklePaths(NamedTuple):
     receipt: tuple[bytes, ...]
 
 
-class _ReceiptId(Struct, array_like=True, frozen=True, gc=False):
-    """A receipt of which only the first field is decoded."""
+class ReceiptSummary(Struct, array_like=True, frozen=True, gc=False):
+    """The first fields of a ``Receipt``, which give the outcome without the events."""
 
     transaction_id: Digest
+    status: int
+    code: str
 
 
-class _ChunkIds(Struct, array_like=True, frozen=True, gc=False):
-    """A ``ChunkResults`` of which only the transaction ids are decoded."""
+class _ChunkSummaries(Struct, array_like=True, frozen=True, gc=False):
+    """A ``ChunkResults`` of which only the summaries of the receipts are decoded."""
 
-    receipts: list[_ReceiptId]
+    receipts: list[ReceiptSummary]
 
 
 class _RawChunk(Struct, array_like=True, frozen=True, gc=False):
@@ -142,7 +144,7 @@ class _RawChunk(Struct, array_like=True, frozen=True, gc=False):
     balances: list[Raw]
 
 
-_RECEIPT_IDS: Final = Table[_ChunkIds](RECEIPTS.prefix, _ChunkIds, "receipts")
+_RECEIPT_SUMMARIES: Final = Table[_ChunkSummaries](RECEIPTS.prefix, _ChunkSummaries, "receipts")
 _RAW_RECEIPTS: Final = Table[_RawChunk](RECEIPTS.prefix, _RawChunk, "receipts")
 _decode_receipt = msgspec.msgpack.Decoder(Receipt).decode
 _decode_balances = msgspec.msgpack.Decoder(list[int]).decode
@@ -360,13 +362,13 @@ class ChainStore:
         chunks = self._receipt_chunks(RECEIPTS, height)
         return [receipt for chunk in chunks for receipt in chunk.receipts]
 
-    def transaction_ids(self, height: int) -> list[Digest]:
-        """Return a block's transaction ids in order, or an empty list above the head.
+    def receipt_summaries(self, height: int) -> list[ReceiptSummary]:
+        """Return the outcomes of a block's transactions in order, or an empty list above the head.
 
-        This is several times as fast as :meth:`receipts`, because it decodes only the ids.
+        This is several times as fast as :meth:`receipts`, because it does not decode the events.
         """
-        chunks = self._receipt_chunks(_RECEIPT_IDS, height)
-        return [receipt.transaction_id for chunk in chunks for receipt in chunk.receipts]
+        chunks = self._receipt_chunks(_RECEIPT_SUMMARIES, height)
+        return [receipt for chunk in chunks for receipt in chunk.receipts]
 
     def encoded_results(self, height: int) -> tuple[list[Raw], list[Raw]]:
         """Return a block's receipts, and the balances after each of them, without decoding them."""

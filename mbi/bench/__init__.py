@@ -1,7 +1,14 @@
-"""The benchmark behind ``mbi bench run``, which measures throughput and latency to finality.
+"""The benchmark behind ``mbi bench``, which measures throughput and latency to finality.
 
-* :mod:`~mbi.bench.load` defines the workloads, funds accounts and signs the transactions.
-* :mod:`~mbi.bench.run` sends them, using :mod:`~mbi.bench.http`, and records when they finalize.
+* :mod:`~mbi.bench.target` describes the network under test.
+* :mod:`~mbi.bench.funds` creates and funds the accounts, and returns the funds afterwards.
+* :mod:`~mbi.bench.load` defines the workloads and signs the transactions.
+* :mod:`~mbi.bench.run` runs one stage after another, and :mod:`~mbi.bench.search` chooses the
+  stages that find the capacity.
+* :mod:`~mbi.bench.generator` sends the load of one stage, using :mod:`~mbi.bench.http`, and fills a
+  :mod:`~mbi.bench.recording` with the outcomes.
+* :mod:`~mbi.bench.usage` samples the CPU time, from which :mod:`~mbi.bench.bottleneck` concludes.
 * :mod:`~mbi.bench.integrity` verifies afterwards that the nodes agree and the balances are right.
-* :mod:`~mbi.bench.result` computes the statistics and renders the HTML report.
+* :mod:`~mbi.bench.result` writes the result and the HTML report, and :mod:`~mbi.bench.compare`
+  compares two results.
 """

@@ -1,8 +1,7 @@
 """A minimal HTTP/1.1 client for the load generator.
 
 A general-purpose client library uses more CPU time per request than the node under test, and the
-load generator usually shares a machine with the nodes. This client sends one request at a time and
-supports only responses with a ``Content-Length``.
+load generator usually shares a machine with the nodes. This client sends one request at a time.
 """
 
 from __future__ import annotations
@@ -13,13 +12,16 @@ from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from mbi.errors import Unreachable
-from mbi.sdk.steps import MSGPACK
+from mbi.sdk.steps import JSON
 from mbi.sdk.urls import NodeUrl
 
 RESPONSE_TIMEOUT_S: Final = 30.0
 """Time after which a node that has not responded is treated as unreachable."""
+CONNECT_TIMEOUT_S: Final = 5.0
 
-_RELEVANT_HEADER: Final = re.compile(rb"\r\n(content-length|retry-after|connection): *(\w+)")
+_RELEVANT_HEADER: Final = re.compile(
+    rb"\r\n(content-length|transfer-encoding|retry-after|connection): *(\w{1,18})"
+)
 _STATUS_CODE: Final = slice(9, 12)
 """Position of the status code in a response such as ``HTTP/1.1 200 OK``."""
 
@@ -30,7 +32,7 @@ class HttpResponse(NamedTuple):
     status: int
     body: bytes
     retry_after_s: int
-    """Value of the ``Retry-After`` header, or 0 if it is absent."""
+    """Value of the ``Retry-After`` header, or 0 if it is absent or is a date."""
 
 
 class _ResponseReader(asyncio.Protocol):
@@ -40,57 +42,94 @@ class _ResponseReader(asyncio.Protocol):
         self.response: asyncio.Future[HttpResponse] | None = None
         """Future for the response to the current request."""
         self.is_closing = False
-        """Whether the last response had the header ``Connection: close``."""
+        """Whether the server closes the connection after its last response."""
         self._buffer = b""
 
     def data_received(self, data: bytes) -> None:
         self._buffer += data
-        head, separator, body = self._buffer.partition(b"\r\n\r\n")
-        headers = dict(_RELEVANT_HEADER.findall(head.lower()))
-        is_complete = separator and len(body) >= int(headers.get(b"content-length", 0))
-        if is_complete and self.response is not None and not self.response.done():
-            self._buffer = b""
-            self.is_closing = headers.get(b"connection") == b"close"
-            retry_after_s = int(headers.get(b"retry-after", 0))
-            self.response.set_result(HttpResponse(int(head[_STATUS_CODE]), body, retry_after_s))
+        self._complete_response(has_ended=False)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self._complete_response(has_ended=True)
         if self.response is not None and not self.response.done():
             self.response.set_exception(ConnectionError(exc or "connection closed or timed out"))
+
+    def _complete_response(self, *, has_ended: bool) -> None:
+        if self.response is None or self.response.done():
+            return
+        head, separator, rest = self._buffer.partition(b"\r\n\r\n")
+        if not separator:
+            return
+        headers = dict(_RELEVANT_HEADER.findall(head.lower()))
+        try:
+            status = int(head[_STATUS_CODE])
+            body = _complete_body(headers, rest, has_ended=has_ended)
+        except ValueError:
+            self.response.set_exception(ConnectionError("the response is not valid HTTP"))
+            return
+        if body is not None:
+            self._buffer = b""
+            self.is_closing = headers.get(b"connection") == b"close" or head.startswith(b"HTTP/1.0")
+            retry_after = headers.get(b"retry-after", b"")
+            retry_after_s = int(retry_after) if retry_after.isdigit() else 0
+            self.response.set_result(HttpResponse(status, body, retry_after_s))
+
+
+def _complete_body(headers: dict[bytes, bytes], data: bytes, *, has_ended: bool) -> bytes | None:
+    """Return the body in the bytes after the headers, or None if more bytes must arrive."""
+    if b"content-length" in headers:
+        return data if len(data) >= int(headers[b"content-length"]) else None
+    if headers.get(b"transfer-encoding") != b"chunked":
+        return data if has_ended else None
+    chunks: list[bytes] = []
+    start = 0
+    while (line_end := data.find(b"\r\n", start)) >= 0:
+        size = int(data[start:line_end].partition(b";")[0], 16)
+        if size <= 0:
+            return b"".join(chunks) if data.endswith(b"\r\n\r\n") else None
+        chunks.append(data[line_end + 2 : line_end + 2 + size])
+        start = line_end + 2 + size + 2
+    return None
 
 
 class HttpConnection:
     """A keep-alive connection to one node, which is opened and reopened on demand."""
 
-    def __init__(self, url: NodeUrl) -> None:
+    def __init__(self, url: NodeUrl, timeout_s: float = RESPONSE_TIMEOUT_S) -> None:
         self._url = urlsplit(url.base)
+        self._timeout_s = timeout_s
         self._headers = "".join(f"{name}: {value}\r\n" for name, value in url.headers.items())
         self._transport: asyncio.Transport | None = None
 
-    async def request(self, path: str, body: bytes = b"") -> HttpResponse:
-        """Send a POST request with a msgpack body, or a GET request if the body is empty.
+    async def request(self, path: str, body: bytes = b"", media_type: str = JSON) -> HttpResponse:
+        """Send a request and return the response, whatever its status.
+
+        Args:
+            path: The route and query, which are appended to the path of the node's URL.
+            body: The body of a POST request. If it is empty, the method is GET.
+            media_type: The type of the body, and the preferred type of the response.
 
         Raises:
-            Unreachable: The connection failed, or no response arrived in time.
+            Unreachable: The connection failed, or no valid response arrived in time.
         """
         loop = asyncio.get_running_loop()
         head = (
             f"{'POST' if body else 'GET'} {self._url.path}{path} HTTP/1.1\r\n"
             f"Host: {self._url.netloc}\r\n{self._headers}"
-            f"Accept: {MSGPACK}\r\nContent-Type: {MSGPACK}\r\n"
+            f"Accept: {media_type}\r\nContent-Type: {media_type}\r\n"
             f"Content-Length: {len(body)}\r\n\r\n"
         )
         try:
             if self._transport is None or self._transport.is_closing():
                 is_tls = self._url.scheme == "https"
                 port = self._url.port or (443 if is_tls else 80)
-                async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+                async with asyncio.timeout(min(self._timeout_s, CONNECT_TIMEOUT_S)):
                     self._transport, self._reader = await loop.create_connection(
                         _ResponseReader, str(self._url.hostname), port, ssl=is_tls or None
                     )
             self._reader.response = loop.create_future()
             self._transport.write(head.encode() + body)
-            timer = loop.call_later(RESPONSE_TIMEOUT_S, self._transport.abort)
+            timer = loop.call_later(self._timeout_s, self.close)
             try:
                 return await self._reader.response
             finally:
@@ -98,9 +137,10 @@ class HttpConnection:
                 if self._reader.is_closing:
                     self.close()
         except OSError as error:
+            self.close()
             raise Unreachable(f"{self._url.netloc} did not respond to {path}: {error!r}") from error
 
     def close(self) -> None:
-        """Close the connection. The next request opens a new one."""
-        if self._transport is not None:
-            self._transport.close()
+        """Close the connection, which fails a request in progress. The next request reopens it."""
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.abort()

@@ -25,7 +25,7 @@ _CONTROL_CHARACTERS: Final = re.compile(
 They are escaped before printing, because a node or the author of a file could use them to hide
 text or to forge a line of output.
 """
-_ERASE_LINE: Final = "\r\x1b[K"
+ERASE_LINE: Final = "\r\x1b[K"
 
 
 class Output:
@@ -114,7 +114,7 @@ class Output:
             yield
         finally:
             if is_terminal:
-                click.echo(_ERASE_LINE, err=True, nl=False)
+                click.echo(ERASE_LINE, err=True, nl=False)
 
 
 def print_line(text: str, *, err: bool = False) -> bool:

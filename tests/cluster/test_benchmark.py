@@ -24,7 +24,7 @@ def bench(tmp_path: Path, validators: int, *options: str) -> dict[str, Any]:
     assert done.returncode == 0, done.stderr
     result: dict[str, Any] = json.loads(done.stdout)
     assert result["integrity"]["verdict"] == "passed"
-    assert result["transactions"]["failed"] == {}
+    assert result["verdict"] == "passed"
     return result
 
 
@@ -57,7 +57,8 @@ def test_closed_loop_survives_a_killed_validator(tmp_path: Path) -> None:
     """The integrity check includes the restarted validator, so its ledger must match."""
     options = ("--closed", "200", "--batch", "20", "--duration", "9", "--kill-at", "2")
     result = bench(tmp_path, 4, *options)
-    assert [event["event"] for event in result["events"]] == ["com-2 killed", "com-2 recovered"]
+    events = [event["event"] for event in result["events"]]
+    assert events.index("com-2 killed") < events.index("com-2 recovered")
     assert result["transactions"]["finalized"] > 0
 
 
@@ -75,4 +76,4 @@ def test_exit_code_reflects_the_integrity_check(
     monkeypatch.setattr("mbi.cli.bench.check_integrity", lambda _: found)
     network = f"--validators 1 --port {free_port(1)} --accounts 40"
     mbi(f"bench run {network} --report {tmp_path} --rate 20 --duration 1", code)
-    assert json.loads((tmp_path / "result.json").read_text())["integrity"]["verdict"] != "passed"
+    assert json.loads((tmp_path / "result.json").read_text())["verdict"] != "passed"

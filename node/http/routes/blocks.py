@@ -15,6 +15,7 @@ from ledger.block import Header
 from ledger.errors import InvariantViolation
 from ledger.json_codec import parse_decimal, parse_hex
 from ledger.records import EpochRecord
+from ledger.transaction import OK_CODE
 from ledger.validators import Chamber, Validator, members_of
 from ledger.values import DIGEST_BYTES, Digest, Height, TimeMs, encode
 from node.http.problems import InvalidParameter, NotFound
@@ -131,14 +132,25 @@ class BlockDetail(Block):
     until this node has stored a certificate for that block or a later one."""
 
 
+class BlockFailure(ResponseModel):
+    """A transaction that is in a block but had no effect."""
+
+    index: int
+    """The position of the transaction in the block, starting at 0."""
+    code: str
+    """The error code in its receipt."""
+
+
 class BlockIds(ResponseModel):
-    """The ids of the transactions in a block."""
+    """The ids and outcomes of the transactions in a block."""
 
     height: Height
     time_ms: TimeMs
     """The time of the block."""
     ids: tuple[Digest, ...]
     """The transaction ids in order of execution, including those of failed transactions."""
+    failures: tuple[BlockFailure, ...]
+    """The transactions that failed. All others succeeded."""
 
 
 class Epoch(ResponseModel):
@@ -248,10 +260,11 @@ async def block_transactions(
 async def block_ids(
     node: Node, block: BlockReference, request: web.Request, timeout: Seconds = 0
 ) -> BlockIds:
-    """Get the ids of all transactions in a block.
+    """Get the ids of all transactions in a block, and the error codes of those that failed.
 
     With `timeout`, a client can follow the chain by long polling, with one request per block. With
-    `Accept: application/msgpack`, the response is `[height, time_ms, ids]`.
+    `Accept: application/msgpack`, the response is `[height, time_ms, ids, failures]`, where each
+    failure is `[index, code]`.
 
     Args:
         timeout: The number of seconds to wait if the requested height is not final yet. The default
@@ -268,10 +281,13 @@ async def block_ids(
     executed = _require_executed(node, block)
     height = executed.height
     time_ms = executed.header.time_ms
-    ids = node.chain.transaction_ids(height)
+    receipts = node.chain.receipt_summaries(height)
+    ids = tuple(receipt.transaction_id for receipt in receipts)
+    codes = [(index, item.code) for index, item in enumerate(receipts) if item.code != OK_CODE]
     if request.headers.get("Accept") == MSGPACK_TYPE:
-        return msgpack_response(encode([height, time_ms, ids]))  # type: ignore[return-value]
-    return BlockIds(height=height, time_ms=time_ms, ids=tuple(ids))
+        return msgpack_response(encode([height, time_ms, ids, codes]))  # type: ignore[return-value]
+    failures = tuple(BlockFailure(index=index, code=code) for index, code in codes)
+    return BlockIds(height=height, time_ms=time_ms, ids=ids, failures=failures)
 
 
 @get("/v1/epochs")

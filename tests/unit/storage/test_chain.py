@@ -15,7 +15,7 @@ from ledger.merkle import dense_path
 from ledger.validators import NULL_VALUE, RoundNumber, Vote, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, View
 from node.home import Database
-from storage.chain import ChainStore, Evidence, StateStore
+from storage.chain import ChainStore, Evidence, ReceiptSummary, StateStore
 from storage.errors import StoreCorrupt, WriteError
 from storage.kv import KeyValueStore, MemoryStore
 from storage.leveldb import LevelDBStore
@@ -62,8 +62,9 @@ def assert_consistent(store: KeyValueStore, world: BusyChain) -> int:
             certificate,
         )
         assert chain_store.receipts(height) == receipts
-        assert chain_store.transaction_ids(height) == [
-            receipt.transaction_id for receipt in receipts
+        assert chain_store.receipt_summaries(height) == [
+            ReceiptSummary(receipt.transaction_id, receipt.status, receipt.code)
+            for receipt in receipts
         ]
         for index, receipt in enumerate(receipts):
             assert chain_store.locate_transaction(receipt.transaction_id) == Location(height, index)
@@ -73,7 +74,7 @@ def assert_consistent(store: KeyValueStore, world: BusyChain) -> int:
         assert chain_store.certificate(later) is None
         assert chain_store.first_certified_at_or_after(later) is None
         assert chain_store.receipts(later) == []
-        assert (chain_store.transaction_ids(later), chain_store.receipt(later, 0)) == ([], None)
+        assert (chain_store.receipt_summaries(later), chain_store.receipt(later, 0)) == ([], None)
     for step in world.steps[head + 1 :]:
         assert all(
             chain_store.locate_transaction(r.transaction_id) is None for r in step.outcome.receipts

@@ -1,0 +1,152 @@
+"""Decides what limited the throughput of a stage, mainly from the CPU time of each program."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from mbi.bench.recording import Recording
+from mbi.bench.usage import compare_nodes, usable_cores
+
+SATURATED: Final = 0.85
+"""A core, or the whole machine, counts as saturated at this utilization. The load generator and a
+node each have one event loop, so a single saturated core can limit them."""
+KEEPS_UP: Final = 0.95
+"""A network keeps up with an open loop if its throughput is this fraction of the offered load."""
+OTHER_PROGRAMS_MAX: Final = 0.25
+"""The share of a saturated machine that other programs can use without spoiling the result."""
+RATE_LIMITED_MAX: Final = 0.01
+RATE_LIMIT_CODES: Final = frozenset(
+    {"rate_limited", "too_many_connections", "too_many_rejections", "http_429"}
+)
+
+OVERLOAD_CODES: Final = RATE_LIMIT_CODES | {"mempool_full", "sender_quota"}
+"""Rejections that are the correct response to more load than a node can take."""
+
+
+class CpuUse(NamedTuple):
+    """Average CPU use during a stage, in cores."""
+
+    generator: float
+    nodes: dict[str, float]
+    """By node name, for the nodes whose use is known."""
+    machine: float
+    """All programs on the load generator's machine."""
+    available: int
+    """The number of cores of that machine."""
+
+
+class Bottleneck(NamedTuple):
+    """The limit on the throughput."""
+
+    kind: str
+    """``nodes``, ``load_generator``, ``other_programs``, ``rate_limit``, ``offered_load``,
+    ``errors`` or ``unknown``."""
+    explanation: str
+
+
+def cpu_use(recording: Recording) -> CpuUse:
+    """Return the CPU use during a stage."""
+    cores = len(usable_cores())
+    if recording.usage is None or not recording.busy_s:
+        return CpuUse(generator=0.0, nodes={}, machine=0.0, available=cores)
+    before, after = recording.usage
+    busy_s = recording.busy_s
+    return CpuUse(
+        generator=round((after.generator_cpu_s - before.generator_cpu_s) / busy_s, 2),
+        nodes={
+            name: round((last.cpu_s - first.cpu_s) / busy_s, 2)
+            for name, (first, last) in compare_nodes(before, after).items()
+        },
+        machine=round(min(cores, (after.machine_cpu_s - before.machine_cpu_s) / busy_s), 2),
+        available=cores,
+    )
+
+
+def find_bottleneck(
+    recording: Recording, cpu: CpuUse, *, is_capacity: bool, shares_machine: bool
+) -> Bottleneck:
+    """Name the limit on the throughput of a stage.
+
+    Args:
+        recording: The measurements of the stage.
+        cpu: The CPU use during the stage.
+        is_capacity: Whether a search has shown that more load does not raise the throughput.
+        shares_machine: Whether the nodes run on the load generator's machine.
+
+    Returns:
+        The bottleneck, with a sentence for the user.
+    """
+    rate_limited = sum(code in RATE_LIMIT_CODES for code in recording.rejected.values())
+    if rate_limited > RATE_LIMITED_MAX * len(recording.due_s):
+        return Bottleneck(
+            "rate_limit",
+            "A rate limit rejected requests. Add this machine to http.trusted_clients on the "
+            "nodes, and check the limits of any proxy.",
+        )
+    overloaded = sum(code in OVERLOAD_CODES for code in recording.rejected.values())
+    errors = len(recording.due_s) - len(recording.succeeded_s) - overloaded
+    has_many_errors = errors > (1 - KEEPS_UP) * len(recording.due_s)
+    if recording.failed or has_many_errors or not recording.succeeded_s:
+        return Bottleneck("errors", "Not known, because too many transactions did not succeed.")
+    is_open_loop = recording.stage.concurrency is None
+    if is_open_loop and _has_kept_up(recording):
+        return Bottleneck(
+            "offered_load",
+            "The offered load. The network kept up with it, so this is not its capacity.",
+        )
+    if saturated := _find_saturated_cpu(cpu, shares_machine=shares_machine):
+        return saturated
+    generator_text = f"The load generator used only {cpu.generator:.0%} of a core"
+    if is_open_loop or is_capacity:
+        return Bottleneck(
+            "nodes",
+            f"The nodes or the network between them. {generator_text}, and no saturated CPU was "
+            "seen. Check the disks, the links and the nodes' CPU limits.",
+        )
+    return Bottleneck(
+        "unknown",
+        f"Not known. {generator_text}, and no saturated CPU was seen. "
+        "More transactions in flight may raise the throughput.",
+    )
+
+
+def _has_kept_up(recording: Recording) -> bool:
+    """Return whether nearly all transactions succeeded, and no backlog remained at the end."""
+    backlog_s = recording.busy_s - recording.load_s
+    backlog_s_max = max(1.0, (1 - KEEPS_UP) * recording.load_s)
+    has_succeeded = len(recording.succeeded_s) >= KEEPS_UP * len(recording.due_s)
+    return has_succeeded and backlog_s <= backlog_s_max
+
+
+def _find_saturated_cpu(cpu: CpuUse, *, shares_machine: bool) -> Bottleneck | None:
+    generator_text = f"load generator used {cpu.generator:.0%} of a core"
+    if cpu.generator >= SATURATED:
+        return Bottleneck(
+            "load_generator",
+            f"The load generator. The {generator_text} and cannot use a second one, so the nodes "
+            "may be faster. Use larger batches, or several load generators.",
+        )
+    if cpu.machine >= SATURATED * cpu.available:
+        nodes = sum(cpu.nodes.values()) if shares_machine else 0.0
+        others = (cpu.machine - cpu.generator - nodes) / cpu.available
+        are_nodes_measured = bool(cpu.nodes) or not shares_machine
+        if shares_machine and cpu.nodes and others <= OTHER_PROGRAMS_MAX:
+            return Bottleneck(
+                "nodes",
+                f"The nodes' CPU time. They used {nodes:.1f} of this machine's {cpu.available} "
+                f"cores, and the {generator_text}.",
+            )
+        if are_nodes_measured and others > OTHER_PROGRAMS_MAX:
+            return Bottleneck(
+                "other_programs",
+                f"This machine's CPU. Programs other than the load generator and the measured "
+                f"nodes used {others:.0%} of it. Stop them, unless they are part of the network.",
+            )
+    busiest = max(cpu.nodes.values(), default=0.0)
+    if busiest >= SATURATED:
+        return Bottleneck(
+            "nodes",
+            f"The nodes' CPU time. The busiest node used {busiest:.0%} of a core, "
+            f"and the {generator_text}.",
+        )
+    return None

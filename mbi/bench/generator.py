@@ -1,0 +1,513 @@
+"""The load generator, which sends one stage of the load and records each transaction's outcome.
+
+In an *open loop*, requests follow a fixed schedule regardless of how the network responds. Latency
+is measured from the scheduled time, when the request is *due*, even if the load generator sends it
+late. A slow network therefore cannot hide its delays by slowing down the generator (an error known
+as coordinated omission). In a *closed loop*, the generator keeps a fixed number of transactions in
+flight.
+
+Requests are spread over all nodes that respond. Blocks are read from one node at a time, the
+*watched* node. If it delivers none for half a second, all nodes are asked, and the first to deliver
+the block becomes the watched node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Coroutine, Iterable
+from contextlib import closing, suppress
+from http import HTTPStatus
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec import Struct
+
+from ledger.values import format_address
+from mbi.bench.http import HttpConnection, HttpResponse
+from mbi.bench.load import PAYMENTS_PER_READ, WORKLOADS, Load, Plan, Stage
+from mbi.bench.recording import Recording
+from mbi.bench.target import Target
+from mbi.bench.usage import sample_usage
+from mbi.errors import Unreachable
+from mbi.localnet.processes import READY_TIMEOUT_S, start_node, wait_ready
+from mbi.sdk.steps import JSON, MSGPACK
+from mbi.sdk.urls import NodeUrl
+
+CONNECTIONS_PER_NODE: Final = 16
+"""Number of HTTP connections to each node. With more, requests would only queue in the node. With
+fewer, the generator could be the bottleneck."""
+POLL_INTERVAL_S: Final = 0.05
+RETRY_DELAY_S: Final = 0.2
+TAKEOVER_S: Final = 0.5
+"""If the watched node delivers no block for this long, the other nodes are asked too."""
+HEALTH_INTERVAL_S: Final = 0.5
+HEALTH_TIMEOUT_S: Final = 3.0
+"""A node that takes longer than this to report its status receives no load until it does."""
+OUTAGE_S_MAX: Final = 15.0
+"""If no node responds for this long, the run is aborted, because nothing can be measured."""
+STALL_S: Final = 2.0
+"""If no transaction is finalized for this long, the benchmark checks whether any are pending."""
+DRAIN_TIMEOUT_S: Final = 30.0
+"""If no transaction is finalized for this long, the benchmark stops waiting for the rest."""
+DOWNTIME_S: Final = 5.0
+"""Time before a killed validator is restarted, long enough for it to miss many blocks."""
+PROOF_AGE_BLOCKS: Final = 8
+"""Proofs are requested for transactions of this age, because a proof needs a later block."""
+READ_KINDS: Final = ("account", "statement", "proof")
+
+_SUCCESS_STATUSES: Final = (HTTPStatus.OK.value, HTTPStatus.ACCEPTED.value)
+
+
+class BlockIds(Struct, array_like=True):
+    """A response of ``/v1/blocks/HEIGHT/ids``."""
+
+    height: int
+    time_ms: int
+    ids: list[bytes]
+    failures: list[tuple[int, str]]
+    """The index and the error code of each transaction that failed."""
+
+
+class _Outcome(Struct, gc=False):
+    """The fields that the benchmark needs from a node's response about one transaction."""
+
+    status: str
+    code: str | None = None
+
+
+class _Batch(Struct):
+    items: list[_Outcome]
+
+
+class _Problem(Struct):
+    code: str
+
+
+class _Status(Struct):
+    height: int
+
+
+class _Mempool(Struct):
+    transactions: int
+
+
+class _Reply(NamedTuple):
+    """The meaning of the response to a submission."""
+
+    rejections: dict[int, str]
+    """The error codes of the transactions that were not admitted, by transaction number."""
+    error: str | None = None
+    """Set if no node responded. A node may have admitted the transactions nevertheless."""
+    should_try_next: bool = False
+    retry_after_s: float = 0
+
+
+_NO_RESPONSE: Final = _Reply({}, "no_response", should_try_next=True, retry_after_s=RETRY_DELAY_S)
+
+decode_block_ids: Final = msgspec.msgpack.Decoder(BlockIds).decode
+_decode_outcome: Final = msgspec.json.Decoder(_Outcome).decode
+_decode_batch: Final = msgspec.json.Decoder(_Batch).decode
+
+
+class Generator:
+    """Sends the load of one stage.
+
+    Args:
+        target: The network under test.
+        plan: The parameters of the run.
+        load: The signed transactions.
+        stage: The load to send.
+    """
+
+    def __init__(self, target: Target, plan: Plan, load: Load, stage: Stage) -> None:
+        self.recording = Recording(stage)
+        self._target = target
+        self._plan = plan
+        self._load = load
+        self._stage = stage
+        self._schedule_s = stage.schedule_s()
+        self._numbers = range(load.sent, load.sent + stage.transactions)
+        self._numbers_by_id = {load.ids[number]: number for number in self._numbers}
+        self._next_number = load.sent
+        self._in_flight: dict[int, NodeUrl] = {}
+        """The node to which each undecided transaction was sent."""
+        self._has_room = asyncio.Event()
+        """Set when the number of transactions in flight may have fallen, and when the load ends."""
+        self._connections: dict[NodeUrl, list[HttpConnection]] = {url: [] for url in target.urls}
+        self._unavailable: set[NodeUrl] = set()
+        self._watched = target.urls[0]
+        self._next_height = 0
+        self._provable: deque[tuple[bytes, int]] = deque(maxlen=PROOF_AGE_BLOCKS)
+        """The id and the height of one transaction from each recent block."""
+        self._started_s = time.monotonic()
+        self._last_block_s = 0.0
+        self._last_response_s = 0.0
+        """The last time at which any node responded to a health check or delivered a block."""
+
+    @property
+    def elapsed_s(self) -> float:
+        """Time since the start of the load."""
+        return time.monotonic() - self._started_s
+
+    async def run(self, first_height: int, on_tick: Callable[[], bool]) -> None:
+        """Send the load, and wait until the network has processed it.
+
+        Args:
+            first_height: The first block that can contain transactions of this stage.
+            on_tick: Called several times a second. The stage ends at once if it returns False.
+
+        Raises:
+            MbiError: No node responds any more, or a killed validator did not restart. The
+                recording is valid up to that time.
+        """
+        self._next_height = first_height
+        usage_before = await sample_usage(self._target)
+        self._started_s = time.monotonic()
+        self.recording.load_s = self._stage.duration_s
+        try:
+            await _run_until_first_finishes(
+                self._send_load(),
+                self._supervise(on_tick),
+                *map(self._watch_blocks_forever, self._target.urls),
+                *map(self._check_health_forever, self._target.urls),
+            )
+        finally:
+            for url in self._target.urls:
+                self._close_connections(url)
+            self.recording.usage = (usage_before, await sample_usage(self._target))
+
+    def _end_load_at(self, time_s: float) -> None:
+        self.recording.load_s = min(self.recording.load_s, time_s)
+        self._has_room.set()
+
+    async def _supervise(self, on_tick: Callable[[], bool]) -> None:
+        while on_tick():
+            if self.elapsed_s - self._last_response_s > OUTAGE_S_MAX:
+                self._end_load_at(self._last_response_s)
+                raise Unreachable(f"no node has responded for {OUTAGE_S_MAX:g} s")
+            if self.elapsed_s >= self.recording.load_s:
+                self._has_room.set()  # Let the waiting senders return.
+            await asyncio.sleep(POLL_INTERVAL_S)
+        self._end_load_at(self.elapsed_s)
+
+    # --- Sending ----------------------------------------------------------------------------------
+
+    async def _send_load(self) -> None:
+        urls = self._target.urls
+        senders = [
+            self._send(index % len(urls)) for index in range(CONNECTIONS_PER_NODE * len(urls))
+        ]
+        await asyncio.gather(self._kill_and_restart_validator(), *senders)
+        # The last request of an open loop is due before its end, and the rest must be observed too.
+        await asyncio.sleep(self.recording.load_s - self.elapsed_s)
+        await self._drain()
+
+    async def _send(self, node_index: int) -> None:
+        """Send one request at a time, to the node with this index or else to the nodes after it."""
+        urls = self._target.urls[node_index:] + self._target.urls[:node_index]
+        connections = {url: HttpConnection(url) for url in urls}
+        for url, connection in connections.items():
+            self._connections[url].append(connection)
+        has_reads = WORKLOADS[self._plan.workload].has_reads
+        while numbers := await self._next_request():
+            reply = await self._submit(numbers, connections)
+            if has_reads:
+                await self._read_after(numbers, connections)
+            if self._stage.concurrency is not None and reply.retry_after_s:
+                remaining_s = self.recording.load_s - self.elapsed_s
+                await asyncio.sleep(min(reply.retry_after_s, remaining_s))
+
+    async def _next_request(self) -> range:
+        """Wait until a request is due, and return its transaction numbers, or none at the end."""
+        concurrency = self._stage.concurrency
+        if concurrency is not None and not await self._wait_for_room(concurrency):
+            return range(0)
+        stop = min(self._next_number + self._stage.request_size, self._numbers.stop)
+        numbers = range(self._next_number, stop)
+        self._next_number = stop
+        if not numbers:
+            if concurrency is not None:
+                self._end_load_at(self.elapsed_s)
+            return numbers
+        due_s = self.elapsed_s
+        if concurrency is None:
+            due_s = self._schedule_s[numbers.start - self._numbers.start]
+            if due_s > self.elapsed_s:
+                await asyncio.sleep(due_s - self.elapsed_s)
+        recording = self.recording
+        recording.due_s.update(dict.fromkeys(numbers, due_s))
+        recording.send_delay_s_max = max(recording.send_delay_s_max, self.elapsed_s - due_s)
+        self._load.sent = max(self._load.sent, stop)
+        return numbers
+
+    async def _wait_for_room(self, concurrency: int) -> bool:
+        """Wait until a closed loop may send another request. Return False if it has ended."""
+        while self.elapsed_s < self.recording.load_s:
+            if len(self._in_flight) + self._stage.request_size <= concurrency:
+                return True
+            self._has_room.clear()
+            await self._has_room.wait()
+        return False
+
+    def _available(self, connections: dict[NodeUrl, HttpConnection]) -> list[NodeUrl]:
+        """Return the nodes to try, in order of preference."""
+        return [url for url in connections if url not in self._unavailable] or list(connections)
+
+    async def _submit(self, numbers: range, connections: dict[NodeUrl, HttpConnection]) -> _Reply:
+        """Submit transactions. Trying several nodes is safe, as each is executed at most once."""
+        wires = self._load.wires[numbers.start : numbers.stop]
+        is_batch = self._stage.request_size > 1
+        if is_batch:
+            request = ("/v1/transactions/batch", msgspec.msgpack.encode(wires), MSGPACK)
+        else:
+            request = ("/v1/transactions", b'{"tx":"%s"}' % wires[0].hex().encode(), JSON)
+        # After a lost response, a rejection by another node does not settle the outcome.
+        may_be_admitted = False
+        reply = _NO_RESPONSE
+        undecided: Iterable[int] = numbers
+        for url in self._available(connections):
+            self._in_flight.update(dict.fromkeys(undecided, url))
+            try:
+                response = await connections[url].request(*request)
+                reply = _interpret(response, numbers, is_batch=is_batch)
+            except Unreachable:
+                reply = _NO_RESPONSE
+            if reply.error:
+                self.recording.request_errors[reply.error] += 1
+                may_be_admitted = True
+            if not reply.should_try_next:
+                break
+            self._unavailable.add(url)
+            undecided = filter(self._is_undecided, numbers)
+        if not may_be_admitted:
+            self.recording.rejected.update(reply.rejections)
+        no_longer_awaited = numbers if reply.error else reply.rejections
+        for number in no_longer_awaited:
+            self._in_flight.pop(number, None)
+            self._has_room.set()
+        return reply
+
+    def _is_undecided(self, number: int) -> bool:
+        return number not in self.recording.succeeded_s and number not in self.recording.failed
+
+    async def _read_after(self, numbers: range, connections: dict[NodeUrl, HttpConnection]) -> None:
+        """Send the read requests that accompany these transactions, one at a time."""
+        for number in numbers:
+            read_number, remainder = divmod(number, PAYMENTS_PER_READ)
+            if remainder:
+                continue
+            kind = READ_KINDS[read_number % len(READ_KINDS)]
+            path = self._read_path(kind, read_number // len(READ_KINDS))
+            if path is None:
+                continue
+            connection = connections[self._available(connections)[0]]
+            sent_s = self.elapsed_s
+            try:
+                response = await connection.request(path, b"", MSGPACK if kind == "proof" else JSON)
+            except Unreachable:
+                self.recording.read_errors["no_response"] += 1
+                continue
+            if response.status == HTTPStatus.OK and not response.body.startswith(b"<"):
+                self.recording.read_latencies_ms[kind].append((self.elapsed_s - sent_s) * 1000)
+            else:
+                self.recording.read_errors[_problem_code(response) or _page_code(response)] += 1
+
+    def _read_path(self, kind: str, round_number: int) -> str | None:
+        """Return the path of a read request, or None if there is nothing to prove yet."""
+        if kind == "proof":
+            if not self._provable:
+                return None
+            transaction_id, height = self._provable[0]
+            return f"/v1/transactions/{transaction_id.hex()}/proof?min_height={height}"
+        address = format_address(self._load.addresses[round_number % self._plan.accounts])
+        suffix = "/statement" if kind == "statement" else ""
+        return f"/v1/accounts/{address}{suffix}"
+
+    # --- Observing --------------------------------------------------------------------------------
+
+    async def _watch_blocks_forever(self, url: NodeUrl) -> None:
+        """Long-poll a node for the next block, while it is the watched node or that one is late."""
+        with closing(HttpConnection(url)) as connection:
+            while True:
+                patience_s = self._last_block_s + TAKEOVER_S - self.elapsed_s
+                if url is not self._watched and patience_s > 0:
+                    await asyncio.sleep(patience_s)
+                    continue
+                path = f"/v1/blocks/{self._next_height}/ids?timeout=10"
+                try:
+                    response = await connection.request(path, media_type=MSGPACK)
+                    block = decode_block_ids(response.body)
+                except (Unreachable, msgspec.DecodeError):
+                    await asyncio.sleep(RETRY_DELAY_S)
+                    continue
+                if block.height == self._next_height:
+                    self._watched = url
+                    self._record_block(block)
+
+    def _record_block(self, block: BlockIds) -> None:
+        seen_s = self.elapsed_s
+        failures = dict(block.failures)
+        succeeded_s = self.recording.succeeded_s
+        own_id = None
+        for index, transaction_id in enumerate(block.ids):
+            number = self._numbers_by_id.get(transaction_id)
+            if number is None:
+                continue
+            own_id = transaction_id
+            self._in_flight.pop(number, None)
+            if index in failures:
+                self.recording.failed[number] = failures[index]
+            else:
+                succeeded_s[number] = seen_s
+        if own_id is not None:
+            self._provable.append((own_id, block.height))
+        self._next_height += 1
+        self._last_block_s = seen_s
+        self._last_response_s = seen_s
+        self._has_room.set()
+
+    async def _check_health_forever(self, url: NodeUrl) -> None:
+        """Keep the load away from a node while it is down or hangs."""
+        was_responding = True
+        with closing(HttpConnection(url, HEALTH_TIMEOUT_S)) as connection:
+            while True:
+                await asyncio.sleep(HEALTH_INTERVAL_S)
+                is_responding = await _is_responding(connection)
+                if is_responding:
+                    self._unavailable.discard(url)
+                    self._last_response_s = self.elapsed_s
+                else:
+                    self._unavailable.add(url)
+                if is_responding != was_responding:
+                    change = "responds again" if is_responding else "stopped responding"
+                    self._record_event(f"{self._target.node_name(url)} {change}")
+                    if not is_responding:
+                        self._abandon(url)
+                was_responding = is_responding
+
+    def _abandon(self, url: NodeUrl) -> None:
+        """Stop waiting for a failed node, so that it does not hold up the load on the others."""
+        if len(self._unavailable) == len(self._target.urls):
+            return
+        self._close_connections(url)
+        # Transactions that the node had not passed on are lost, and would block a closed loop.
+        self._in_flight = {number: to for number, to in self._in_flight.items() if to is not url}
+        self._has_room.set()
+
+    def _close_connections(self, url: NodeUrl) -> None:
+        for connection in self._connections[url]:
+            connection.close()
+
+    def _record_event(self, description: str) -> None:
+        self.recording.events.append((self.elapsed_s, description))
+
+    async def _kill_and_restart_validator(self) -> None:
+        """Kill a validator at the planned time, if there is one, and restart it later."""
+        if self._plan.kill_at_s is None:
+            return
+        node = self._target.nodes[-1]
+        children = self._target.children
+        await asyncio.sleep(self._plan.kill_at_s)
+        children[node.name].kill()
+        self._record_event(f"{node.name} killed")
+        await asyncio.to_thread(children[node.name].wait)
+        await asyncio.sleep(DOWNTIME_S)
+        children[node.name] = start_node(node, exit_with_parent=True)
+        await asyncio.to_thread(wait_ready, [node], READY_TIMEOUT_S)
+        self._record_event(f"{node.name} recovered")
+
+    async def _drain(self) -> None:
+        """Wait until all outcomes are known, the mempools are empty, or the chain stalls."""
+        recording = self.recording
+        last_progress_s = self.elapsed_s
+        last_undecided = 0
+        while True:
+            decided = len(recording.succeeded_s) + len(recording.failed) + len(recording.rejected)
+            undecided = len(recording.due_s) - decided
+            if undecided <= 0:
+                return
+            if undecided != last_undecided:
+                last_progress_s = self.elapsed_s
+                last_undecided = undecided
+            stalled_s = self.elapsed_s - last_progress_s
+            if stalled_s > STALL_S:
+                pending = await self._largest_mempool_size(default=undecided)
+                if not pending or stalled_s > DRAIN_TIMEOUT_S:
+                    recording.left_in_mempool = min(pending, undecided)
+                    return
+                await asyncio.sleep(RETRY_DELAY_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
+
+    async def _largest_mempool_size(self, default: int) -> int:
+        """Return the most pending transactions on any node, or ``default`` if none responds."""
+        sizes = []
+        for url in self._target.urls:
+            connection = HttpConnection(url, HEALTH_TIMEOUT_S)
+            with closing(connection), suppress(Unreachable, msgspec.DecodeError):
+                response = await connection.request("/v1/mempool")
+                sizes.append(msgspec.json.decode(response.body, type=_Mempool).transactions)
+        return max(sizes, default=default)
+
+
+async def _is_responding(connection: HttpConnection) -> bool:
+    """Return whether a node responds. A rate limit is a response, but an error page is not."""
+    try:
+        response = await connection.request("/v1/status")
+        if response.status != HTTPStatus.TOO_MANY_REQUESTS:
+            msgspec.json.decode(response.body, type=_Status)
+    except (Unreachable, msgspec.DecodeError):
+        return False
+    return True
+
+
+def _interpret(response: HttpResponse, numbers: range, *, is_batch: bool) -> _Reply:
+    """Interpret the response to a submission, which may come from a proxy instead of a node."""
+    if response.status in _SUCCESS_STATUSES:
+        with suppress(msgspec.DecodeError, ValueError):
+            body = response.body
+            outcomes = _decode_batch(body).items if is_batch else [_decode_outcome(body)]
+            rejections = {
+                number: str(outcome.code)
+                for number, outcome in zip(numbers, outcomes, strict=True)
+                if outcome.status == "rejected"
+            }
+            return _Reply(rejections, retry_after_s=response.retry_after_s)
+    code = _problem_code(response)
+    retry_after_s = response.retry_after_s or RETRY_DELAY_S
+    is_client_error = HTTPStatus.BAD_REQUEST <= response.status < HTTPStatus.INTERNAL_SERVER_ERROR
+    if is_client_error or (code and response.status == HTTPStatus.SERVICE_UNAVAILABLE):
+        rejections = dict.fromkeys(numbers, code or _page_code(response))
+        return _Reply(rejections, should_try_next=code == "not_ready", retry_after_s=retry_after_s)
+    # A proxy responds with 502 or 504 when it has lost the node, perhaps after the node has acted.
+    error = code or _page_code(response)
+    return _Reply({}, error, should_try_next=True, retry_after_s=retry_after_s)
+
+
+def _problem_code(response: HttpResponse) -> str | None:
+    """Return the code of a node's error response, or None if the response is something else."""
+    try:
+        return msgspec.json.decode(response.body, type=_Problem).code
+    except (msgspec.DecodeError, ValueError):
+        return None
+
+
+def _page_code(response: HttpResponse) -> str:
+    return f"http_{response.status}"
+
+
+async def _run_until_first_finishes(*coroutines: Coroutine[Any, Any, None]) -> None:
+    """Run the coroutines concurrently until one finishes, then cancel the others.
+
+    Unlike a ``TaskGroup``, this raises an exception without wrapping it in an ``ExceptionGroup``.
+    """
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+    for task in done:
+        task.result()

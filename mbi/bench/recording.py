@@ -1,0 +1,122 @@
+"""The raw measurements of one stage of a benchmark, and the statistics that follow from them.
+
+* Throughput is the number of transactions that *succeeded* in a period, according to their
+  receipts, divided by the period's full length. A network that stalls cannot appear fast.
+* Latency is the time from when a transaction was *due* (scheduled to be sent) until it was seen in
+  a finalized block. The statistics cover the successful transactions that were due in the period.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from mbi.bench.load import Stage
+from mbi.bench.usage import Usage
+
+WARM_UP_S_MAX: Final = 5
+PERCENTILES: Final = {"p50": 50, "p90": 90, "p99": 99, "max": 100}
+
+
+@dataclass(slots=True)
+class Recording:
+    """The measurements of one stage.
+
+    Times are seconds from the start of the stage, and the dictionaries are keyed by transaction
+    number unless their description says otherwise.
+    """
+
+    stage: Stage
+    load_s: float = 0.0
+    """How long the load lasted. It is less than the stage's duration if the stage ended early."""
+    due_s: dict[int, float] = field(default_factory=dict)
+    """Time at which each sent transaction was due."""
+    succeeded_s: dict[int, float] = field(default_factory=dict)
+    """Time at which each successful transaction was seen in a finalized block."""
+    failed: dict[int, str] = field(default_factory=dict)
+    """Error code of each transaction that is in a finalized block but had no effect."""
+    rejected: dict[int, str] = field(default_factory=dict)
+    """Error code of each transaction that certainly was not admitted."""
+    request_errors: Counter[str] = field(default_factory=Counter)
+    """Number of submissions that got no response from a node, by cause."""
+    read_latencies_ms: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
+    """Response time of each successful read request, by kind of read."""
+    read_errors: Counter[str] = field(default_factory=Counter)
+    """Number of unsuccessful read requests, by error code."""
+    left_in_mempool: int = 0
+    """Number of transactions that were still pending when the benchmark stopped waiting."""
+    events: list[tuple[float, str]] = field(default_factory=list)
+    """Times and descriptions of events to mark in the report, such as a killed validator."""
+    send_delay_s_max: float = 0.0
+    """Longest time from a request's due time until it was sent."""
+    usage: tuple[Usage, Usage] | None = None
+    """Resource usage before and after the stage."""
+
+    @property
+    def unknown(self) -> int:
+        """Number of sent transactions that were neither rejected nor seen in a block."""
+        known = self.succeeded_s.keys() | self.failed.keys() | self.rejected.keys()
+        return len(self.due_s) - len(known)
+
+    @property
+    def busy_s(self) -> float:
+        """Time until the load had ended and the last successful transaction was seen."""
+        return max(self.load_s, max(self.succeeded_s.values(), default=0.0))
+
+    @property
+    def window_s(self) -> tuple[float, float]:
+        """The *measurement window*: the load without a warm-up of a fifth, or at most 5 s."""
+        return min(self.load_s // 5, WARM_UP_S_MAX), self.load_s
+
+    def overall_statistics(self) -> dict[str, Any]:
+        """Return the statistics of all transactions, until the last one succeeded.
+
+        This suits a short stage, whose measurement window would hold only a few blocks.
+        """
+        return self.statistics(0.0, math.nextafter(self.busy_s, math.inf))
+
+    def statistics(self, start_s: float, end_s: float) -> dict[str, Any]:
+        """Return the offered load, the throughput and the latency percentiles of a period."""
+        due = [number for number, due_s in self.due_s.items() if start_s <= due_s < end_s]
+        succeeded = sum(start_s <= time_s < end_s for time_s in self.succeeded_s.values())
+        return self._summarize(due, succeeded, end_s - start_s)
+
+    def time_series(self) -> list[dict[str, Any]]:
+        """Return the statistics of each whole second of the load."""
+        due: dict[int, list[int]] = defaultdict(list)
+        for number, due_s in self.due_s.items():
+            due[int(due_s)].append(number)
+        succeeded = Counter(map(int, self.succeeded_s.values()))
+        seconds = range(int(self.load_s))
+        return [self._summarize(due[second], succeeded[second], 1.0) for second in seconds]
+
+    def _summarize(self, due: list[int], succeeded: int, length_s: float) -> dict[str, Any]:
+        latencies_ms = (
+            (self.succeeded_s[number] - self.due_s[number]) * 1000
+            for number in due
+            if number in self.succeeded_s
+        )
+        return {
+            "offered_per_s": per_second(len(due), length_s),
+            "throughput_per_s": per_second(succeeded, length_s),
+            "latency_ms": percentiles(latencies_ms),
+            "failed": len(self.failed.keys() & due),
+            "rejected": len(self.rejected.keys() & due),
+        }
+
+
+def per_second(count: int, length_s: float) -> float:
+    """Return a rate, which is 0 for an empty period."""
+    return round(count / length_s, 1) if count and length_s else 0.0
+
+
+def percentiles(values: Iterable[float]) -> dict[str, float | None]:
+    """Return percentiles by the nearest-rank method, which always yields a measured value."""
+    ordered = sorted(values)
+    return {
+        name: round(ordered[math.ceil(percent / 100 * len(ordered)) - 1], 1) if ordered else None
+        for name, percent in PERCENTILES.items()
+    }

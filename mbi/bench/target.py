@@ -1,0 +1,105 @@
+"""The network that a benchmark measures: an existing one, or a temporary one that it starts."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from subprocess import Popen
+from typing import Final
+
+from ledger.values import Digest
+from mbi.errors import UsageError
+from mbi.localnet.builder import build_network
+from mbi.localnet.genesis import ISSUER
+from mbi.localnet.network import NodeEntry, require_free_ports
+from mbi.localnet.processes import READY_TIMEOUT_S, run_nodes
+from mbi.sdk.client import Client
+from mbi.sdk.urls import NodeUrl, parse_node_url
+
+CLIENT_TIMEOUT_S: Final = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The network under test."""
+
+    urls: tuple[NodeUrl, ...]
+    """The nodes that receive the load."""
+    client: Client
+    """A client for the work before and after the measurement. It fails over between the nodes."""
+    chain_id: Digest
+    name: str
+    is_dev: bool
+    """Whether it is a development network, whose money is only for testing."""
+    validators: int
+    """The size of the validator set, which may differ from the number of URLs."""
+    asset: str
+    """The asset that the benchmark transfers."""
+    nodes: tuple[NodeEntry, ...] = ()
+    """The nodes, if the benchmark started the network itself."""
+    children: dict[str, Popen[bytes]] = field(default_factory=dict)
+    """The processes of those nodes, by node name."""
+
+    def node_name(self, url: NodeUrl) -> str:
+        """Return the name of a node in a temporary network, and otherwise its URL."""
+        return self.nodes[self.urls.index(url)].name if self.nodes else url.base
+
+
+def connect(url: NodeUrl) -> Client:
+    """Return a client of one node. It never retries, because that would hide a failure."""
+    return Client(url.base, headers=url.headers, retry=False)
+
+
+def query_target(url_texts: Sequence[str], asset: str) -> Target:
+    """Describe a running network.
+
+    Raises:
+        Unreachable: One of the URLs does not lead to a node.
+        UsageError: A URL is malformed or repeated, or the nodes belong to different networks.
+    """
+    urls = tuple(map(parse_node_url, url_texts))
+    if len({url.base for url in urls}) < len(urls):
+        raise UsageError("the same --url was given twice; name each node once")
+    chain_id = connect(urls[0]).chain_id()
+    for url in urls[1:]:
+        if connect(url).chain_id() != chain_id:
+            raise UsageError(f"{url} and {urls[0]} belong to different networks; check the URLs")
+    client = Client(*url_texts, chain_id=chain_id, timeout=CLIENT_TIMEOUT_S)
+    status = client.get("/v1/status")
+    return Target(
+        urls=urls,
+        client=client,
+        chain_id=Digest(bytes.fromhex(chain_id)),
+        name=status["network"],
+        is_dev=status["dev"],
+        validators=len(client.get("/v1/consensus")["validators"]),
+        asset=asset,
+    )
+
+
+@contextmanager
+def temporary_network(
+    nodes: Sequence[NodeEntry], asset: str, on_progress: Callable[[str], None]
+) -> Iterator[tuple[Target, bytes]]:
+    """Run a new local network for the duration of a ``with`` block, then delete it.
+
+    Args:
+        nodes: The planned nodes.
+        asset: The asset that the benchmark transfers.
+        on_progress: Called with progress messages for the user.
+
+    Yields:
+        The network, and the private key of an account that can fund the benchmark.
+    """
+    require_free_ports(nodes)
+    on_progress(f"starting a temporary network (validators: {len(nodes)})")
+    with tempfile.TemporaryDirectory(prefix="mbi-bench-", ignore_cleanup_errors=True) as directory:
+        network = build_network(Path(directory), nodes, seed=None)
+        issuer = next(account for account in network.accounts if account.name == ISSUER)
+        with run_nodes(network.nodes, READY_TIMEOUT_S, on_progress) as children:
+            target = query_target([node.http for node in network.nodes], asset)
+            target = replace(target, nodes=network.nodes, children=children)
+            yield target, bytes.fromhex(issuer.private_key)

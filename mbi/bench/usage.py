@@ -1,0 +1,117 @@
+"""Samples the CPU time, memory and disk space that the nodes and the load generator use."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import sys
+import time
+from contextlib import closing, suppress
+from typing import Final, NamedTuple
+
+import psutil
+
+from mbi.bench.http import HttpConnection
+from mbi.bench.target import Target
+from mbi.errors import Unreachable
+from mbi.localnet.network import NodeEntry
+from mbi.localnet.processes import process_of
+from mbi.sdk.urls import NodeUrl
+
+METRICS_TIMEOUT_S: Final = 2.0
+
+_PROCESS_METRIC: Final = re.compile(rb"^mbi_process_(\w+) (\S+)$", re.MULTILINE)
+
+
+class NodeUsage(NamedTuple):
+    """A sample of a node's resource usage."""
+
+    process_start_s: float
+    """When the process started. Only samples of the same process can be subtracted."""
+    cpu_s: float
+    """User and system CPU time since the process started."""
+    rss_bytes: int
+    disk_bytes: int | None
+    """Size of the database. It is known only in a temporary network."""
+
+
+class Usage(NamedTuple):
+    """A sample of all counters."""
+
+    generator_cpu_s: float
+    machine_cpu_s: float
+    """CPU time of all programs on the cores that this process may use."""
+    nodes: dict[str, NodeUsage]
+    """By node name. A node is missing if it is down, or if a proxy hides its metrics."""
+
+
+def usable_cores() -> list[int]:
+    """Return the numbers of the CPU cores that this process may run on."""
+    if sys.platform == "linux":
+        return sorted(os.sched_getaffinity(0))
+    return list(range(os.cpu_count() or 1))
+
+
+async def sample_usage(target: Target) -> Usage:
+    """Read the counters of this machine and of all nodes."""
+    if target.nodes:
+        samples = [_sample_process(node) for node in target.nodes]
+    else:
+        samples = await asyncio.gather(*map(_sample_metrics, target.urls))
+    names = map(target.node_name, target.urls)
+    cores = usable_cores()
+    core_times = [times for core, times in enumerate(psutil.cpu_times(True)) if core in cores]
+    return Usage(
+        generator_cpu_s=time.process_time(),
+        machine_cpu_s=sum(
+            # Only Linux counts the time for network interrupts separately.
+            times.user + times.nice + times.system + getattr(times, "softirq", 0.0)
+            for times in core_times
+        ),
+        nodes={name: sample for name, sample in zip(names, samples, strict=True) if sample},
+    )
+
+
+def _sample_process(node: NodeEntry) -> NodeUsage | None:
+    process = process_of(node)
+    if process is None:
+        return None
+    disk_bytes = 0
+    for path in (node.home_path / "data").rglob("*"):
+        with suppress(FileNotFoundError):  # compaction deletes files while the node runs
+            disk_bytes += path.stat().st_size
+    try:
+        cpu_times = process.cpu_times()
+        return NodeUsage(
+            process_start_s=process.create_time(),
+            cpu_s=cpu_times.user + cpu_times.system,
+            rss_bytes=process.memory_info().rss,
+            disk_bytes=disk_bytes,
+        )
+    except psutil.NoSuchProcess:
+        return None
+
+
+async def _sample_metrics(url: NodeUrl) -> NodeUsage | None:
+    try:
+        with closing(HttpConnection(url, METRICS_TIMEOUT_S)) as connection:
+            response = await connection.request("/metrics", media_type="text/plain")
+        metrics = dict(_PROCESS_METRIC.findall(response.body))
+        return NodeUsage(
+            process_start_s=float(metrics[b"start_time_seconds"]),
+            cpu_s=float(metrics[b"cpu_seconds_total"]),
+            rss_bytes=int(float(metrics[b"resident_memory_bytes"])),
+            disk_bytes=None,
+        )
+    except (Unreachable, KeyError, ValueError):
+        return None
+
+
+def compare_nodes(before: Usage, after: Usage) -> dict[str, tuple[NodeUsage, NodeUsage]]:
+    """Return both samples of each node that ran without interruption between them."""
+    return {
+        name: (first, after.nodes[name])
+        for name, first in before.nodes.items()
+        if name in after.nodes and after.nodes[name].process_start_s == first.process_start_s
+    }

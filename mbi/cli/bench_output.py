@@ -1,0 +1,125 @@
+"""What ``mbi bench`` prints: its progress, the summary of a run, and the comparison of two runs."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import time
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from mbi.cli.output import ERASE_LINE, Output
+
+BAR_CHARACTERS: Final = 24
+TERMINAL_INTERVAL_S: Final = 0.2
+LOG_INTERVAL_S: Final = 5.0
+
+
+class ProgressDisplay:
+    """Shows a progress bar on a terminal, and otherwise prints a line every few seconds."""
+
+    def __init__(self, output: Output) -> None:
+        self._output = output
+        self._is_terminal = sys.stderr.isatty()
+        self._printed_s = time.monotonic()
+
+    def update(self, activity: str, fraction: float) -> None:
+        """Show the current activity and its completed fraction."""
+        interval_s = TERMINAL_INTERVAL_S if self._is_terminal else LOG_INTERVAL_S
+        if time.monotonic() - self._printed_s < interval_s:
+            return
+        self._printed_s = time.monotonic()
+        bar = ("#" * round(fraction * BAR_CHARACTERS)).ljust(BAR_CHARACTERS, "-")
+        line = f"  [{bar}] {activity}"
+        if self._is_terminal:
+            # A line that wraps could not be erased.
+            width = shutil.get_terminal_size().columns - 1
+            click.echo(ERASE_LINE + line[:width], err=True, nl=False)
+        else:
+            self._output.note(line)
+
+    def note(self, line: str) -> None:
+        """Print a line that stays visible."""
+        self.close()
+        self._output.note(line)
+        self._printed_s = time.monotonic()
+
+    def close(self) -> None:
+        """Remove the progress bar."""
+        if self._is_terminal:
+            click.echo(ERASE_LINE, err=True, nl=False)
+
+
+def print_summary(output: Output, result: dict[str, Any], report_path: Path | None) -> None:
+    """Print the main figures of a run.
+
+    Args:
+        output: The command's output.
+        result: The content of ``result.json``.
+        report_path: The saved report, or None if it could not be written.
+    """
+    counts = result["transactions"]
+    totals = {
+        "sent": counts["sent"],
+        "succeeded": counts["succeeded"],
+        "failed": sum(counts["failed"].values()),
+        "rejected": sum(counts["rejected"].values()),
+        "unknown": counts["unknown"],
+    }
+    throughput = f"{format_number(result['throughput_per_s'])} successful transactions per second"
+    summary = {
+        "verdict": result["verdict"],
+        "capacity" if result["capacity_per_s"] else "throughput": throughput,
+        "latency": _latency_text(result["latency_ms"]),
+        "bottleneck": result["bottleneck"]["explanation"],
+        "transactions": ", ".join(f"{total:,} {name}" for name, total in totals.items() if total),
+    }
+    for kind, read in result["reads"].items():
+        rate = format_number(read["throughput_per_s"])
+        summary[f"{kind} reads"] = f"{rate} per second, {_latency_text(read['latency_ms'])}"
+    summary |= {"integrity checks": result["integrity"]["verdict"], "report": report_path}
+    output.fields(summary, "Benchmark results")
+    rows = [
+        (
+            node["name"],
+            format_number(node["cpu_us_per_transaction"]),
+            format_number(node["rss_bytes"] / 2**20),
+            format_number(node["disk_bytes_per_transaction"]),
+        )
+        for node in result["nodes"]
+    ]
+    if rows:
+        output.table(("node", "CPU time per tx (µs)", "memory (MiB)", "disk per tx (bytes)"), rows)
+    for warning in result["warnings"]:
+        output.warn(warning)
+    if output.is_json and report_path is not None:
+        output.note(f"report: {report_path}")
+
+
+def print_comparison(output: Output, comparison: dict[str, Any]) -> None:
+    """Print the metrics of two runs side by side."""
+    rows = []
+    for metric in comparison["metrics"]:
+        change = None if metric["ratio"] is None else f"{metric['ratio'] - 1:+.1%}"
+        values = (format_number(metric["before"]), format_number(metric["after"]))
+        rows.append((metric["name"], *values, change))
+    output.table(("metric", "before", "after", "change"), rows)
+    for warning in comparison["warnings"]:
+        output.warn(warning)
+
+
+def format_number(value: float | None) -> str:
+    """Format a measurement, with decimals only if it is small."""
+    if value is None:
+        return "-"
+    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
+
+
+def _latency_text(latency_ms: dict[str, float | None]) -> str:
+    return ", ".join(
+        f"{'median' if name == 'p50' else name} {format_number(value)} ms"
+        for name, value in latency_ms.items()
+        if value is not None
+    )

@@ -1,0 +1,324 @@
+"""``mbi bench`` on an existing network: errors, faults, proxies, interruptions and the funds."""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from decimal import Decimal
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mbi import ops
+from mbi.errors import ExitCode
+from mbi.testing import Devnet
+from tests.cluster.cluster import Cluster
+from tests.cluster.programs import MBI
+from tests.cluster.sdk.proxy import Incoming, Proxy, Reply, Rule, problem, proxy_for
+from tests.cluster.waiting import DEADLINE_S, wait_until
+from tests.unit.mbi.commands import mbi, mbi_json
+
+MYR = "issuer/MYR"
+SUBMIT = "/v1/transactions"
+SHORT = "--rate 20 --duration 1"
+ERROR_PAGE = b"<html>The proxy's own page</html>"
+
+
+@pytest.fixture(scope="module")
+def devnet() -> Iterator[Devnet]:
+    with Devnet() as running:
+        yield running
+
+
+@pytest.fixture
+def proxy(devnet: Devnet) -> Iterator[Proxy]:
+    with proxy_for(devnet.urls[0]) as running:
+        yield running
+
+
+@pytest.fixture
+def bench(devnet: Devnet, tmp_path: Path) -> str:
+    """The start of a command line that benchmarks with five accounts."""
+    keys = devnet.network.accounts_directory
+    return f"bench run --accounts 5 --key-dir {keys} --report {tmp_path}"
+
+
+def funder_balance(devnet: Devnet, asset: str = MYR) -> Decimal:
+    return devnet.client.balance(devnet.account("issuer").address, asset)
+
+
+def is_load(request: Incoming) -> bool:
+    """Return whether a request submits one payment of the load. Funding and refunds have a memo."""
+    memo = b"mbi bench"
+    has_memo = memo in request.body or memo.hex().encode() in request.body
+    return request.path == SUBMIT and not has_memo
+
+
+def load_bodies(proxy: Proxy) -> list[bytes]:
+    return [request.body for request in proxy.seen if is_load(request)]
+
+
+def on_load(proxy: Proxy, rule: Rule) -> None:
+    proxy.rule = lambda request: rule(request) if is_load(request) else request.forward()
+
+
+def report_as_production(proxy: Proxy) -> None:
+    def edit(request: Incoming) -> Reply:
+        return request.forward().edited(lambda status: status.update(dev=False))
+
+    proxy.always("/v1/status", edit)
+
+
+def create_limited_asset(devnet: Devnet, asset: str, issuer: str) -> None:
+    """Give the funder an asset of which an account can send two minor units a day."""
+    admin = devnet.account("issuer")
+    creation = ops.CreateAsset(
+        asset=asset,
+        name="Limited",
+        asset_class=devnet.client.get(f"/v1/assets/{MYR}")["asset"]["asset_class"],
+        decimals=2,
+        issuer=devnet.account(issuer).address,
+        policy=ops.AssetPolicy(day_max=ops.MinorUnits(2)),
+    )
+    admin.send(creation)
+    devnet.account(issuer).send(ops.Mint(asset=asset, to=admin.address, amount="1000"))
+
+
+# --- Counting -------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("workload", "payers"), [("transfer", 5), ("hot", 4)])
+def test_failed_payments_do_not_count(
+    devnet: Devnet, bench: str, workload: str, payers: int
+) -> None:
+    asset = f"issuer/{workload.upper()}"
+    create_limited_asset(devnet, asset, "issuer")
+    line = f"{bench} --url {devnet.urls[0]} --asset {asset} --workload {workload} {SHORT}"
+    result = mbi_json(line, ExitCode.FAILED)
+    assert result["transactions"]["succeeded"] == 2 * payers
+    assert result["transactions"]["failed"] == {"day_limit_exceeded": 20 - 2 * payers}
+    assert result["throughput_per_s"] <= 2 * payers
+    assert (result["verdict"], result["integrity"]["verdict"]) == ("failed", "passed")
+    assert funder_balance(devnet, asset) == 1000
+
+
+def test_run_in_which_everything_is_rejected_fails(proxy: Proxy, bench: str) -> None:
+    on_load(proxy, lambda _: problem(429, "mempool_full"))
+    result = mbi_json(f"{bench} --url {proxy.url} {SHORT} --batch 1", ExitCode.FAILED)
+    assert result["reason"] == "only 0 of 20 transactions succeeded (mempool_full: 20)"
+
+
+def test_run_without_a_load_option_searches_for_the_capacity(
+    devnet: Devnet, bench: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("mbi.bench.search.CONCURRENCIES", (2, 32))
+    monkeypatch.setattr("mbi.bench.search.FIRST_ESTIMATE_PER_S", 10)
+    monkeypatch.setattr("mbi.bench.search.PROBE_S", 1)
+    outcome = mbi(f"{bench} --url {devnet.urls[0]} --duration 1 --json")
+    result = json.loads(outcome.out)
+    *probes, held = result["steps"]
+    assert probes[0]["concurrency"] == 2
+    best = max(probes, key=lambda probe: (probe["throughput_per_s"], probe["concurrency"]))
+    assert (held["concurrency"], held["is_probe"]) == (best["concurrency"], False)
+    assert result["capacity_per_s"] == held["throughput_per_s"]
+    assert result["transactions"]["sent"] == result["transactions"]["succeeded"]
+    assert list(result["cpu_cores"]["nodes"]) == [devnet.urls[0]]
+    assert "2 in flight:" in outcome.err
+
+
+def test_mixed_workload_reads_and_posts_json_under_a_path(proxy: Proxy, bench: str) -> None:
+    def strip_prefix(request: Incoming) -> Reply:
+        if not request.target.startswith("/mbi/"):
+            return Reply(404, ERROR_PAGE)
+        request.target = request.target.removeprefix("/mbi")
+        return request.forward()
+
+    proxy.rule = strip_prefix
+    options = "--workload mixed --closed 8 --batch 1 --duration 60"
+    with pytest.MonkeyPatch.context() as patch:
+        # End the load after 60 transactions, and not after a time.
+        patch.setattr("mbi.cli.bench.CLOSED_LOOP_RATE_MAX", 1)
+        result = mbi_json(f"{bench} --url {proxy.url}/mbi/ {options}")
+    reads = {kind: read["succeeded"] for kind, read in result["reads"].items()}
+    assert reads == {"account": 2, "statement": 2, "proof": 2}
+    assert [list(json.loads(body)) for body in load_bodies(proxy)] == [["tx"]] * 60
+    assert (result["parameters"]["validators"], result["read_errors"]) == (1, {})
+
+
+# --- Faults ---------------------------------------------------------------------------------------
+
+
+def test_error_pages_of_a_proxy_are_counted(proxy: Proxy, bench: str) -> None:
+    numbers = count()
+
+    def interfere(request: Incoming) -> Reply:
+        number = next(numbers)
+        if number == 0:
+            return Reply(413, ERROR_PAGE)
+        reply = request.forward()
+        return {1: Reply(502, ERROR_PAGE), 2: Reply(200, ERROR_PAGE)}.get(number, reply)
+
+    on_load(proxy, interfere)
+    result = mbi_json(f"{bench} --url {proxy.url} {SHORT} --batch 1")
+    assert result["transactions"]["succeeded"] == 19
+    assert result["transactions"]["rejected"] == {"http_413": 1}
+    assert result["request_errors"] == {"http_502": 1, "http_200": 1}
+
+
+def test_rejection_after_a_lost_response_is_not_a_violation(
+    devnet: Devnet, proxy: Proxy, bench: str
+) -> None:
+    admitted = set()
+
+    def lose_response(request: Incoming) -> None:
+        admitted.add(request.body)
+        request.forward()
+
+    def reject_repetition(request: Incoming) -> Reply:
+        return problem(429, "mempool_full") if request.body in admitted else request.forward()
+
+    with proxy_for(devnet.urls[0]) as second:
+        on_load(proxy, lose_response)
+        on_load(second, reject_repetition)
+        result = mbi_json(f"{bench} --url {proxy.url} --url {second.url} {SHORT} --batch 1")
+    assert admitted
+    assert (result["transactions"]["succeeded"], result["transactions"]["rejected"]) == (20, {})
+
+
+def test_wrong_urls_are_reported_before_anything_is_spent(
+    devnet: Devnet, proxy: Proxy, bench: str, tmp_path: Path
+) -> None:
+    before = funder_balance(devnet)
+    url = devnet.urls[0]
+    (tmp_path / "result.json").write_text("earlier")
+    assert "given twice" in mbi(f"{bench} --url {url} --url {url}/", ExitCode.USAGE).err
+    assert "not_found" in mbi(f"{bench} --url {url}/v1", ExitCode.FAILED).err
+    proxy.rule = lambda request: request.forward().edited(lambda it: it.update(chain_id="00" * 32))
+    assert "different networks" in mbi(f"{bench} --url {url} --url {proxy.url}", 2).err
+    proxy.rule = lambda _: Reply(502, ERROR_PAGE)
+    assert "HTTP 502" in mbi(f"{bench} --url {url} --url {proxy.url}", ExitCode.UNREACHABLE).err
+    assert funder_balance(devnet) == before
+    assert (tmp_path / "result.json").read_text() == "earlier"
+
+
+@contextmanager
+def running_bench(line: str, has_started: Callable[[], object]) -> Iterator[subprocess.Popen[str]]:
+    """Start the command in its own process, and wait until its load has started."""
+    command = [*MBI, *line.split(), "--json"]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True) as process:
+        try:
+            wait_until("the load has started", lambda: has_started() or process.poll() is not None)
+            yield process
+        finally:
+            process.kill()
+
+
+def finish(process: subprocess.Popen[str], code: ExitCode) -> Any:
+    out, err = process.communicate(timeout=DEADLINE_S)
+    assert process.returncode == code, err
+    return json.loads(out)
+
+
+def test_run_survives_the_death_of_the_watched_node(cluster: Cluster, tmp_path: Path) -> None:
+    watched, other = cluster.validators[:2]
+    keys = cluster.network.accounts_directory
+    with proxy_for(watched.entry.http) as proxy:
+        urls = f"--url {proxy.url} --url {other.entry.http}"
+        line = f"bench run --accounts 5 --key-dir {keys} --report {tmp_path} {urls}"
+        line += " --rate 10 --duration 4"
+        with running_bench(line, lambda: load_bodies(proxy)) as process:
+            watched.kill()
+            result = finish(process, ExitCode.UNKNOWN)
+        # Only the transactions that the node took with it can be lost.
+        lost = result["transactions"]["unknown"]
+        assert result["transactions"]["succeeded"] == 40 - lost
+        assert lost <= len(load_bodies(proxy)) < 20
+    assert (result["verdict"], result["integrity"]["problems"]) == ("unverified", [])
+    assert result["reason"].startswith(f"the blocks of {proxy.url} were not checked")
+    assert list(tmp_path.glob("refund-*")) == []
+
+
+def test_run_is_aborted_instead_of_reporting_zeros_if_no_node_responds(
+    proxy: Proxy, bench: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def go_down(_: Incoming) -> None:
+        proxy.rule = lambda _: Reply(404, ERROR_PAGE)
+
+    monkeypatch.setattr("mbi.bench.generator.OUTAGE_S_MAX", 2.0)
+    on_load(proxy, go_down)
+    result = mbi_json(f"{bench} --url {proxy.url} --rate 1 --duration 60", ExitCode.UNREACHABLE)
+    assert (result["verdict"], result["time_series"]) == ("aborted", [])
+    (reminder,) = tmp_path.glob("refund-*.txt")
+    assert "bench refund" in reminder.read_text()
+
+
+# --- Interruptions and funds ----------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_interrupted_run_reports_and_returns_the_funds(
+    devnet: Devnet, proxy: Proxy, bench: str, tmp_path: Path, number: signal.Signals
+) -> None:
+    before = funder_balance(devnet)
+    (tmp_path / "result.json").write_text("earlier")
+    line = f"{bench} --url http://user:secret@{proxy.url[7:]} --rate 10 --duration 300"
+    with running_bench(line, lambda: len(load_bodies(proxy)) > 3) as process:
+        process.send_signal(number)
+        result = finish(process, ExitCode.INTERRUPTED)
+    assert result["verdict"] == "interrupted"
+    assert result["transactions"]["sent"] > 3
+    assert result["measurement_window_s"][1] < 300
+    assert "secret" not in result["command"]
+    assert (tmp_path / "result.json").read_text() == "earlier"
+    assert json.loads((tmp_path / "result-partial-1.json").read_text()) == result
+    assert funder_balance(devnet) == before
+
+
+def test_funds_of_a_killed_run_are_recovered_from_the_statement_alone(
+    devnet: Devnet, proxy: Proxy, bench: str, tmp_path: Path
+) -> None:
+    before = funder_balance(devnet)
+    line = f"{bench} --url {proxy.url} --rate 10 --duration 300"
+    with running_bench(line, lambda: load_bodies(proxy)):
+        pass
+    assert funder_balance(devnet) < before
+    statement = devnet.client.get(f"/v1/accounts/{devnet.account('issuer').address}/statement")
+    run_id = statement["items"][0]["memo"].removeprefix("mbi bench ")
+    assert f"bench refund {run_id}" in (tmp_path / f"refund-{run_id}.txt").read_text()
+    keys = devnet.network.accounts_directory
+    refund = f"bench refund {run_id} --key-dir {keys} --url {devnet.urls[0]}"
+    assert "no account of the run" in mbi(f"{refund} --funder alice", ExitCode.USAGE).err
+    assert int(mbi_json(refund)["amount"]) > 0
+    assert funder_balance(devnet) == before
+    assert mbi_json(refund)["amount"] == "0"
+
+
+def test_production_network_needs_a_flag_and_gets_its_funds_back(
+    devnet: Devnet, proxy: Proxy, bench: str
+) -> None:
+    report_as_production(proxy)
+    before = funder_balance(devnet)
+    line = f"{bench} --url {proxy.url} {SHORT}"
+    refusal = mbi(line, ExitCode.USAGE).err
+    assert re.search(r"0\.30 issuer/MYR from .*5 new accounts.*--allow-production", refusal, re.S)
+    assert not any(request.body for request in proxy.seen)
+    assert "returned 0.30 issuer/MYR" in mbi(f"{line} --allow-production").err
+    assert funder_balance(devnet) == before
+
+
+def test_run_does_not_start_if_its_funds_are_missing_or_could_be_stuck(
+    devnet: Devnet, proxy: Proxy, bench: str
+) -> None:
+    report_as_production(proxy)
+    create_limited_asset(devnet, "issuer/STUCK", "alice")
+    line = f"{bench} --url {proxy.url} --asset issuer/STUCK --allow-production"
+    assert "the funder has 1,000.00 issuer/STUCK" in mbi(line, ExitCode.USAGE).err
+    assert "could prevent the return" in mbi(f"{line} {SHORT}", ExitCode.USAGE).err
+    assert not any(request.body for request in proxy.seen)
