@@ -165,7 +165,7 @@ mutation: setup ## check that unit tests notice broken rules; ARGS="assets signe
 	$(BIN)/python -m tests.mutation $(ARGS)
 
 .PHONY: bench
-bench: setup ## start a temporary network and measure its throughput and latency
+bench: setup ## start a temporary network and find its capacity, in about a minute
 	$(BIN)/mbi bench run $(ARGS)
 
 .PHONY: pipeline

@@ -50,7 +50,7 @@ def cli() -> None:
     \b
     Getting started:
       mbi dev                     start a local network and show how to use it
-      mbi bench run --rate 500    measure throughput and latency
+      mbi bench run               find the maximum throughput
       mbi doctor                  check this machine for problems
 
     \b

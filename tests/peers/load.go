@@ -131,7 +131,7 @@ func (l *load) agreed() bool {
 	return true
 }
 
-// report prints the results. It uses the same steady-state window as mbi/bench/result.py,
+// report prints the results. It uses the same steady-state window as mbi/bench/recording.py,
 // so the numbers are comparable.
 func (l *load) report(name string, cpu float64) {
 	warmUp := min(5, *duration/5)
@@ -161,7 +161,7 @@ func (l *load) report(name string, cpu float64) {
 		"ledger":                 name,
 		"validators":             *validators,
 		"sent":                   sent,
-		"finalized_per_s":        int(float64(steady) / (*duration - warmUp)),
+		"throughput_per_s":       int(float64(steady) / (*duration - warmUp)),
 		"p50_ms":                 int(1000 * latencies[len(latencies)/2]),
 		"p99_ms":                 int(1000 * latencies[len(latencies)*99/100]),
 		"cpu_us_per_tx_and_node": int(1e6*cpu) / sent / *validators,

@@ -84,4 +84,4 @@ test("the example of a second network runs alongside the first network", (contex
 });
 
 test("the benchmark runs alongside the first network", () =>
-  assert.match(runInTerminal(readme.match(/`(make bench.*?)`/)[1]), /checks\s+passed/));
+  assert.match(runInTerminal(readme.match(/`(make bench ARGS.*?)`/)[1]), /checks\s+passed/));
