@@ -28,7 +28,7 @@ class CpuUse(NamedTuple):
 
     generator: float
     nodes: dict[str, float]
-    """By node name, for the nodes whose use is known."""
+    """The use of each node that could be measured, by node name."""
     machine: float
     """All programs on the load generator's machine."""
     available: int

@@ -31,7 +31,7 @@ class Recording:
 
     stage: Stage
     load_s: float = 0.0
-    """How long the load lasted. It is less than the stage's duration if the stage ended early."""
+    """Duration of the load. It is less than the planned duration if the stage ended early."""
     due_s: dict[int, float] = field(default_factory=dict)
     """Time at which each sent transaction was due."""
     succeeded_s: dict[int, float] = field(default_factory=dict)

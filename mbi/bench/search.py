@@ -23,11 +23,13 @@ FIRST_ESTIMATE_PER_S: Final = 1000
 PROBE_HEADROOM: Final = 2.0
 """A probe signs enough for this multiple of the best throughput. It may end early without harm."""
 HOLD_HEADROOM: Final = 1.3
-"""The same multiple for the last stage."""
+"""The last stage signs enough for this multiple of the best throughput."""
 GAIN_MIN: Final = 1.05
 """A probe counts as an improvement if its throughput is this multiple of the best earlier one."""
 PROBES_WITHOUT_GAIN_MAX: Final = 2
 """A single probe without an improvement could be an accident, so the search continues after it."""
+REJECTED_SHARE_MAX: Final = 0.01
+"""A load is not sustainable if the nodes reject more than this share of it, so the search ends."""
 LATENCY_MS_MAX: Final = 3000
 """The search ends at this median latency, because more load would only lengthen the queues."""
 
@@ -59,6 +61,9 @@ def choose_last_stage(plan: Plan, run_stage: Callable[[Stage], Recording]) -> St
         if recording.failed:
             return None
         if not recording.succeeded_s:
+            break
+        is_overloaded = len(recording.rejected) > REJECTED_SHARE_MAX * len(recording.due_s)
+        if is_overloaded and best is not None:
             break
         statistics = recording.overall_statistics()
         probe = _Probe(statistics["throughput_per_s"], concurrency)

@@ -28,7 +28,7 @@ class NodeUsage(NamedTuple):
     """A sample of a node's resource usage."""
 
     process_start_s: float
-    """When the process started. Only samples of the same process can be subtracted."""
+    """The start time of the process. Only samples of the same process can be subtracted."""
     cpu_s: float
     """User and system CPU time since the process started."""
     rss_bytes: int
@@ -43,7 +43,7 @@ class Usage(NamedTuple):
     machine_cpu_s: float
     """CPU time of all programs on the cores that this process may use."""
     nodes: dict[str, NodeUsage]
-    """By node name. A node is missing if it is down, or if a proxy hides its metrics."""
+    """The sample of each node, by name. A node is missing if it is down or hides its metrics."""
 
 
 def usable_cores() -> list[int]:

@@ -1,4 +1,4 @@
-"""What ``mbi bench`` prints: its progress, the summary of a run, and the comparison of two runs."""
+"""Prints the progress and the summary of a benchmark run, and the comparison of two runs."""
 
 from __future__ import annotations
 
