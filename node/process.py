@@ -68,6 +68,8 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
             halted in an earlier run.
         StorageError: The database cannot be opened or read.
     """
+    # Loading a large state takes seconds, and the parent may exit during that time.
+    parent_id = os.getppid() if environment.get(EXIT_WITH_PARENT) == "1" else None
     config = load_config(home, environment)
     configure_logging(config.log, config.name)
     # A core dump would contain the validator key.
@@ -86,7 +88,7 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
     node = Node(open_home)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            runner.run(_serve(node, environment))
+            runner.run(_serve(node, environment, parent_id))
     except (Exception, BaseExceptionGroup) as error:
         cause = _root_cause(error)
         code = _error_code(cause)
@@ -124,8 +126,11 @@ def _share_clock(path: Path) -> None:
         ) from error
 
 
-async def _serve(node: Node, environment: Mapping[str, str]) -> None:
-    """Run the node and its HTTP server until a stop is requested, and then close the node."""
+async def _serve(node: Node, environment: Mapping[str, str], parent_id: int | None = None) -> None:
+    """Run the node and its HTTP server until a stop is requested, and then close the node.
+
+    If ``parent_id`` is given, the exit of that process also requests a stop.
+    """
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
     for signal_number in (signal.SIGTERM, signal.SIGINT):
@@ -137,8 +142,9 @@ async def _serve(node: Node, environment: Mapping[str, str]) -> None:
             node_tasks = [group.create_task(node.run(), name="node")]
             http_task = group.create_task(serve_http(node), name="http")
             node_tasks.append(group.create_task(_watch_members(node, environment), name="members"))
-            if environment.get(EXIT_WITH_PARENT) == "1":
-                node_tasks.append(group.create_task(_stop_with_parent(stop), name="parent"))
+            if parent_id is not None:
+                watcher = _stop_with_parent(parent_id, stop)
+                node_tasks.append(group.create_task(watcher, name="parent"))
             log.info(
                 "started", extra={"chain_id": node.chain_id.hex(), "height": node.progress.height}
             )
@@ -186,8 +192,7 @@ async def _watch_members(node: Node, environment: Mapping[str, str]) -> None:
             _reload_peers(node, environment)
 
 
-async def _stop_with_parent(stop: asyncio.Event) -> None:
-    parent_id = os.getppid()
+async def _stop_with_parent(parent_id: int, stop: asyncio.Event) -> None:
     # There is no portable signal for the exit of a parent process, so the node polls.
     while os.getppid() == parent_id:  # noqa: ASYNC110 - see above
         await asyncio.sleep(PARENT_POLL_S)
