@@ -86,7 +86,8 @@ for height in range(2, 2 * SPAN_HEIGHTS):
     batch = store.batch()
     index.flush(batch, height)
     store.write(batch)
-assert list(index.find(Topic.account(alice), None, range(2), newest_first=False)) == [Location(1, 0)]
+found = index.find(Topic.account(alice), None, range(2), newest_first=False)
+assert list(found) == [Location(1, 0)]
 assert event_accounts(event) == (alice,)
 assert event_objects(event) == ()
 assert event_accounts(Referred(alice, bob, None)) == (alice, bob)
