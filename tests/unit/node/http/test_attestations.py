@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from node import readiness
 from node.core.clock import now_ms
-from node.http.routes import attestations, status
+from node.http.routes import attestations
 from tests.unit.mbi.commands import mbi_error, mbi_json
 from tests.unit.node.http.conftest import Served
 from tests.unit.node.http.test_records import all_items
@@ -45,5 +46,5 @@ def test_every_attester_is_listed_with_its_name_and_status(
     assert all(item["organisation_name"] and item["is_licensed"] for item in items)
     assert mbi_json(command)["items"] == items
 
-    monkeypatch.setattr(status, "failure_summary", lambda _checks: "catching up")
+    monkeypatch.setattr(readiness, "failure_summary", lambda _checks: "catching up")
     assert "catching up" in mbi_error(command, 3)
