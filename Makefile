@@ -69,7 +69,7 @@ BUILD_NATIVE = if ! cargo --version >/dev/null 2>&1; then \
 
 .PHONY: help
 help: ## list the tasks
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 .PHONY: setup
 setup: $(NATIVE_STAMP) ## create the virtual environment and install all dependencies
@@ -132,7 +132,7 @@ web-test: setup ## test the explorer, the other languages and nginx (may install
 	MBI=$(BIN)/mbi tests/web/run $(ARGS)
 
 .PHONY: deploy-test
-deploy-test: setup ## run the slow Docker tests: Prometheus, load, and the commands in the Kubernetes manifests
+deploy-test: setup ## run the slow Docker tests: Prometheus and load
 	tests/docker/install
 	$(BIN)/pytest -m "docker and slow" tests/docker $(ARGS)
 
@@ -147,6 +147,15 @@ alert-test: $(STAMP) ## test the alert rules with promtool (may download Debian'
 alert-drill: $(STAMP) ## produce the fault of each alert and watch a real Prometheus (about 11 minutes)
 	tests/alerts/install $(VENV)/prometheus
 	PATH="$(abspath $(VENV))/prometheus:$$PATH" $(BIN)/pytest -n 4 --maxschedchunk 1 -rA -m prometheus tests/alerts $(ARGS)
+
+.PHONY: chart-test
+chart-test: setup ## lint and render the Helm chart (needs helm, but no cluster)
+	$(BIN)/pytest -m helm tests/kubernetes $(ARGS)
+
+# Each test continues with the release that the previous one left, so the first failure ends the run.
+.PHONY: kubernetes-test
+kubernetes-test: setup ## test the Helm chart on kubectl's current cluster, with the image in MBI_IMAGE
+	$(BIN)/pytest -m kubernetes --exitfirst --verbose --durations=0 tests/kubernetes $(ARGS)
 
 .PHONY: simulate
 simulate: setup ## run the simulator, for example SEEDS=0..2000 JOBS=2; ARGS=--mutants checks that it finds planted bugs

@@ -53,6 +53,7 @@ COMMANDS: Final = {
     ),
     "status": CommandEntry("mbi.cli.node", "Show the height, role and readiness of a node."),
     "node": CommandEntry("mbi.cli.node", "Run and inspect a single node."),
+    "pod": CommandEntry("mbi.cli.pod", "Prepare and stop nodes on Kubernetes."),
     "member": CommandEntry(
         "mbi.cli.member", "Create an organisation's keys, nodes and member file."
     ),

@@ -1,0 +1,183 @@
+"""``mbi pod``: the commands that the Helm chart runs in its pods (ADR 0047)."""
+
+from __future__ import annotations
+
+import os
+import socket
+import time
+from pathlib import Path
+from typing import Final
+
+import click
+
+from mbi.cli.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session
+from mbi.cli.homes import install_genesis, use_own_node
+from mbi.cli.restore import restore
+from mbi.errors import MbiError, Unreachable, UsageError
+from mbi.pods.founding import claim_founding
+from mbi.pods.home import Pod, Restore, read_seed
+from mbi.pods.trial import store_trial_files, trial_files
+from mbi.results import Json
+from mbi.sdk.client import Client
+from node.config import load_config
+from node.home import DATA, init_home
+
+POLL_INTERVAL_S: Final = 1.0
+
+_home_option = click.option(
+    "--home", type=EXISTING_DIRECTORY, required=True, help="The node's home directory."
+)
+
+
+@click.group(cls=MbiGroup)
+def pod() -> None:
+    """Prepare and stop nodes on Kubernetes. The Helm chart runs these commands."""
+
+
+@pod.command()
+@click.argument("name")
+@_home_option
+@click.option(
+    "--mounts", type=EXISTING_DIRECTORY, required=True, help="Where the chart mounts its files."
+)
+def prepare(session: Session, name: str, home: Path, mounts: Path) -> None:
+    """Assemble the home of the pod NAME, and create its database if the volume is empty.
+
+    The database is restored from a snapshot, or is created empty so that the node fetches the whole
+    chain. In both cases a validator starts in quarantine. Only a founder starts without one, and
+    only once.
+    """
+    own_pod = Pod(name, mounts)
+    genesis_file = own_pod.network / "genesis.json"
+    with install_genesis(home, genesis_file, expected_id=None) as (_, chain_id):
+        node_id = own_pod.assemble_home(home)
+        if (home / DATA).is_dir() and any((home / DATA).iterdir()):
+            session.output.result({"database": "kept"}, f"keeping the database in {home / DATA}")
+        else:
+            _create_database(session, own_pod, home, chain_id=chain_id, node_id=node_id)
+
+
+def _create_database(
+    session: Session, own_pod: Pod, home: Path, *, chain_id: str, node_id: str
+) -> None:
+    settings = own_pod.plan.restore
+    sources = _find_sources(session, settings, chain_id)
+    founding = own_pod.plan.founding if own_pod.is_validator else None
+    # A founder that is late is recorded too, because it will vote after its quarantine.
+    is_first_start = founding is not None and claim_founding(founding, f"{chain_id}.{node_id}")
+    is_network_running = any(status["height"] > 0 for status in sources.values())
+    if is_first_start and not is_network_running:
+        session.output.result({"database": "founded"}, init_home(home, rejoin=False))
+    elif any(_needs_snapshot(status, settings) for status in sources.values()):
+        _restore_from_any(session, home, list(sources), settings)
+    elif settings.url is not None and not sources:
+        raise Unreachable("the node at restore.url did not respond; correct or remove that value")
+    else:
+        session.output.note("the node will fetch the whole chain from its peers")
+        session.output.result({"database": "rejoined"}, init_home(home, rejoin=True))
+
+
+def _find_sources(session: Session, settings: Restore, chain_id: str) -> dict[str, Json]:
+    """Return the status of each source that responds, by URL, with the release's own first."""
+    urls = settings.own_urls if settings.url is None else (*settings.own_urls, settings.url)
+    sources = {}
+    for url in urls:
+        with Client(url, timeout=session.settings.timeout, retry=False) as client:
+            try:
+                status = client.get("/v1/status")
+            except Unreachable:
+                session.output.note(f"no node is available at {client.url}")
+                continue
+            except MbiError as error:
+                session.output.warn(f"the node at {client.url} is not usable: {error}")
+                continue
+        if status["chain_id"] != chain_id:
+            raise UsageError(
+                f"the node at {client.url} is on the chain {status['chain_id']}, not {chain_id}"
+            )
+        sources[url] = status
+    return sources
+
+
+def _needs_snapshot(status: Json, settings: Restore) -> bool:
+    """Return whether a source's chain is too long to replay, or its first blocks are pruned."""
+    return bool(status["height"] >= settings.min_height or status["first_height"] > 0)
+
+
+def _restore_from_any(session: Session, home: Path, urls: list[str], settings: Restore) -> None:
+    """Try each source in turn. If all fail, Kubernetes runs the whole command again later."""
+    for url in urls:
+        try:
+            click.get_current_context().invoke(
+                restore,
+                source=url,
+                home=home,
+                checkpoints=() if settings.checkpoint is None else (settings.checkpoint,),
+                trust_validator_changes=url in settings.own_urls,
+            )
+        except MbiError as error:
+            if url == urls[-1]:
+                raise
+            session.output.warn(f"{error}; trying the next source")
+        else:
+            return
+
+
+@pod.command("wait-to-stop")
+@_home_option
+@click.option(
+    "--service",
+    metavar="HOST",
+    help="Stop waiting when this host name no longer exists, as after `helm uninstall`.",
+)
+def wait_to_stop(session: Session, home: Path, service: str | None) -> None:
+    """Wait while the network needs this validator because another one is not voting.
+
+    Unlike `mbi wait --can-stop`, this returns whenever waiting cannot help: if the node does not
+    respond or vote, if the network has already stopped, or if it is too small to spare a validator.
+    """
+    use_own_node(session, load_config(home, os.environ))
+    client = session.client()
+    while service is None or _host_exists(service):
+        try:
+            if not should_keep_running(client.get("/v1/consensus")):
+                break
+        except Unreachable:
+            break
+        time.sleep(POLL_INTERVAL_S)
+    session.output.result({"stop": True}, "the node may stop now")
+
+
+def should_keep_running(consensus: Json) -> bool:
+    """Return whether a node's ``/v1/consensus`` shows that it is needed until another one votes."""
+    validators = consensus["validators"]
+    is_needed = any(
+        item["name"] == consensus["validator"] and item["voting"] and not item["can_stop"]
+        for item in validators
+    )
+    is_network_finalizing = consensus["reason"] is None
+    is_another_absent = not all(item["voting"] for item in validators)
+    return is_needed and is_network_finalizing and is_another_absent
+
+
+def _host_exists(host: str) -> bool:
+    try:
+        socket.getaddrinfo(host, None)
+    except socket.gaierror as error:
+        return error.errno != socket.EAI_NONAME  # Other errors mean that DNS has failed.
+    return True
+
+
+@pod.command()
+@click.argument("release")
+@click.option("--validators", type=int, required=True, help="The number of validators.")
+@click.option("--seed-file", type=PATH, required=True, help="The secret from which keys derive.")
+def trial(session: Session, release: str, validators: int, seed_file: Path) -> None:
+    """Create the genesis and keys of a trial network as a ConfigMap and Secrets.
+
+    Objects that already exist are kept.
+    """
+    files = trial_files(validators, read_seed(seed_file))
+    store_trial_files(release, files)
+    names = sorted(files.validators)
+    session.output.result({"validators": names}, f"the validators are {', '.join(names)}")

@@ -1,0 +1,75 @@
+"""A minimal client for the Secrets and ConfigMaps in a pod's own Kubernetes namespace."""
+
+from __future__ import annotations
+
+import json
+import os
+import ssl
+import urllib.error
+import urllib.request
+from http import HTTPStatus
+from http.client import HTTPException
+from pathlib import Path
+from typing import Final
+
+from mbi.errors import OperationFailed, Unreachable, UsageError
+from mbi.results import Json
+from p2p.addresses import join_host_port
+
+SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+"""The directory in which a pod finds its token, its namespace and the cluster's certificate."""
+TIMEOUT_S: Final = 60.0
+ERROR_BYTES_MAX: Final = 1024
+
+
+class Conflict(OperationFailed):
+    """The object already exists, or it has changed since it was read."""
+
+
+def request(method: str, path: str, body: Json | None = None) -> Json:
+    """Send one request with the pod's service account.
+
+    Args:
+        method: ``GET``, ``POST`` or ``PATCH``. The body of a ``PATCH`` is a JSON merge patch.
+        path: The path below the namespace, such as ``configmaps/NAME``.
+        body: The object or the patch, if any.
+
+    Returns:
+        The object in the response.
+
+    Raises:
+        UsageError: This process does not run in a pod.
+        Conflict: The API responded with status 409.
+        OperationFailed: The API rejected the request for another reason.
+        Unreachable: The API did not respond.
+    """
+    host = os.environ.get("KUBERNETES_SERVICE_HOST")
+    if host is None:
+        raise UsageError("this command works only in a pod of the Helm chart in deploy/helm")
+    address = join_host_port(host, int(os.environ["KUBERNETES_SERVICE_PORT"]))
+    namespace = (SERVICE_ACCOUNT / "namespace").read_text()
+    token = (SERVICE_ACCOUNT / "token").read_text()
+    media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
+    prepared = urllib.request.Request(
+        f"https://{address}/api/v1/namespaces/{namespace}/{path}",
+        data=None if body is None else json.dumps(body).encode(),
+        headers={"Authorization": f"Bearer {token}", "Content-Type": media_type},
+        method=method,
+    )
+    context = ssl.create_default_context(cafile=SERVICE_ACCOUNT / "ca.crt")
+    # Python 3.13 demands certificate extensions that the authorities of many clusters lack.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    opener = urllib.request.build_opener(
+        urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
+    )
+    try:
+        with opener.open(prepared, timeout=TIMEOUT_S) as response:
+            document: Json = json.load(response)
+    except urllib.error.HTTPError as error:
+        with error:
+            detail = error.read(ERROR_BYTES_MAX).decode(errors="replace")
+        kind = Conflict if error.code == HTTPStatus.CONFLICT else OperationFailed
+        raise kind(f"the Kubernetes API rejected {method} {path}: {detail}") from error
+    except (OSError, HTTPException) as error:
+        raise Unreachable(f"no response from the Kubernetes API at {address}: {error}") from error
+    return document

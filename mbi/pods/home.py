@@ -1,0 +1,246 @@
+"""Assembles a node's home directory from the files that the Helm chart mounts into its pod.
+
+::
+
+    MOUNTS/plan/validator.json, observer.json   the :class:`Plan` of each role
+    MOUNTS/network/                             genesis.json and the member files
+    MOUNTS/seed/seed                            the secret from which the observers' keys derive
+    MOUNTS/keys/INDEX/                          the Secret of each validator
+
+``HOME/keys`` is a volume in memory that the node cannot write to. The Secret is thus the only
+lasting copy of a key, and no key can be lost together with a pod or a volume.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from mbi.errors import UsageError
+from mbi.localnet.genesis import KeySource
+from mbi.pods.founding import Founding
+from node.config import NodeConfig
+from node.files import replace_file
+from node.home import NODE_KEY, read_node_key
+from node.keyfiles import encode_key, replace_private_file
+from node.members import MEMBERS, read_members
+from node.settings import parse_settings
+
+P2P_PORT: Final = 26100
+HTTP_PORT: Final = 26101
+PASSPHRASE_FILE: Final = "keys/passphrase"
+OWNER_FILE: Final = "node-id"
+"""The file in a home that names the node to which the volume belongs."""
+NAMES_FILE: Final = "names.json"
+"""An optional file beside the genesis, with display names by address."""
+SEED_CHARACTERS_MIN: Final = 32
+"""Minimum length of the seed. Anyone who guesses it can connect to the validators."""
+
+
+class OwnValidator(Struct, frozen=True, forbid_unknown_fields=True):
+    """A validator that the same release runs."""
+
+    name: str
+    """Its name in the member file."""
+    host: str
+    """Its host name within the cluster."""
+
+
+class Restore(Struct, frozen=True, forbid_unknown_fields=True):
+    """The nodes from which an empty volume can be restored."""
+
+    own_urls: tuple[str, ...]
+    """The Services of the release. They are trusted to report changes of the validator set."""
+    min_height: int
+    """A shorter chain is replayed from the genesis instead, which keeps the complete history."""
+    url: str | None = None
+    """A node outside the release, which is used if no node of the release is ready."""
+    checkpoint: str | None = None
+
+
+class Plan(Struct, frozen=True, forbid_unknown_fields=True):
+    """The settings that the chart passes to all pods of one role."""
+
+    validators: tuple[OwnValidator, ...]
+    """The validators, in the order of their pods' indexes."""
+    observers_max: int
+    """The number of observers whose keys the validators accept."""
+    host_names: tuple[str, ...]
+    """The names of the Services. They are added to ``http.allowed_hosts``."""
+    domain: str
+    """The Service below which each pod has its own host name."""
+    config: dict[str, dict[str, Any]]
+    """The sections of ``config.toml``, without the settings that this module adds."""
+    restore: Restore
+    founding: Founding | None = None
+
+
+class Pod:
+    """One pod of a release, and the files that are mounted into it.
+
+    Args:
+        name: The pod's name, ``RELEASE-validator-INDEX`` or ``RELEASE-observer-INDEX``.
+        mounts: The directory that the module's docstring describes.
+
+    Raises:
+        UsageError: The name, the plan or the seed is invalid.
+    """
+
+    def __init__(self, name: str, mounts: Path) -> None:
+        self.name = name
+        self.network = mounts / "network"
+        self._mounts = mounts
+        match name.split("-"):
+            case [*_, "validator" | "observer" as role, index] if index.isdecimal():
+                self.is_validator = role == "validator"
+                self._index = int(index)
+            case _:
+                raise UsageError(f"the pod name {name!r} must end like -validator-0 or -observer-0")
+        plan_file = mounts / "plan" / f"{role}.json"
+        try:
+            self.plan = msgspec.json.decode(plan_file.read_bytes(), type=Plan)
+        except msgspec.DecodeError as error:
+            raise UsageError(
+                f"{plan_file}: {error}; use a chart and an image of the same version"
+            ) from error
+        self._seed_keys = read_seed(mounts / "seed" / "seed")
+        if not self.is_validator and self._index >= self.plan.observers_max:
+            raise UsageError(
+                f"the validators accept only {self.plan.observers_max} observers; raise the value "
+                "maxReplicas with `helm upgrade`"
+            )
+
+    def assemble_home(self, home: Path) -> str:
+        """Write the keys, the configuration and the link to the member files. Return the node id.
+
+        Raises:
+            UsageError: The keys, the member files and the volume do not belong together.
+            NodeError: A key, a member file or a setting is invalid.
+        """
+        node_ids = self._validator_node_ids()
+        self._write_keys(home)
+        node_id = read_node_key(home).node_id.hex()
+        if self.is_validator:
+            name = self.plan.validators[self._index].name
+            if node_id != node_ids[name]:
+                raise UsageError(
+                    f"the Secret of {name} has the node key {node_id}, but its member file lists "
+                    f"{node_ids[name]}; create the Secret from that validator's keys directory"
+                )
+            self._claim_volume(home, node_id)
+            # The link lets the running node see changes to the ConfigMap.
+            (home / MEMBERS).unlink(missing_ok=True)
+            (home / MEMBERS).symlink_to(self.network)
+        replace_file(home / "config.toml", self._config_text(home, node_ids).encode())
+        return node_id
+
+    def _validator_node_ids(self) -> dict[str, str]:
+        """Return the node ids of the validators in the member files, by name."""
+        members = read_members(sorted(self.network.glob("*.toml")))
+        node_ids = {node.name: node.node_key for member in members for node in member.validators}
+        for validator in self.plan.validators:
+            if validator.name not in node_ids:
+                raise UsageError(
+                    f"no member file in the ConfigMap has a validator named {validator.name}; the "
+                    f"validators in it are: {', '.join(node_ids) or 'none'}"
+                )
+        return node_ids
+
+    def _write_keys(self, home: Path) -> None:
+        (home / "keys").mkdir(exist_ok=True)
+        if not self.is_validator:
+            seed = self._seed_keys.seed(_observer_label(self._index))
+            replace_private_file(home / NODE_KEY, encode_key(seed, passphrase=None))
+            return
+        for file in (self._mounts / "keys" / str(self._index)).iterdir():
+            replace_private_file(home / "keys" / file.name, file.read_bytes())
+
+    def _claim_volume(self, home: Path, node_id: str) -> None:
+        """Reject another validator's volume, whose database lacks this validator's votes."""
+        path = home / OWNER_FILE
+        if not path.exists():
+            replace_file(path, node_id.encode())
+        elif path.read_text() != node_id:
+            raise UsageError(
+                f"the volume belongs to the node {path.read_text()}, not to {node_id}; if you have "
+                f"replaced this validator, run: kubectl delete pvc/home-{self.name} pod/{self.name}"
+            )
+
+    def _peers(self, node_ids: dict[str, str]) -> list[dict[str, str]]:
+        """Return the peers within the release. Observers connect to no other nodes."""
+        peers = [
+            {
+                "name": item.name,
+                "node_id": node_ids[item.name],
+                "address": f"{item.host}:{P2P_PORT}",
+            }
+            for item in self.plan.validators
+        ]
+        if not self.is_validator:
+            return peers
+        del peers[self._index]
+        # All possible observers are listed in advance, so that scaling changes no validator.
+        for index in range(self.plan.observers_max):
+            key = self._seed_keys.key(_observer_label(index))
+            peers.append({"name": f"observer-{index}", "node_id": key.public_key.hex()})
+        return peers
+
+    def _config_text(self, home: Path, node_ids: dict[str, str]) -> str:
+        sections = {name: dict(table) for name, table in self.plan.config.items()}
+        name = self.plan.validators[self._index].name if self.is_validator else self.name
+        sections["node"] = {"name": name}
+
+        p2p = sections.setdefault("p2p", {})
+        p2p["host"] = p2p.get("host", "0.0.0.0")
+        p2p["port"] = P2P_PORT
+        p2p["peers"] = [*p2p.get("peers", ()), *self._peers(node_ids)]
+
+        http = sections.setdefault("http", {})
+        http["host"] = http.get("host", "0.0.0.0")
+        http["port"] = HTTP_PORT
+        own_names = [*self.plan.host_names, f"{self.name}.{self.plan.domain}"]
+        http["allowed_hosts"] = [*http.get("allowed_hosts", ()), *own_names]
+        if (self.network / NAMES_FILE).exists():
+            http.setdefault("names", json.loads((self.network / NAMES_FILE).read_bytes()))
+
+        if (home / PASSPHRASE_FILE).exists():
+            sections.setdefault("keys", {})["passphrase_file"] = PASSPHRASE_FILE
+
+        config = parse_settings(sections, NodeConfig, "the chart's value `config`")
+        lines = ["# This file is written again whenever the pod is created."]
+        for section, table in msgspec.to_builtins(config).items():
+            lines += ["", f"[{section}]", *_toml_entries(table)]
+        return "\n".join(lines) + "\n"
+
+
+def read_seed(path: Path) -> KeySource:
+    """Read the seed of a release, or raise ``UsageError`` if it is short enough to be guessed."""
+    seed = path.read_text().strip()
+    if len(seed) < SEED_CHARACTERS_MIN:
+        raise UsageError(
+            f"the seed must have at least {SEED_CHARACTERS_MIN} characters; create one with "
+            "`openssl rand -hex 32`"
+        )
+    return KeySource(seed)
+
+
+def _observer_label(index: int) -> str:
+    return f"node/observer-{index}"
+
+
+def _toml_entries(table: dict[str, Any]) -> list[str]:
+    return [f"{key} = {_toml_value(value)}" for key, value in table.items() if value is not None]
+
+
+def _toml_value(value: object) -> str:
+    if isinstance(value, dict):
+        quoted = {_toml_value(key): item for key, item in value.items()}
+        return "{" + ", ".join(_toml_entries(quoted)) + "}"
+    if isinstance(value, list | tuple):
+        return "[" + ", ".join(map(_toml_value, value)) + "]"
+    # The JSON encoding of a number or a string is also valid TOML.
+    return json.dumps(value, ensure_ascii=False)

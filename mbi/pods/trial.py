@@ -1,0 +1,96 @@
+"""Creates the genesis, member files and keys of a trial network as Kubernetes objects.
+
+The objects have the same form as those that an operator creates for a real network, so the nodes
+and all procedures are the same in both modes of the chart.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import NamedTuple
+
+from ledger.genesis import Genesis, genesis_json
+from ledger.records import Organisation
+from ledger.validators import Validator
+from ledger.values import format_address
+from mbi.localnet.genesis import DEV_ACCOUNTS, FAUCET, KeySource, admin_label, dev_genesis
+from mbi.localnet.network import plan_nodes
+from mbi.pods import api
+from mbi.pods.home import NAMES_FILE
+from node.keyfiles import encode_key
+from node.members import Member, MemberOrganisation, MemberValidator
+
+
+class TrialFiles(NamedTuple):
+    """The files of a trial network. Each group maps file names to their content."""
+
+    network: dict[str, str]
+    """The genesis and the member files."""
+    accounts: dict[str, str]
+    """The keys of the funded accounts and of the organisations' admins."""
+    validators: dict[str, dict[str, str]]
+    """The keys of each validator, by its name."""
+
+
+def trial_files(validator_count: int, keys: KeySource) -> TrialFiles:
+    """Derive the files of a development network. The same arguments give the same files."""
+    genesis = dev_genesis(plan_nodes(validator_count, observers=0, in_containers=True), keys)
+    names = {format_address(keys.address(item.label)): item.name for item in DEV_ACCOUNTS}
+    network = {"genesis.json": genesis_json(genesis).decode(), NAMES_FILE: json.dumps(names)}
+    accounts = {f"{item.name}.pem": _key_file(keys, item.label) for item in DEV_ACCOUNTS}
+    accounts["faucet.seed"] = keys.seed(f"account/{FAUCET}").hex()
+    validators = {}
+    for validator in genesis.validators:
+        organisation = validator.organisation
+        network[f"{organisation}.toml"] = _member(genesis, validator, keys).encode().decode()
+        accounts[f"{organisation}-admin.pem"] = _key_file(keys, admin_label(organisation))
+        validators[validator.name] = {
+            "node.pem": _key_file(keys, f"node/{validator.name}"),
+            "validator.pem": _key_file(keys, f"validator/{validator.name}"),
+        }
+    return TrialFiles(network=network, accounts=accounts, validators=validators)
+
+
+def store_trial_files(release: str, files: TrialFiles) -> None:
+    """Create the missing Secrets and ConfigMap of a release. Existing ones may have new keys.
+
+    Raises:
+        MbiError: The Kubernetes API failed. The call can be repeated.
+    """
+    # Kubernetes deletes the objects together with their owner, which `helm uninstall` deletes.
+    record = api.request("GET", f"configmaps/{release}-founding")["metadata"]
+    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": record["name"], "uid": record["uid"]}
+    objects = [("configmaps", "network", {"data": files.network})]
+    for name, content in {"accounts": files.accounts, **files.validators}.items():
+        objects.append(("secrets", name, {"stringData": content}))
+    for collection, name, fields in objects:
+        metadata = {"name": f"{release}-{name}", "ownerReferences": [owner]}
+        with suppress(api.Conflict):
+            api.request("POST", collection, {"metadata": metadata, **fields})
+
+
+def _key_file(keys: KeySource, label: str) -> str:
+    return encode_key(keys.seed(label), passphrase=None).decode()
+
+
+def _member(genesis: Genesis, validator: Validator, keys: KeySource) -> Member:
+    """Describe a validator's organisation. The chart supplies the validator's address."""
+    (record,) = (
+        record
+        for record in genesis.records.values()
+        if isinstance(record, Organisation) and record.id == validator.organisation
+    )
+    organisation = MemberOrganisation(
+        id=record.id,
+        name=record.name,
+        kind=record.kind.name.lower(),
+        admin_key=keys.key(admin_label(record.id)).public_key.hex(),
+        powers=tuple(power.name.lower() for power in record.powers),
+    )
+    node = MemberValidator(
+        name=validator.name,
+        node_key=validator.node_key.hex(),
+        consensus_key=validator.consensus_key.hex(),
+    )
+    return Member(organisation, validators=(node,))
