@@ -45,9 +45,9 @@ class OwnValidator(Struct, frozen=True, forbid_unknown_fields=True):
     """A validator that the same release runs."""
 
     name: str
-    """Its name in the member file."""
+    """The validator's name in the member file."""
     host: str
-    """Its host name within the cluster."""
+    """The validator's host name within the cluster."""
 
 
 class Restore(Struct, frozen=True, forbid_unknown_fields=True):
