@@ -109,7 +109,8 @@ function Select({ label, options, value, onSelect }) {
 function Totals({ page }) {
   const opening = formatAmount(page.opening_balance, page.decimals);
   const closing = formatAmount(page.closing_balance, page.decimals);
-  return html`<p class="muted">Opening balance ${opening}, closing balance ${closing}</p>`;
+  const note = page.is_partial ? " so far. This month has not ended." : "";
+  return html`<p class="muted">Opening balance ${opening}, closing balance ${closing}${note}</p>`;
 }
 
 /** The table of lines. If it has several assets, `namesAssets` must be set. */
