@@ -25,6 +25,8 @@ ERROR_BYTES_MAX: Final = 1024
 class Conflict(OperationFailed):
     """The object already exists, or it has changed since it was read."""
 
+    code = "kubernetes_conflict"
+
 
 def request(method: str, path: str, body: Json | None = None) -> Json:
     """Send one request with the pod's service account.
