@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ledger.crypto import tag, tagged_hash
+from ledger.errors import InvalidName
 from ledger.instruments.anchors import AnchorRecord
 from ledger.operation import Operation
 from ledger.values import encode, validate_anchor_reference
@@ -37,6 +38,12 @@ def idempotency_record(key: str, operations: Sequence[Operation], memo: str) -> 
     Raises:
         InvalidName: The key is not a valid anchor reference.
     """
-    validate_anchor_reference(key)
+    try:
+        validate_anchor_reference(key)
+    except InvalidName as error:
+        raise InvalidName(
+            "expected an idempotency key of 1 to 64 letters, digits and the characters . / - that "
+            f"begins with a letter or digit, got {key[:80]!r}"
+        ) from error
     request_hash = tagged_hash(REQUEST_TAG, encode((tuple(operations), memo)))
     return AnchorRecord(source=None, reference=key, document=request_hash)

@@ -245,7 +245,8 @@ def parse_address(text: str) -> Address:
     quoted = repr(text[:64])
     if len(text) != ADDRESS_TEXT_LENGTH:
         raise InvalidAddress(
-            f"expected {ADDRESS_TEXT_LENGTH} characters, got {len(text)}: {quoted}"
+            f"expected an address of {ADDRESS_TEXT_LENGTH} characters that begins with "
+            f"{ADDRESS_PREFIX}1, got {len(text)} characters: {quoted}"
         )
     if not text.startswith(f"{ADDRESS_PREFIX}1"):
         raise InvalidAddress(

@@ -93,7 +93,8 @@ async def resolve_cursor(node: Node, cursor: str) -> Position:
     if match is None:
         raise InvalidCursor(
             "expected the id of a message of this stream as the cursor; to start after a certain "
-            "block, pass after_height instead, such as after_height=0 for the whole chain"
+            "block, use the HTTP parameter after_height instead, such as after_height=0 for the "
+            "whole chain (after=None in the Python SDK)"
         )
     if not node.chain_id.hex().startswith(match["chain"]):
         raise InvalidCursor(

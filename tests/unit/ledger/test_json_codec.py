@@ -76,7 +76,7 @@ def test_an_operation_survives_a_json_round_trip() -> None:
         ({"type": ["transfer"]}, "$.type: expected one of"),
         ({"extra": 1}, "$.extra: unknown field; allowed: source, to, asset, amount"),
         ({"to": None}, "$.to: expected an address"),
-        ({"to": "mbi1"}, "$.to: expected 42 characters"),
+        ({"to": "mbi1"}, "$.to: expected an address of 42 characters"),
         ({"to": ["x"] * 10**5}, "$.to: expected an address mbi1..., got list"),
         ({"asset": "x" * 111}, "$.asset: expected text of 1 to 110 characters"),
         ({"amount": 5}, "$.amount: expected a decimal string"),
