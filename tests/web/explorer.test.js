@@ -247,8 +247,9 @@ test("freezes and recoveries are shown on the account's page and in the log of o
   await assertAccessible(page);
   sendOperation(`recover_account ${order} --from issuer --keys dave\t1`);
   sendOperation(`freeze_account ${order} --basis Paid --until 0`);
-  const text = await waitForText(page, /lifted the freeze of dave.*ordered new keys for dave/s);
-  assert.doesNotMatch(text, /Frozen by/);
+  await waitForText(page, /lifted the freeze of dave.*ordered new keys for dave/s);
+  // The notice and the list come from separate requests, so either can change first.
+  await page.getByText("Frozen by order").waitFor({ state: "detached" });
   await page.getByRole("link", { name: "Orders" }).click();
   assert.match(
     await waitForText(page, /Freeze lifted/),
