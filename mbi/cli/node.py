@@ -42,7 +42,8 @@ def start(_: Session, home: Path) -> None:
       mbi node start --home localnet/nodes/gov-1
     """
     # Replace this process, so that signals reach the node and the shell sees its exit code.
-    os.execv(sys.executable, [sys.executable, "-m", "node", "--home", str(home)])
+    # Without -P, a home called "node" in the working directory could hide the package.
+    os.execv(sys.executable, [sys.executable, "-P", "-m", "node", "--home", str(home)])
 
 
 @node.command()

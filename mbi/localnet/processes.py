@@ -38,7 +38,8 @@ QUERY_TIMEOUT_S: Final = 2.0
 READY_TIMEOUT_S: Final = 30.0
 LOG_TAIL_LINES: Final = 8
 
-NODE_COMMAND: Final = (sys.executable, "-m", "node")
+# -P keeps Python from importing a folder called "node" or "ledger" in the working directory.
+NODE_COMMAND: Final = (sys.executable, "-P", "-m", "node")
 EXIT_WITH_PARENT: Final = "MBI_EXIT_WITH_PARENT"
 """Environment variable that, if set to 1, makes a node exit when its parent process dies."""
 

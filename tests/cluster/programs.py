@@ -12,8 +12,8 @@ import psutil
 from mbi.localnet.processes import child_environment
 from tests.cluster.waiting import DEADLINE_S
 
-MBI: Final = (sys.executable, "-m", "mbi")
-NODE: Final = (sys.executable, "-m", "node")
+MBI: Final = (sys.executable, "-P", "-m", "mbi")
+NODE: Final = (sys.executable, "-P", "-m", "node")
 
 
 def run(
