@@ -25,9 +25,7 @@ def consortium(user: None, cheap_encryption: None, tmp_path: Path) -> Iterator[C
     consortium.close()
 
 
-def approve_and_wait(consortium: Consortium, epoch: int) -> dict[str, Any]:
-    """Enact the proposed change, wait until all nodes have it, and return the validators."""
-    consortium.follow("Approving a change")
+def wait_for_epoch(consortium: Consortium, epoch: int) -> None:
     wait_until(
         f"all nodes are in epoch {epoch}",
         lambda: all(
@@ -35,6 +33,14 @@ def approve_and_wait(consortium: Consortium, epoch: int) -> dict[str, Any]:
             for member in consortium.members
         ),
     )
+
+
+def approve_and_wait(consortium: Consortium, epoch: int) -> dict[str, Any]:
+    """Enact the proposed change, wait until all nodes have it, and return the validators."""
+    # A node that has just started may be ready although it is still a few blocks behind.
+    wait_for_epoch(consortium, epoch - 1)
+    consortium.follow("Approving a change")
+    wait_for_epoch(consortium, epoch)
     return {item["name"]: item for item in consortium.query("ministry", "validators")["validators"]}
 
 
