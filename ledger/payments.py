@@ -1,8 +1,10 @@
 """A shortcut for executing *ordinary payments*, which are nearly all transactions.
 
 An ordinary payment has one ``Transfer`` from the sender's own account, concerns an asset without
-any restriction, and succeeds. The shortcut executes it in half the usual time, because it needs no
-journal: it checks everything before it writes, and it credits exactly the amount that it debits.
+any restriction, and succeeds. The shortcut executes it in half the usual time by skipping the
+journal of writes (``ledger.context``). The journal serves to roll back a failed transaction, and to
+check that no value was created or destroyed. The shortcut needs neither: it checks everything
+before it writes, and it credits exactly the amount that it debits.
 
 This module defines no rule and raises no ledger error. If anything about a transaction is unusual,
 the shortcut changes nothing and leaves it to ``ledger.execution``. A test checks that both give the
@@ -30,7 +32,10 @@ _HOLDING_PREFIX: Final = Holding.prefix
 
 
 def ordinary_sender(transaction: Transaction, state: RecordReader, time_ms: int) -> Account | None:
-    """Return the sender's account if it acts alone, and one signature gives it the authority.
+    """Return the sender's account if the transaction is authorized in the simplest way.
+
+    That means that its only operation acts for the sender, the sender's account is active and not
+    frozen, and one of the signing keys reaches the account's transfer threshold on its own.
 
     Args:
         transaction: Any transaction.
@@ -81,21 +86,27 @@ def apply_ordinary_payment(
     asset: Asset | None = changed.get(asset_key) or load(asset_key)
     if asset is None or asset.is_paused or asset.policy != _UNRESTRICTED:
         return None
-    if asset.document is not None or asset.encumbrances:  # The asset is a title.
+    # Only a title, such as a plot of land, has these fields. Its transfers have additional rules.
+    if asset.document is not None or asset.encumbrances:
         return None
 
     debit_key = _HOLDING_PREFIX + sender.address + asset_id
     credit_key = _HOLDING_PREFIX + receiver.address + asset_id
-    sending = changed.get(debit_key) or load(debit_key) or EMPTY_HOLDING
-    receiving = changed.get(credit_key) or load(credit_key) or EMPTY_HOLDING
-    debited = Amount(sending.amount - transfer.amount)
-    credited = Amount(receiving.amount + transfer.amount)
-    if debited < 0 or credited > AMOUNT_MAX:
+    sender_holding = changed.get(debit_key) or load(debit_key) or EMPTY_HOLDING
+    receiver_holding = changed.get(credit_key) or load(credit_key) or EMPTY_HOLDING
+    sender_balance = Amount(sender_holding.amount - transfer.amount)
+    receiver_balance = Amount(receiver_holding.amount + transfer.amount)
+    if sender_balance < 0 or receiver_balance > AMOUNT_MAX:
         return None
 
-    changed[debit_key] = Holding(debited, sending.is_authorised, sending.day, sending.day_sent)
+    changed[debit_key] = Holding(
+        sender_balance, sender_holding.is_authorised, sender_holding.day, sender_holding.day_sent
+    )
     changed[credit_key] = Holding(
-        credited, receiving.is_authorised, receiving.day, receiving.day_sent
+        receiver_balance,
+        receiver_holding.is_authorised,
+        receiver_holding.day,
+        receiver_holding.day_sent,
     )
     event = Transferred(asset.id, sender.address, receiver.address, transfer.amount)
-    return event, [debited, credited]
+    return event, [sender_balance, receiver_balance]

@@ -46,7 +46,7 @@ class Pruning:
         self._compactor = Worker(core.cpu_timers, stage="write")
 
     async def run(self) -> None:
-        """Prune at start-up, and then once per span of blocks, until cancelled."""
+        """Prune at start-up, and then after every ``SPAN_HEIGHTS`` blocks, until cancelled."""
         progress = self._core.progress
         while True:
             height = progress.height
@@ -88,4 +88,7 @@ class Pruning:
         """Run steps for one slice of time, and return whether more may remain."""
         deadline_s = perf_counter() + SLICE_S
         with self._core.cpu_timers.measure("write"):
-            return any(perf_counter() >= deadline_s for _ in steps)
+            for _ in steps:
+                if perf_counter() >= deadline_s:
+                    return True
+        return False

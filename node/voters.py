@@ -2,8 +2,11 @@
 
 An open connection does not prove that a validator votes: it may be catching up, quarantined or
 without its key. Every node therefore sends its peers a ``HealthReport``, and a validator counts as
-voting only if it says so itself and its votes do arrive. An observer need not be connected to a
-quorum. It adopts the report of the peers that are closest to the validators (protocol section 9.7).
+voting only if it says so itself and its votes do arrive. To detect missing votes, a node divides
+time into *voting periods*, and counts the periods in which a validator has sent no vote.
+
+An observer may be connected to few validators or none, so it cannot check this itself. It adopts a
+report from one of the peers that are closest to the validators (protocol section 9.7).
 
 Reports are unverified. They affect only the health signals, and never consensus.
 """
@@ -31,8 +34,8 @@ from p2p.network import Network
 from p2p.peers import Peer
 
 VOTING_PERIOD_S_MIN: Final = 4.0
-"""Shortest *voting period*. A period lasts until a quorum has voted in it, so on an idle chain it
-lasts until the next empty block."""
+"""Minimum length of a voting period. A period also does not end before a quorum has voted in it, so
+on an idle chain it lasts until the next empty block."""
 MISSED_PERIODS_MAX: Final = 2
 """Number of voting periods in a row that a validator may miss and still count as voting. A distant
 validator misses single blocks, because they are final before it can vote."""
@@ -109,7 +112,7 @@ class VoterTracker:
         self._period_voters: set[PeerId] = set()
         """The peers that have voted for a block in the current voting period."""
         self._missed_periods: Counter[PeerId] = Counter()
-        """The number of consecutive periods in which each connected validator has not voted."""
+        """The number of consecutive periods in which each connected peer has not voted."""
 
     def on_connected(self, peer: PeerId) -> None:
         """Send a new peer the latest report of this node."""
@@ -142,8 +145,8 @@ class VoterTracker:
         if monotonic() - self._period_start_s < VOTING_PERIOD_S_MIN:
             return
         validators = self._engine.config.validators
-        voters = _mask(validators, [*self._period_voters, self._network.node_id])
-        if not validators.has_quorum(voters):
+        voted_mask = _mask(validators, [*self._period_voters, self._network.node_id])
+        if not validators.has_quorum(voted_mask):
             return
         for peer in self._network.connected():
             if peer not in self._period_voters:
@@ -154,8 +157,9 @@ class VoterTracker:
     def sources(self) -> list[Source]:
         """Return the peers that are closest to the validators, or nothing if none has a path.
 
-        Ignoring more distant peers keeps two observers from confirming each other's old reports. If
-        both lose their validator, the number of hops grows with each exchange until ``HOPS_MAX``.
+        More distant peers are ignored, because they may only be repeating this node's own report.
+        Two observers that lose their validator do adopt each other's reports at first. Each
+        exchange adds a hop, however, so they soon exceed ``HOPS_MAX`` and are left without a path.
         """
         validators = self._engine.config.validators
         sources = []
@@ -164,6 +168,7 @@ class VoterTracker:
             if report is None or report.hops is None:
                 continue
             is_validator = validators.index_of_node(peer.peer_id) is not None
+            # A peer outside the validator set is at least one hop from it, whatever it reports.
             hops = 1 if is_validator else 1 + max(1, report.hops)
             if hops <= HOPS_MAX:
                 sources.append(Source(peer=peer, report=report, hops=hops))
@@ -180,7 +185,7 @@ class VoterTracker:
 
         Returns:
             On a validator, its own observations. On an observer, the most favorable report of its
-            sources, so that one faulty validator cannot make it unready.
+            sources, so that one faulty validator cannot make the observer fail its readiness check.
         """
         validators = self._engine.config.validators
         own_index = validators.index_of_node(self._network.node_id)
@@ -232,10 +237,10 @@ def _mask(validators: ValidatorSet, node_keys: Iterable[bytes]) -> int:
 
 
 def spare_validators(validators: ValidatorSet, voting: int) -> int:
-    """Return how many validators of a mask may fail, in the worst case, without losing the quorum.
+    """Return how many of the validators in the mask ``voting`` can fail without losing the quorum.
 
-    Zero means that one more failure can stop the chain. A negative number means that the validators
-    in the mask do not form a quorum now.
+    The result assumes the worst choice of validators. Zero means that one more failure can stop the
+    chain. A negative number means that the voting validators do not form a quorum now.
     """
     margins = [voting.bit_count() - quorum_size(validators.size)]
     for chamber in Chamber:

@@ -10,7 +10,8 @@ Pruning has three steps, and a crash may interrupt it at any point:
    marker with the value. That may never happen by itself, so :meth:`Pruner.compaction_ranges`
    selects ranges of keys for the caller to compact.
 
-The genesis block and the boundary blocks are never deleted.
+The genesis block and the boundary blocks are *permanent*: they are never deleted. ``storage.index``
+defines the terms *topic* and *span*.
 """
 
 from __future__ import annotations
@@ -51,8 +52,8 @@ if TYPE_CHECKING:
     from storage.schema import ExecutedBlock
 
 BATCH_TRANSACTIONS: Final = 1_000
-"""Number of deleted transactions after which a batch ends with the current block. A larger batch
-would delay the votes that are written after it."""
+"""A batch takes no further block once it deletes this many transactions. A larger batch would delay
+the votes that are written after it."""
 BATCH_BLOCKS_MAX: Final = 256
 """Limit on the blocks that one batch deletes. It applies to long runs of empty blocks."""
 
@@ -66,9 +67,11 @@ GARBAGE_BYTES_MAX: Final = 256 * 1024 * 1024
 _TABLES_BY_HEIGHT: Final = (BLOCKS, CERTIFICATES, CHUNK_DIGESTS, EXECUTED, RECEIPTS, BODIES)
 """The tables whose keys start with a height, so that the pruned keys form one range."""
 _PREFIXES_BY_HASH: Final = (BLOCK_HEIGHT_PREFIX, TRANSACTION_PREFIX, ACCOUNT_TOPIC_PREFIX)
-"""The prefixes that a hash or an address follows, so that the pruned keys are spread evenly."""
+"""The prefixes whose keys continue with a hash or an address. The pruned keys are scattered among
+the retained ones, so no single range covers them."""
 _SWEEP_POSITIONS: Final = 2**16
-"""The keys under such a prefix are compacted in slices, which are defined by two more bytes."""
+"""The keys under such a prefix are compacted one slice after another, in a *sweep*. A position in
+the sweep is a value of the two bytes after the prefix."""
 
 KeyRange = tuple[bytes, bytes]
 
@@ -137,11 +140,15 @@ class Pruner:
         batch.delete(CHUNK_DIGESTS.prefix + height_key)
 
     def _delete_index_entries(self, batch: Batch, height: Height, topics: set[bytes]) -> None:
-        """Delete the entries that list a block. They cover its span, of which none is retained."""
+        """Delete the index entries that list a block's transactions.
+
+        An entry also lists the other blocks of its span. It can be deleted nevertheless, because
+        the first retained height is always the start of a span.
+        """
         span_key = encode_height(height - height % SPAN_HEIGHTS)
         if self._span_topics is None:
-            # The span was full, so the block has entries under its own height. After a restart in
-            # the middle of a span that is unknown, so both kinds of entries are deleted.
+            # Either the span was full, or the node restarted in the middle of it. The entries may
+            # then be under the span's height or under the block's own height, so both are deleted.
             for topic in topics:
                 batch.delete(topic + span_key)
                 batch.delete(topic + encode_height(height))
@@ -189,9 +196,9 @@ class Pruner:
     def _sweep(self, share: float) -> list[KeyRange]:
         """Return the next slice of the keys that are ordered by hash.
 
-        The garbage among these keys cannot be measured. It grows with that of the receipts, so the
-        slice is in proportion to ``share``, the part of the receipts that is being dropped. The
-        factor 2 makes the slices cover all keys about twice per retention period.
+        The garbage among these keys cannot be measured, so the receipts serve as an estimate.
+        ``share`` is the fraction of the receipts table that is being freed. The slice covers twice
+        that fraction of the keys, so all keys are compacted about twice per retention period.
         """
         start = self._sweep_position
         stop = start + ceil(2 * share * _SWEEP_POSITIONS)

@@ -7,7 +7,8 @@
   stages that find the capacity.
 * :mod:`~mbi.bench.generator` sends the load of one stage, using :mod:`~mbi.bench.http`, and fills a
   :mod:`~mbi.bench.recording` with the outcomes.
-* :mod:`~mbi.bench.usage` samples the CPU time, from which :mod:`~mbi.bench.bottleneck` concludes.
+* :mod:`~mbi.bench.usage` samples the CPU time, and :mod:`~mbi.bench.bottleneck` uses the samples
+  to decide what limited the throughput.
 * :mod:`~mbi.bench.integrity` verifies afterwards that the nodes agree and the balances are right.
 * :mod:`~mbi.bench.result` writes the result and the HTML report, and :mod:`~mbi.bench.compare`
   compares two results.

@@ -1,4 +1,7 @@
-"""Decides what limited the throughput of a stage, mainly from the CPU time of each program."""
+"""Decides what limited the throughput of a stage, mainly from the CPU time of each program.
+
+:mod:`mbi.bench.load` defines the terms *stage*, *open loop* and *closed loop*.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +14,12 @@ SATURATED: Final = 0.85
 """A core, or the whole machine, counts as saturated at this utilization. The load generator and a
 node each have one event loop, so a single saturated core can limit them."""
 KEEPS_UP: Final = 0.95
-"""A network keeps up with an open loop if its throughput is this fraction of the offered load."""
+"""A network keeps up with the load if at least this share of the transactions succeeds. The
+remaining share is also the tolerance for errors, and for finishing later than the load."""
 OTHER_PROGRAMS_MAX: Final = 0.25
 """The share of a saturated machine that other programs can use without spoiling the result."""
 RATE_LIMITED_MAX: Final = 0.01
+"""A rate limit is the bottleneck if it rejects more than this share of the transactions."""
 RATE_LIMIT_CODES: Final = frozenset(
     {"rate_limited", "too_many_connections", "too_many_rejections", "http_429"}
 )
@@ -127,20 +132,22 @@ def _find_saturated_cpu(cpu: CpuUse, *, shares_machine: bool) -> Bottleneck | No
             "may be faster. Use larger batches, or several load generators.",
         )
     if cpu.machine >= SATURATED * cpu.available:
-        nodes = sum(cpu.nodes.values()) if shares_machine else 0.0
-        others = (cpu.machine - cpu.generator - nodes) / cpu.available
-        are_nodes_measured = bool(cpu.nodes) or not shares_machine
-        if shares_machine and cpu.nodes and others <= OTHER_PROGRAMS_MAX:
+        node_cores = sum(cpu.nodes.values()) if shares_machine else 0.0
+        other_share = (cpu.machine - cpu.generator - node_cores) / cpu.available
+        # Nodes that run on this machine but were not measured would be mistaken for other programs.
+        is_other_share_known = bool(cpu.nodes) or not shares_machine
+        if shares_machine and cpu.nodes and other_share <= OTHER_PROGRAMS_MAX:
             return Bottleneck(
                 "nodes",
-                f"The nodes' CPU time. They used {nodes:.1f} of this machine's {cpu.available} "
-                f"cores, and the {generator_text}.",
+                f"The nodes' CPU time. They used {node_cores:.1f} of this machine's "
+                f"{cpu.available} cores, and the {generator_text}.",
             )
-        if are_nodes_measured and others > OTHER_PROGRAMS_MAX:
+        if is_other_share_known and other_share > OTHER_PROGRAMS_MAX:
             return Bottleneck(
                 "other_programs",
                 f"This machine's CPU. Programs other than the load generator and the measured "
-                f"nodes used {others:.0%} of it. Stop them, unless they are part of the network.",
+                f"nodes used {other_share:.0%} of it. Stop them, unless they are part of the "
+                "network.",
             )
     busiest = max(cpu.nodes.values(), default=0.0)
     if busiest >= SATURATED:

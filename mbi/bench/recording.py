@@ -68,7 +68,7 @@ class Recording:
 
     @property
     def window_s(self) -> tuple[float, float]:
-        """The *measurement window*: the load without a warm-up of a fifth, or at most 5 s."""
+        """The *measurement window*: the load without its first fifth (at most 5 s) of warm-up."""
         return min(self.load_s // 5, WARM_UP_S_MAX), self.load_s
 
     def overall_statistics(self) -> dict[str, Any]:

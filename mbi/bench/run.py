@@ -151,7 +151,10 @@ class Benchmark:
 
     @contextmanager
     def _interrupt_at_safe_points(self) -> Iterator[None]:
-        """Delay the first Ctrl-C until no funding is pending and the recording is consistent."""
+        """Delay the first Ctrl-C until no funding is pending and the recording is consistent.
+
+        A second Ctrl-C interrupts the run at once.
+        """
 
         def on_signal(*_: object) -> None:
             self._raise_if_interrupted()

@@ -21,9 +21,10 @@ REQUESTS_IN_FLIGHT_MIN: Final = 16
 FIRST_ESTIMATE_PER_S: Final = 1000
 """The throughput for which the first probe signs transactions."""
 PROBE_HEADROOM: Final = 2.0
-"""A probe signs enough for this multiple of the best throughput. It may end early without harm."""
+"""A probe gets enough signed transactions for this multiple of the best throughput so far. If it
+runs out of them, it ends early, which does no harm."""
 HOLD_HEADROOM: Final = 1.3
-"""The last stage signs enough for this multiple of the best throughput."""
+"""The last stage gets enough signed transactions for this multiple of the best throughput."""
 GAIN_MIN: Final = 1.05
 """A probe counts as an improvement if its throughput is this multiple of the best earlier one."""
 PROBES_WITHOUT_GAIN_MAX: Final = 2

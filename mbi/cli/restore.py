@@ -132,7 +132,7 @@ def restore(
         "height": head.header.height,
         "hash": head.block_hash.hex(),
         "time_ms": head.header.time_ms,
-        "epoch": head.validators.epoch,
+        "epoch": head.validators_record.epoch,
         "first_height": first_height,
         "records": head.record_count,
     }

@@ -3,10 +3,10 @@
 Failover, retries and signing are written once, as generators that do no I/O (ADR 0042). The
 synchronous and the asynchronous client only carry out the steps that these generators yield.
 
-Each module imports only from the lines below it::
+The modules form layers, and none imports from a layer above its own::
 
     client, async_client    the public classes
-    sending, streams        sending a request exactly once; following events and deposits
+    sending, streams        sending requests safely; following events and deposits
     queries                 reading the clock, balances, receipts and lists
     transactions            building and signing transactions, without a network
     conversion              converting operations to the ledger's types

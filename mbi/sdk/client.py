@@ -113,7 +113,7 @@ class Client:
         return self._run(queries.chain_id(self._pool))
 
     def now(self) -> datetime:
-        """Return the time in UTC: the nodes' on a development network, and else this machine's."""
+        """Return this machine's time in UTC, or the node's time on a development network."""
         return self._run(queries.now(self._pool))
 
     def balance(self, address: str, asset: str) -> Decimal:
@@ -162,7 +162,10 @@ class Client:
         return self._iterate(streams.events(self._pool, topics, after))
 
     def latest_cursor(self) -> str:
-        """Return the cursor after which :meth:`events` and :meth:`deposits` yield only news."""
+        """Return the cursor at the end of the latest block.
+
+        Pass it as ``after`` to :meth:`events` or :meth:`deposits` to skip all earlier blocks.
+        """
         return self._run(streams.latest_cursor(self._pool))
 
     # --- Any route of the HTTP API ----------------------------------------------------------------
@@ -251,7 +254,7 @@ class Account:
         """Sign and submit one transaction, whose operations take effect together or not at all.
 
         Args:
-            *operations: From 1 to 100 operations, or to 99 with an idempotency key.
+            *operations: From 1 to 100 operations, or at most 99 with an idempotency key.
             memo: Public text of at most 256 bytes.
             idempotency_key: A public name, such as an invoice number, with which this request takes
                 effect at most once, however often it is sent (see :class:`mbi.Request`).

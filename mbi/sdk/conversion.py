@@ -72,7 +72,7 @@ def _structure_to_json(
     structure: Any, path: str, outer_asset: str, decimals: Mapping[str, int]
 ) -> dict[str, Any]:
     """Convert an instance of a class in :mod:`mbi.ops` to the protocol's JSON form."""
-    # An amount counts the `asset` of its own structure, or else that of the enclosing structure.
+    # An amount is in units of the structure's `asset`, or else of the enclosing structure's.
     asset = str(getattr(structure, "asset", outer_asset))
     document: dict[str, Any] = {}
     if isinstance(structure, ops.Operation | ops.Change):

@@ -32,9 +32,10 @@ TIMEOUT_S_MAX: Final = 30 * 24 * 3600
 RESPONSE_TIMEOUT_S: Final = 10.0
 """Longest wait for one node before the next is tried. A busy node responds within 8 seconds."""
 STATUS_TIMEOUT_S: Final = 2.0
-"""The same limit for the first check of a node, if there are other nodes to try."""
+"""Longest wait for the first check of a node's status, if there are other nodes to try."""
 CHECK_INTERVAL_S: Final = 5.0
-"""Time after which a node is checked again. A node that has lost its peers still responds."""
+"""Time after which a node's status is checked again. A node that has lost its peers still serves
+requests, so only this check reveals that it is no longer ready."""
 BACKOFF_FIRST_S: Final = 0.05
 """Pause before a node that has failed is tried again. It doubles with each failure."""
 BACKOFF_S_MAX: Final = 2.0
@@ -191,7 +192,8 @@ class NodePool:
         if status["ready"] or not self._retry:
             self._checked_until[node] = time.monotonic() + CHECK_INTERVAL_S
             return
-        # A query fails on its first try too, so that it goes to a ready node if there is one.
+        # The node is not ready. A call that does not need a ready node still prefers one, so it
+        # tries the other nodes before it uses this one.
         if call.needs_ready_node or (is_first_try and len(self.nodes) > 1):
             raise _NodeFailure(NotReady(f"node {node} is not ready: {status['reason']}"))
         # This probe succeeds if the node's data is current, even while the network is paused.

@@ -30,7 +30,8 @@ from mbi.sdk.urls import Query
 PAGE_ITEMS_MAX: Final = 100
 """The largest page that a node returns."""
 PAGE_WORTH_ITEMS_MIN: Final = 20
-"""The number of wanted items from which a full page costs a node less than single requests."""
+"""A full page costs a node less than one request per item if it has at least this many of the
+items that the client is looking for."""
 PROOF_WAIT_S: Final = 30.0
 """The longest time for which a node delays a proof until a later block makes it possible."""
 VALID_FOR_MS: Final = 300_000
@@ -57,10 +58,11 @@ def now(pool: NodePool) -> Steps[datetime]:
 
 
 def now_ms(pool: NodePool) -> Steps[int]:
-    """Return the node's time on a development network, whose clock can move, or else local time.
+    """Return the local time, or the node's time on a development network, whose clock can be moved.
 
-    A node that could choose the time could obtain a transaction that becomes valid years later. Its
-    claim to be a development node is therefore verified against the chain id.
+    The result determines when new transactions expire. By reporting a false time, a malicious node
+    could make the client sign a transaction that becomes valid years later. A node's claim to be on
+    a development network is therefore verified against the chain id.
     """
     status = yield from pool.get("/v1/status")
     local_ms = time.time_ns() // 1_000_000
@@ -196,9 +198,10 @@ def transaction(pool: NodePool, transaction_id: str) -> Steps[Json]:
 
 
 def latest_transactions(pool: NodePool, address: str, ids: set[str]) -> Steps[dict[str, Json]]:
-    """Return, by id, those of the transactions that are among the latest of an account.
+    """Search an account's latest transactions for some ids, and return the matches by id.
 
-    One page of the account's history can replace a hundred requests for single transactions.
+    One page of the account's history can replace a hundred requests for single transactions. The
+    search ends when another page is unlikely to save work, so the caller must fetch the rest.
     """
     found: dict[str, Json] = {}
     path = f"/v1/accounts/{address}/transactions"

@@ -24,7 +24,7 @@ class Request:
     """Operations that take effect together or not at all, in one transaction.
 
     Args:
-        *operations: From 1 to 100 operations, or to 99 with an idempotency key.
+        *operations: From 1 to 100 operations, or at most 99 with an idempotency key.
         memo: Public text of at most 256 bytes.
         idempotency_key: A public name for this request, such as an invoice number. An account's
             requests with the same key take effect at most once, ever. A key has up to 64 letters,

@@ -5,9 +5,14 @@ These rules make that safe (ADR 0042):
 1. A retry sends the same bytes, which the chain executes at most once.
 2. A request is signed again only after a node has reported that its transaction expired. A node
    that has pruned the relevant blocks never reports that, so the outcome is then unknown.
-3. A rejection is final only if no node can have accepted the transaction before.
-4. An idempotency key is an anchor at the start of the transaction. An account can use the reference
-   of an anchor only once, so the key also protects against a crash of the application.
+3. If a node may have accepted the transaction earlier, it can take effect until it expires. The
+   client then keeps trying after any other rejection, instead of reporting it.
+4. A transaction's first operation records the request's idempotency key on the chain, and fails if
+   the account has used that key before (``ledger.idempotency``). A request with a key is therefore
+   safe to repeat even after the application has crashed.
+
+Functions that return ``Steps`` do no I/O. Read their ``yield from`` as ``await``
+(:mod:`mbi.sdk.steps`).
 """
 
 from __future__ import annotations
@@ -42,9 +47,10 @@ from mbi.sdk.steps import MSGPACK, Sleep, Steps
 from mbi.sdk.transactions import Transaction
 
 BATCH_TRANSACTIONS_MAX: Final = 500
-"""Number of transactions in flight. A node keeps about 2,500 pending payments of one account."""
+"""Limit on the transactions in flight. It is well below the roughly 2,500 pending payments that a
+node keeps for one account."""
 BATCH_BYTES_MAX: Final = 512 * 1024
-"""Size of the transactions in flight. Nodes and most proxies accept request bodies of 1 MiB."""
+"""Size at which a batch ends. Nodes and most proxies accept request bodies of up to 1 MiB."""
 LONG_POLL_S: Final = 2.0
 """Time for which a node is asked to delay its response until a transaction is final."""
 RESUBMIT_PAUSE_S: Final = 0.5
@@ -69,6 +75,12 @@ class _Submission(msgspec.Struct, kw_only=True):
     may_take_effect: bool = False
     """Whether any node has accepted the current transaction, or may have done so."""
     result: Result | None = None
+
+    @property
+    def is_safe_to_repeat(self) -> bool:
+        """Whether the request takes effect at most once even if the caller sends it again."""
+        is_signed_by_caller = not self.signers  # The caller would send the same bytes again.
+        return self.key_record is not None or is_signed_by_caller
 
 
 class Sender:
@@ -103,14 +115,14 @@ class Sender:
         return (yield from _complete_all(self._pool, submissions))
 
     def _prepare(self, request: Request) -> Steps[_Submission]:
-        """Build an unsigned transaction, which shows that the request is valid."""
+        """Validate a request by building its transaction, which is signed only later."""
         transaction = Transaction.from_operations(
             (yield from self._convert(request)),
             memo=request.memo,
             chain_id=(yield from queries.chain_id(self._pool)),
             sender=self.address,
             signers=[signer.public_key for signer in self._signers],
-            until_ms=0,
+            until_ms=0,  # The expiry time is set when the transaction is signed.
         )
         return _Submission(
             transaction=transaction,
@@ -120,7 +132,8 @@ class Sender:
         )
 
     def _convert(self, request: Request) -> Steps[list[Operation]]:
-        from mbi.sdk.conversion import ledger_operations
+        """Convert a request's operations, and fetch the decimals of each asset that needs them."""
+        from mbi.sdk.conversion import ledger_operations  # This import is slow.
 
         while True:
             try:
@@ -179,7 +192,7 @@ def _complete_all(pool: NodePool, submissions: Sequence[_Submission]) -> Steps[l
             summary = f"the outcome of transaction {ids[0]} is unknown"
         else:
             summary = f"{len(unresolved)} of {len(submissions)} requests have no result yet"
-        if all(item.key_record or not item.signers for item in submissions):
+        if all(item.is_safe_to_repeat for item in submissions):
             advice = "it is safe to repeat this call"
         else:
             advice = "repeating a request that has no idempotency key can make it take effect twice"
@@ -217,7 +230,8 @@ class _Batch:
 
     def complete(self) -> Steps[None]:
         """Give every submission its result, or raise an error if there is no progress."""
-        # Looking up the keys first keeps a repeated request from adding a failed transaction.
+        # A transaction with a used idempotency key would fail, but would still be added to a block.
+        # Looking up the idempotency keys first avoids that.
         for submission in self._submissions:
             submission.result = yield from self._earlier_result(submission)
         # A hardware key can be slow, so the first signatures do not count against the timeout.
@@ -292,6 +306,7 @@ class _Batch:
         return pause_s if has_retries else 0.0
 
     def _on_not_accepted(self, submission: _Submission, outcome: Json) -> Steps[None]:
+        """Give the submission a result, mark it for signing, or leave it to be submitted again."""
         code = outcome["code"]
         self._obstacle = f"{code}: {outcome['detail']}"
         if outcome["status"] == "unknown":
@@ -300,7 +315,8 @@ class _Batch:
             if submission.result is None:
                 raise OutcomeUnknown(self._obstacle)
         elif code == Expired.code:
-            # If a second transaction has already expired on arrival, the local clock is wrong.
+            # If the request was already signed again, and the new transaction expired before any
+            # node accepted it, the local clock must be wrong. Signing once more would not help.
             is_clock_wrong = submission.times_signed > 1 and not submission.may_take_effect
             submission.may_take_effect = False
             if submission.signers and not is_clock_wrong:
@@ -315,7 +331,7 @@ class _Batch:
 
     def _collect(self, accepted: Sequence[_Submission]) -> Steps[None]:
         """Wait a short time for the last transaction, and if it is final, read all results."""
-        if not (yield from self._wait_while_pending(accepted[-1])):
+        if not (yield from self._has_stopped_pending(accepted[-1])):
             return
         ids = [item.transaction.id for item in accepted]
         sender = accepted[0].transaction.sender
@@ -331,8 +347,8 @@ class _Batch:
                 # The node has dropped the transaction, or the client has moved to another node.
                 submission.is_accepted = False
 
-    def _wait_while_pending(self, submission: _Submission) -> Steps[bool]:
-        """Return whether a transaction stopped being pending within ``LONG_POLL_S``."""
+    def _has_stopped_pending(self, submission: _Submission) -> Steps[bool]:
+        """Wait for up to ``LONG_POLL_S``, and return whether a transaction is no longer pending."""
         wait_s = max(0.01, min(LONG_POLL_S, self._remaining_s()))
         # A node waits for an outcome only in a request that submits the transaction.
         call = Call(
@@ -363,7 +379,12 @@ class _Batch:
         return earlier or queries.to_failure(document)
 
     def _earlier_result(self, submission: _Submission) -> Steps[Result | None]:
-        """Return the result that follows from an earlier use of the idempotency key, if any."""
+        """Look up the request's idempotency key on the chain.
+
+        Returns:
+            None if the request has no key or the key is unused. Otherwise the original receipt if
+            the key was used for the same request, or a conflict if it was used for another one.
+        """
         record = submission.key_record
         if record is None:
             return None
@@ -372,7 +393,8 @@ class _Batch:
         if anchor is None:
             return None
         original_id = anchor["transaction"]
-        if anchor["document"] != record.document.hex():
+        is_same_request = anchor["document"] == record.document.hex()  # These are request hashes.
+        if not is_same_request:
             where = f" in transaction {original_id}" if original_id else ""
             message = (
                 f"{IdempotencyConflict.code}: the key {record.reference} was used for a different "
@@ -383,4 +405,5 @@ class _Batch:
             document = yield from queries.transaction(self._pool, original_id)
             if document["status"] == "finalized":
                 return queries.to_receipt(document, replayed=True)
+        # The request has taken effect, but its block was pruned or the key came with the genesis.
         return Receipt(id=None, height=None, replayed=True)

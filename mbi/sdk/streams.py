@@ -135,7 +135,7 @@ class _Reader:
             yield from self._read()
         lines = (line.partition(": ") for line in self._messages.popleft().decode().split("\n"))
         message = {name: value for name, _, value in lines}
-        if message.get("id", self._cursor) != self._cursor:
+        if "id" in message and message["id"] != self._cursor:
             self._cursor = message["id"]
             self._last_progress = time.monotonic()
         elif time.monotonic() - self._last_progress > STALL_S:

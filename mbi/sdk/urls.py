@@ -22,7 +22,8 @@ Query = Mapping[str, str | int | None]
 _HEADER_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
 _HEADER_VALUE: Final = re.compile(r"[ -~]*")
 _PATH: Final = re.compile(r"[A-Za-z0-9/._~%+-]*")
-"""A path has no @, which would mean that a password contains a slash and the host is wrong."""
+"""The path of a node URL. It must not contain @. That happens if a password contains a slash, and
+the user name would then be mistaken for the host."""
 _HOST: Final = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*\.?|[0-9a-f:.]*:[0-9a-f:.]*")
 
 

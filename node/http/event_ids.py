@@ -111,16 +111,16 @@ async def resolve_cursor(node: Node, cursor: str) -> Position:
         )
     if position.is_end_of_block:
         return position
-    if (
-        position.transaction
-        >= node.chain.require_executed(position.height).header.transaction_count
-    ):
+    header = node.chain.require_executed(position.height).header
+    if position.transaction >= header.transaction_count:
         raise InvalidCursor(f"block {position.height} has no transaction {position.transaction}")
     return position
 
 
 async def require_start_block(node: Node, height: Height) -> None:
-    """Wait briefly for the block at which a stream starts, which another node may have had earlier.
+    """Wait briefly for the block at which a stream starts.
+
+    The client may have learned of the block from another node that is slightly ahead of this one.
 
     Raises:
         HeightNotReached: This node does not have the block, and may be behind the network.

@@ -101,16 +101,17 @@ class Listener:
             self._start_waiting()
 
     def _enqueue(self, client: Client, connection: socket.socket) -> None:
-        """Add a connection. If too many are waiting, close one of a client that has several."""
+        """Queue a connection, and close an older one if too many are waiting."""
         connections = self._waiting.setdefault(client, deque())
         connections.append(connection)
         self._waiting_count += 1
         self._turns.add(client)
         if self._waiting_count > WAITING_MAX:
-            # Searching for the largest client takes long, so it is done only for a newcomer.
-            loser = client if len(connections) > 1 else self._client_with_most_waiting()
-            loser.used_s += CONNECTION_COST_S
-            self._take_oldest(loser).close()
+            # A client that was already waiting gives up one of its own connections. This avoids
+            # most of the slow searches for the client with the most connections.
+            rejected = client if len(connections) > 1 else self._client_with_most_waiting()
+            rejected.used_s += CONNECTION_COST_S
+            self._take_oldest(rejected).close()
             self._metrics.http_rejected.labels("connections").inc()
 
     def _client_with_most_waiting(self) -> Client:
@@ -122,7 +123,7 @@ class Listener:
             client = self._turns.pop()
             self._turns.on_served(client)
             client.used_s += CONNECTION_COST_S
-            self._turns.add(client)
+            self._turns.add(client)  # `_take_oldest` undoes this if no connection remains.
             self._start(self._take_oldest(client))
         self._next_start = self._loop.call_soon(self._start_waiting) if self._waiting else None
 

@@ -92,7 +92,9 @@ class AsOf(ResponseModel):
 def pin_block(
     node: Node, page: PageRequest, height: int | None, at_ms: int | None
 ) -> tuple[AsOf, bytes | None]:
-    """Choose the block for a list whose cursors start with that block's height.
+    """Choose the block whose state all pages of a list show.
+
+    The first page chooses the block. Each cursor starts with its height, so later pages use it too.
 
     Args:
         node: The running node.
@@ -163,7 +165,10 @@ def _require_current(node: Node) -> None:
 
 
 def _first_height_from(node: Node, time_ms: int) -> int:
-    """Return the height of the first retained block at or after a time, or the next height."""
+    """Return the height of the first retained block at or after a time.
+
+    If there is no such block yet, the result is the height after the latest block.
+    """
     heights = range(node.chain.first_height, node.progress.height + 1)
 
     def block_time_ms(height: int) -> int:
@@ -197,8 +202,8 @@ def period_heights(
         HistoryPruned: A bound is before the first retained block.
     """
     _validate_bounds(from_ms, to_ms, from_height, to_height)
-    # The opening balance of a period in the future is unknown. A client that polls for new lines
-    # may start at the next block.
+    # A period cannot start in the future, because its opening balance would be unknown. It can
+    # start at the next block, so that a client can poll for new lines.
     if from_ms is not None and is_in_future(node, from_ms):
         raise InvalidParameter(f"from: {time_text(from_ms)} has not passed yet")
     if from_height is not None and from_height > node.progress.height + 1:
@@ -206,7 +211,8 @@ def period_heights(
     chain = node.chain
     earliest_bound_ms = to_ms if from_ms is None else from_ms
     if earliest_bound_ms is not None and earliest_bound_ms < chain.first_time_ms:
-        chain.require_retained(0)  # The period reaches into the pruned blocks, if there are any.
+        # A time before the first retained block is an error only if earlier blocks were pruned.
+        chain.require_retained(0)
 
     start = chain.first_height if from_ms is None else _first_height_from(node, from_ms)
     if from_height is not None:
@@ -254,6 +260,7 @@ def history_in_period(
     """
     lowest_needed = heights.start if after is None or page.newest_first else after.height
     node.chain.require_retained(lowest_needed)
+    # The first page starts from a location just outside the period.
     if after is None and page.newest_first:
         after = Location(Height(heights.stop), index=0)
     elif after is None and heights.start > 0:

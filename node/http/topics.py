@@ -53,5 +53,5 @@ ID_VALIDATORS: Final[dict[str, Callable[[str], None]]] = {
     "settlement": _validate_hash,
     "event": _validate_event_type,
 }
-"""The validator of each kind of topic ``KIND:ID``. It raises a LedgerError or ValueError unless an
-object of that kind can have the id."""
+"""The function that validates the id in a topic ``KIND:ID``, by kind. It raises a LedgerError or
+ValueError unless an object of that kind can have the id."""

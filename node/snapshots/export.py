@@ -29,8 +29,8 @@ millisecond."""
 def can_export(core: Core) -> bool:
     """Return whether a snapshot can be taken at this moment. If not, try again after a block."""
     is_between_blocks = core.state.height == core.progress.height
-    # Consensus needs every validator set that was scheduled in the current epoch, but the state
-    # holds only the latest. The epoch ends within a few blocks.
+    # While a change is pending, consensus can need every validator set that was scheduled in this
+    # epoch, but the state holds only the latest. A pending change takes effect within a few blocks.
     is_change_pending = core.epochs.next_set(core.progress.height) is not None
     return is_between_blocks and not is_change_pending
 
@@ -75,7 +75,7 @@ class Export:
         yield from self._record_frames()
 
     def close(self) -> None:
-        """Release the frozen view, which keeps LevelDB from dropping overwritten data."""
+        """Release the frozen view. Until then, LevelDB cannot drop data that was overwritten."""
         self._store.close()
 
     def _block_frame(self, height: Height) -> bytes:

@@ -121,7 +121,7 @@ class ProvenHead:
         self.block_hash = block_hash(proof.chain_id, proof.header)
         self.state_root = claim.state_root
         self.record_count = claim.leaf.count
-        self.validators = msgspec.msgpack.decode(claim.leaf.value, type=ValidatorsRecord)
+        self.validators_record = msgspec.msgpack.decode(claim.leaf.value, type=ValidatorsRecord)
         self.sets = [ValidatorSet(genesis.validators)]
         """The validator set of each epoch, up to the epoch of the proof's certified header."""
         self.sets += [ValidatorSet(change.next_validators) for change in proof.set_changes]
@@ -132,7 +132,7 @@ class ProvenHead:
 
     @property
     def last_set_change(self) -> int:
-        """The latest epoch whose validators differ from those before it, or 0 if there is none."""
+        """The latest epoch that began with a new validator set, or 0 if the set never changed."""
         hashes = [validators.hash for validators in self.sets]
         changes = [epoch for epoch in range(1, len(hashes)) if hashes[epoch] != hashes[epoch - 1]]
         return max(changes, default=0)
@@ -141,7 +141,7 @@ class ProvenHead:
 def restore_home(
     home: Path, genesis: GenesisBlock, head: ProvenHead, reader: FrameReader, on_progress: Progress
 ) -> Height:
-    """Create a node's database from a snapshot. It appears complete, or not at all.
+    """Create a node's database from a snapshot. If this fails, the home has no new database.
 
     Args:
         home: The node's home directory, which must not have a database.
@@ -185,6 +185,7 @@ def restore_store(
         InvalidSnapshot: The snapshot is forged, truncated or damaged.
         WriteError: A write failed.
     """
+    # A snapshot has no record of a validator's earlier votes, so `rejoin` starts it in quarantine.
     initialize_store(store, genesis.chain_id, genesis.header, genesis.outcome, rejoin=True)
     restore = _Restore(store, genesis.chain_id, head, reader, on_progress)
     first_height = restore.add_blocks()
@@ -212,13 +213,14 @@ class _Restore:
         self._on_progress = on_progress
         self._epoch = 0
         """The epoch to which the next block must belong."""
-        self._balances: dict[bytes, int] = {}
-        """The balance after the latest movement of each holding, by the holding's state key."""
+        self._unconfirmed_balances: dict[bytes, int] = {}
+        """The last balance that the blocks give for each holding, by the holding's state key. An
+        entry is removed when the holding's state record turns out to have the same amount."""
 
     # --- Blocks -----------------------------------------------------------------------------------
 
     def add_blocks(self) -> Height:
-        """Read all blocks, and return the first height from which none is missing."""
+        """Verify and store all blocks, and return the first retained height."""
         last_height = self._head.header.height
         first_height = Height(self._reader.read_value(int))
         if not 0 <= first_height <= last_height or first_height % SPAN_HEIGHTS:
@@ -238,11 +240,16 @@ class _Restore:
 
         if self._chain.first_required_height(last_height) < first_height:
             raise InvalidSnapshot(f"it lacks blocks before height {first_height} that a node needs")
-        validators = self._head.validators
-        base = self._chain.require_executed(validators.opened_height).header
-        if validators.scheduled_height > base.executed_height:
-            raise InvalidSnapshot("it was taken while a change of the validators was pending")
+        self._validate_no_pending_change()
         return first_height
+
+    def _validate_no_pending_change(self) -> None:
+        """Check that every scheduled change of validators or parameters is in effect (rule SN6)."""
+        record = self._head.validators_record
+        # The block that opened the epoch applied the changes scheduled up to its `executed_height`.
+        opening_header = self._chain.require_executed(record.opened_height).header
+        if record.scheduled_height > opening_header.executed_height:
+            raise InvalidSnapshot("it was taken while a change of the validators was pending")
 
     def _add_block(self, entry: SnapshotBlock, previous_height: int) -> Height:
         """Verify and store the next block, and return its height."""
@@ -252,7 +259,7 @@ class _Restore:
         receipt_leaves = [receipt_leaf(bytes(receipt)) for receipt in entry.receipts]
         receipts_root = dense_root(receipt_leaves)
         leaf = history_leaf(digest, entry.state_root, receipts_root)
-        root, pages = path_pages(leaf, height, self._head.header.height + 1, entry.path)
+        root, history_pages = path_pages(leaf, height, self._head.header.height + 1, entry.path)
         if root != self._head.history_root:
             raise InvalidSnapshot(f"block {height} or its results are not part of this chain")
         self._validate_position(header, previous_height, is_boundary=bool(block.next_validators))
@@ -264,7 +271,7 @@ class _Restore:
 
         receipts = [_decode_receipt(receipt) for receipt in entry.receipts]
         balances = [_decode_balances(item) for item in entry.balances]
-        self._follow_balances(height, receipts, balances)
+        self._validate_balances(height, receipts, balances)
         history, _ = History.before_leaf(height, entry.path).append(leaf)
         outcome = BlockOutcome(
             height=height,
@@ -273,7 +280,7 @@ class _Restore:
             state_root=entry.state_root,
             history_root=history.root,
             state_writes=[],
-            history_writes=pages,
+            history_writes=history_pages,
             balances=balances,
             wire_hashes=[wire_hash(wire) for wire in block.transactions],
             receipt_leaves=receipt_leaves,
@@ -288,7 +295,11 @@ class _Restore:
     def _validate_position(
         self, header: Header, previous_height: int, *, is_boundary: bool
     ) -> None:
-        """Check that no block before this one was left out, unless it may be pruned."""
+        """Check that the snapshot has not skipped a block that it must contain.
+
+        Below the first retained height, it contains only the boundary block of each epoch. From
+        that height on, it contains every block.
+        """
         first_height = self._chain.first_height
         if header.height < first_height:
             is_next = is_boundary and header.height > previous_height
@@ -299,20 +310,21 @@ class _Restore:
         if header.epoch != self._epoch:
             raise InvalidSnapshot(f"the boundary block of epoch {self._epoch} is missing")
 
-    def _follow_balances(
+    def _validate_balances(
         self, height: Height, receipts: list[Receipt], balances: list[list[int]]
     ) -> None:
-        """Check that each balance follows from the holding's previous balance.
+        """Check that each balance is the holding's previous balance plus the amount that moved.
 
-        No root commits to these balances. They are nevertheless proven once the last balance of
-        each holding has matched the state, because the receipts prove every difference.
+        No Merkle root covers these balances, so they are proven indirectly (rule SN8). The receipts
+        prove each amount that moved, and :meth:`add_state` later compares each holding's last
+        balance with the proven state. Together, these determine all earlier balances.
         """
-        latest = self._balances
+        latest = self._unconfirmed_balances
         for receipt, balances_after in zip(receipts, balances, strict=True):
             for movement, after in zip(movements(receipt.events), balances_after, strict=True):
                 key = Holding.key(movement.account, movement.asset)
                 before = after - movement.amount
-                if latest.get(key, before) != before:
+                if key in latest and latest[key] != before:
                     raise InvalidSnapshot(f"a balance in block {height} contradicts the receipts")
                 latest[key] = after
 
@@ -326,12 +338,12 @@ class _Restore:
             raise InvalidSnapshot(f"a state record is malformed: {error}") from error
         if tree.root != self._head.state_root:
             raise InvalidSnapshot("its records do not match the certified state root")
-        if self._balances:
+        if self._unconfirmed_balances:
             raise InvalidSnapshot("the balances in its blocks do not lead to those in its state")
         self._add_indexes()
 
     def _add_indexes(self) -> None:
-        """Rebuild the relations and the totals from the stored records.
+        """Rebuild the indexes of ``storage.relations`` and ``storage.totals`` from the records.
 
         This is a separate pass so that the records are written in the order of their keys. LevelDB
         then stores them without having to merge any files.
@@ -358,8 +370,8 @@ class _Restore:
         self._store.write(batch)
 
     def _store_records(self) -> Iterator[tuple[bytes, StateRecord]]:
-        """Store and yield the records. Remove each balance that matches from ``_balances``."""
-        unconfirmed = self._balances
+        """Store and yield the state records, and confirm the balances that agree with them."""
+        unconfirmed = self._unconfirmed_balances
         prefix = STATE.prefix
         count = 0
         while count < self._head.record_count:

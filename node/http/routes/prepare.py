@@ -27,7 +27,8 @@ from node.http.routing import ResponseModel, post
 from node.node import Node
 
 VALID_FOR_MS: Final = 60_000
-"""Time after which a prepared transaction expires, unless the network allows only less."""
+"""Time after which a prepared transaction expires, unless half of the network's validity window is
+shorter."""
 
 
 class PrepareRequest(Struct):

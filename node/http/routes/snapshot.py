@@ -26,14 +26,14 @@ SLICE_S: Final = 0.001
 """Time after which the export pauses. It limits how long votes and payments are delayed."""
 PAUSE_FACTOR: Final = 3
 """Length of a pause as a multiple of the preceding work. The export thus takes at most a quarter of
-the event loop's time, even for a trusted client. That is as fast as a restore can read."""
+the event loop's time, even for a trusted client. A restore cannot read faster than that."""
 LAG_FACTOR: Final = 8
 """A pause that ends late shows that the node or its machine is busy. The next pause is extended by
-this multiple of the delay, so that the export gives way to payments."""
+this multiple of the delay, which leaves more time for payments."""
 TIMER_RESOLUTION_S: Final = 0.001
-"""A shorter delay is caused by the event loop's timers, and does not count."""
+"""The event loop's timers can be this late on an idle node, so this much of a delay is ignored."""
 EXTENSION_S_MAX: Final = 0.03
-"""Limit on that extension, so that an overloaded node still completes the export."""
+"""Limit on the extension of a pause, so that an overloaded node still completes the export."""
 
 EXPORT_LOCK: Final = web.AppKey[asyncio.Lock]("export_lock")
 """The key of the lock that is held while a snapshot is being sent. Requests never wait for it."""

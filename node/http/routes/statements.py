@@ -100,8 +100,9 @@ class StatementSummary(ResponseModel):
     """Whether the time in `to` had not passed when the first page was read. The lines and the
     closing balance then cover only the period up to `to_height`."""
     opening_balance: Amount | None
-    """The available balance before the period, or else in the genesis, in minor units. It is null
-    without the parameter `asset`, and for a period that ended before the chain began."""
+    """The available balance before the period, in minor units. For a period that starts at height
+    0, it is the balance in the genesis. It is null without the parameter `asset`, and for a period
+    that ended before the chain began."""
     closing_balance: Amount | None
     """The available balance after the period. It is null if `opening_balance` is."""
     decimals: int | None
@@ -156,6 +157,7 @@ async def account_statement(
     if numbers is not None:
         last_height, height, index, line = numbers
         require_reached(node, last_height)
+        # All pages end where the first one did, even if the period has gained blocks since then.
         is_partial |= to is not None and last_height + 1 < heights.stop
         heights = range(heights.start, last_height + 1)
         if height > last_height or index >= _transaction_count(node, height):
