@@ -25,6 +25,7 @@ and is never skipped. A failed write raises ``WriteError``, after which the proc
 Each module imports only modules that are listed below it:
 
 * ``signer``: creates and opens the database, and detects that it has lost votes.
+* ``staging``: the directory in which a restore builds a database, and its removal.
 * ``pruning``: deletes old blocks and frees their disk space.
 * ``votes``: this validator's votes, proposals and recent certificates.
 * ``chain``: blocks, receipts and the ledger state.

@@ -24,10 +24,8 @@ check cannot detect the loss. ADR 0008 explains the design.
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import secrets
-import shutil
 from contextlib import closing, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
@@ -41,6 +39,7 @@ from storage.errors import OpenError, StoreCorrupt, WriteError, recovery_command
 from storage.files import path_exists, sync_path
 from storage.leveldb import LevelDBStore, missing_database_error
 from storage.schema import HEAD_KEY, IDENTITY_KEY, QUARANTINE_KEY, SCHEMA_VERSION, encode
+from storage.staging import delete_unfinished_database, staging_directory
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -56,9 +55,6 @@ a sector atomically, so the file can be overwritten in place."""
 
 REJOIN_REASON: Final = "the database was recreated, so earlier votes may be lost"
 """The reason for the quarantine after ``mbi node rejoin`` or ``mbi node restore``."""
-
-STAGING_SUFFIX: Final = ".restoring"
-"""Suffix of the directory in which a database is built from a snapshot."""
 
 _DISK_FULL_ERRNOS: Final = (errno.ENOSPC, errno.EFBIG, errno.EDQUOT)
 
@@ -140,11 +136,13 @@ def create_database(
             the validator starts in quarantine.
 
     Raises:
-        OpenError: ``path`` is not empty or not writable, or a marker exists and ``rejoin`` is
-            false. No data was changed.
+        OpenError: ``path`` is not empty or not writable, a restore is running, or a marker exists
+            and ``rejoin`` is false. No data was changed.
         WriteError: A write failed.
     """
-    if not rejoin and path_exists(marker_path):
+    delete_unfinished_database(path)
+    has_lost_database = path_exists(marker_path) and not path_exists(path / "CURRENT")
+    if has_lost_database and not rejoin:
         raise OpenError(
             "marker_exists",
             f"{marker_path} shows that this node may have voted before. Put its database back, or "
@@ -156,8 +154,6 @@ def create_database(
         identity = initialize_store(store, chain_id, genesis, outcome, rejoin=rejoin)
     finally:
         store.close()
-    # This deletes the remains of a restore that was killed.
-    shutil.rmtree(_staging_path(path), ignore_errors=True)
     _replace_marker(marker_path, identity)
 
 
@@ -165,8 +161,7 @@ def create_database(
 def staged_database(path: Path, marker_path: Path, chain_id: Digest) -> Iterator[LevelDBStore]:
     """Build a database beside its final directory, and rename it when the ``with`` block succeeds.
 
-    After an error, the unfinished database is deleted. If the process is killed, the next attempt
-    to create the database deletes it.
+    The unfinished database is deleted after an error, and also if the process is killed.
 
     Args:
         path: Directory for the finished database. It must be empty or absent.
@@ -180,21 +175,16 @@ def staged_database(path: Path, marker_path: Path, chain_id: Digest) -> Iterator
         OpenError: ``path`` is unusable, or another process is building a database for it.
         WriteError: A write failed.
     """
-    staging = _staging_path(path)
-    with _exclusive_restore(staging.parent):
+    with staging_directory(path) as staging:
         require_no_database(path)
-        shutil.rmtree(staging, ignore_errors=True)
-        try:
-            # One sync at the end is enough, because an unfinished database is never used.
-            with closing(LevelDBStore.create(staging, sync_writes=False)) as store:
-                yield store
-                identity = read_identity(store, chain_id)
-            for entry in (*staging.iterdir(), staging):
-                sync_path(entry)
-            staging.rename(path.resolve())
-            sync_path(staging.parent)
-        finally:
-            shutil.rmtree(staging, ignore_errors=True)
+        # One sync at the end is enough, because an unfinished database is never used.
+        with closing(LevelDBStore.create(staging, sync_writes=False)) as store:
+            yield store
+            identity = read_identity(store, chain_id)
+        for entry in (*staging.iterdir(), staging):
+            sync_path(entry)
+        staging.rename(path.resolve())
+        sync_path(staging.parent)
         _replace_marker(marker_path, identity)
 
 
@@ -216,27 +206,6 @@ def require_no_database(path: Path) -> None:
         )
 
 
-def _staging_path(path: Path) -> Path:
-    # Following a symbolic link keeps both directories on one file system, as a rename requires.
-    target = path.resolve()
-    return target.with_name(target.name + STAGING_SUFFIX)
-
-
-@contextmanager
-def _exclusive_restore(directory: Path) -> Iterator[None]:
-    """Lock a directory against other restores. The lock ends with the process at the latest."""
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            detail = f"another restore into {directory} is running; wait for it, or stop it"
-            raise OpenError("store_locked", detail) from error
-        yield
-    finally:
-        os.close(descriptor)
-
-
 def _replace_marker(marker_path: Path, identity: DatabaseIdentity) -> None:
     marker_path.unlink(missing_ok=True)
     write_marker(marker_path, identity, sync_directory=True)
@@ -256,8 +225,10 @@ def open_database(
         The open store, which the caller must close, and the session for this run.
 
     Raises:
-        StorageError: See :meth:`LevelDBStore.open` and :func:`begin_session`.
+        StorageError: A restore is running. See also :meth:`LevelDBStore.open` and
+            :func:`begin_session`.
     """
+    delete_unfinished_database(path)
     store = LevelDBStore.open(path)
     try:
         return store, begin_session(store, marker_path, chain_id)

@@ -10,7 +10,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -22,7 +22,10 @@ from mbi.cli.output import Output
 from mbi.errors import ApiProblem, IntegrityViolation, Unreachable, UsageError, command_line
 
 if TYPE_CHECKING:
-    from node.snapshots.format import Readable
+    from ledger.genesis import Genesis
+    from ledger.values import Digest, Epoch, Height
+    from node.snapshots.format import FrameReader, Readable
+    from node.snapshots.restore import ProvenHead
 
 SNAPSHOT_PATH: Final = "/v1/snapshot"
 READ_TIMEOUT_S: Final = 60.0
@@ -45,6 +48,9 @@ class SnapshotRejected(IntegrityViolation):
     """The snapshot is forged, truncated or damaged."""
 
     code = "invalid_snapshot"
+
+    def __init__(self, cause: Exception, advice: str) -> None:
+        super().__init__(f"the snapshot was rejected: {cause}. No database was created; {advice}")
 
 
 @click.command(cls=MbiCommand)
@@ -91,44 +97,67 @@ def restore(
       mbi node restore --home HOME http://10.0.0.7:26101
       mbi node restore --home HOME --checkpoint 3:9f2c... backup.snapshot
     """
-    from mbi.cli.audit import PROOF_BYTES_MAX, parse_checkpoints, verify_proof
+    from mbi.cli.audit import parse_checkpoints
     from mbi.cli.homes import MemberUpdate, install_genesis
-    from node.errors import InvalidSnapshot
-    from node.home import DATA, REJOIN_ADVICE
+    from node.home import DATA
     from node.members import read_members
-    from node.snapshots.format import FrameReader
-    from node.snapshots.restore import GenesisBlock, ProvenHead, restore_home
+    from node.snapshots.restore import GenesisBlock, restore_home
     from storage.signer import require_no_database
 
     trusted_hashes = parse_checkpoints(checkpoints)
     require_no_database(home / DATA)
     peers = MemberUpdate(home, read_members(member_files))
-    try:
-        with (
-            _interrupt_on_sigterm(),
-            install_genesis(home, genesis_file, chain_id) as (genesis, _),
-            ExitStack() as resources,
-        ):
-            # Hashing a large genesis takes long, so it is done before the download starts.
-            start = GenesisBlock(genesis)
-            file = resources.enter_context(_open_source(session, source))
-            reader = FrameReader(file)
-            proof = reader.read_bytes(PROOF_BYTES_MAX)
-            verify_proof(proof, genesis, trusted_hashes)
-            head = ProvenHead(genesis, proof)
+    with _interrupt_on_signals(), install_genesis(home, genesis_file, chain_id) as (genesis, _):
+        # Hashing a large genesis takes long, so it is done before the download starts.
+        start = GenesisBlock(genesis)
+        with _read_snapshot(session, source) as reader:
+            head = _verify_head(reader, genesis, trusted_hashes)
             if head.last_set_change > max(trusted_hashes, default=0):
                 _report_missing_checkpoint(session, head.last_set_change, trust_validator_changes)
             session.output.note(f"restoring the state at height {head.header.height:,}")
             first_height = restore_home(home, start, head, reader, _Progress(session.output))
-    except (InvalidSnapshot, IntegrityViolation) as error:
-        raise SnapshotRejected(
-            f"the snapshot was rejected: {error}. No database was created; download the snapshot "
-            "again, or use another node"
-        ) from error
     peers.apply()
+    _print_result(session, home, start.chain_id, head, first_height)
+
+
+@contextmanager
+def _read_snapshot(session: Session, source: str) -> Iterator[FrameReader]:
+    """Yield a reader for the source, and report a failed verification as SnapshotRejected."""
+    from node.errors import InvalidSnapshot
+    from node.snapshots.format import FrameReader
+
+    try:
+        with _open_source(session, source) as file:
+            yield FrameReader(file)
+    except InvalidSnapshot as error:
+        raise SnapshotRejected(error, "download the snapshot again, or use another node") from error
+
+
+def _verify_head(
+    reader: FrameReader, genesis: Genesis, trusted_hashes: dict[Epoch, Digest]
+) -> ProvenHead:
+    """Verify the snapshot's first frame, which proves its last block and its state root."""
+    from mbi.cli.audit import PROOF_BYTES_MAX, verify_proof
+    from node.snapshots.restore import ProvenHead
+
+    proof = reader.read_bytes(PROOF_BYTES_MAX)
+    try:
+        verify_proof(proof, genesis, trusted_hashes)
+    except IntegrityViolation as error:
+        trusted = "genesis and checkpoints" if trusted_hashes else "genesis"
+        advice = f"check your {trusted}, and then try a newer snapshot or another node"
+        raise SnapshotRejected(error, advice) from error
+    return ProvenHead(genesis, proof)
+
+
+def _print_result(
+    session: Session, home: Path, chain_id: Digest, head: ProvenHead, first_height: Height
+) -> None:
+    from node.home import DATA, REJOIN_ADVICE
+
     result = {
         "home": str(home),
-        "chain_id": start.chain_id.hex(),
+        "chain_id": chain_id.hex(),
         "height": head.header.height,
         "hash": head.block_hash.hex(),
         "time_ms": head.header.time_ms,
@@ -169,13 +198,17 @@ class _Progress:
 
 
 @contextmanager
-def _interrupt_on_sigterm() -> Iterator[None]:
-    """Treat SIGTERM like Ctrl-C, so that the unfinished database is deleted."""
-    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
+def _interrupt_on_signals() -> Iterator[None]:
+    """Treat SIGTERM and a closed terminal like Ctrl-C, so that the home is left as it was."""
+    previous = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGHUP)}
+    for number, handler in previous.items():
+        if handler != signal.SIG_IGN:  # Under `nohup`, the restore must outlive its terminal.
+            signal.signal(number, signal.default_int_handler)
     try:
         yield
     finally:
-        signal.signal(signal.SIGTERM, previous)
+        for number, handler in previous.items():
+            signal.signal(number, handler)
 
 
 @contextmanager
@@ -185,9 +218,13 @@ def _open_source(session: Session, source: str) -> Iterator[Readable]:
     elif source.startswith(("http://", "https://")):
         with _download(session, source) as response:
             yield response
-    else:
+    elif Path(source).exists():
         with Path(source).open("rb") as file:
             yield file
+    else:
+        raise UsageError(
+            "the source is neither an existing file nor a URL such as http://10.0.0.7:26101"
+        )
 
 
 @contextmanager
@@ -217,7 +254,10 @@ def _request_until_available(
             with error:
                 problem = _read_problem(error)
         except (OSError, http.client.HTTPException) as error:
-            raise Unreachable(f"no response from {url}: {error}") from error
+            raise Unreachable(
+                f"no response from {url}: {error}; check that the node is running, and that this "
+                "is the port of its HTTP API"
+            ) from error
         else:
             return response
         if problem.status not in TEMPORARY_STATUSES:

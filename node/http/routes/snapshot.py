@@ -49,7 +49,10 @@ async def snapshot(node: Node, request: web.Request) -> web.StreamResponse:
     """
     client = request[CONNECTION].client
     if not client.is_snapshot_client and not node.genesis.dev:
-        raise SnapshotForbidden(f"{client.name} is not listed in this node's http.snapshot_clients")
+        raise SnapshotForbidden(
+            f"the serving node does not list {client.name} in http.snapshot_clients; ask its "
+            "operator to add that address and to restart the node"
+        )
     lock = request.app[EXPORT_LOCK]
     if lock.locked():
         raise SnapshotUnavailable(

@@ -103,8 +103,9 @@ def test_the_marker_counts_starts_and_votes_as_readable_json(home: Home) -> None
 def test_only_rejoin_recreates_a_database_while_a_marker_exists(home: Home) -> None:
     """The new database starts in quarantine."""
     home.start()
-    with raises_storage_error("store_exists"):
-        home.create(rejoin=True)
+    for rejoin in (False, True):
+        with raises_storage_error("store_exists"):
+            home.create(rejoin=rejoin)
     shutil.rmtree(home.data)
     with raises_storage_error("store_missing", "mbi node rejoin"):
         home.start()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 from collections.abc import Callable
@@ -27,8 +28,10 @@ from node.snapshots import export as export_module
 from node.snapshots.export import Export, can_export
 from node.snapshots.format import LENGTH_BYTES, SNAPSHOT_TAG, SnapshotBlock, frame
 from storage.chain import ChainStore
+from storage.errors import OpenError
 from storage.schema import VOTES
 from storage.signer import open_database
+from storage.staging import staging_directory
 from tests.cluster.programs import MBI
 from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.node.snapshots.conftest import (
@@ -273,6 +276,7 @@ def test_restore_needs_a_checkpoint_from_after_the_last_set_change(
     for wrong in (f"2:{ZERO_DIGEST.hex()}", f"3:{ZERO_DIGEST.hex()}"):
         error = mbi_json(f"{command} --trust-validator-changes --checkpoint {wrong}", 5)["error"]
         assert "light_checkpoint_mismatch" in error["detail"]
+        assert "check your genesis and checkpoints" in error["detail"]
     assert names_in(home) == {"genesis.json"}
 
     result = mbi_json(f"{command} {checkpoint(archive, 2)}")
@@ -341,27 +345,46 @@ def test_the_database_is_built_where_a_symbolic_link_points(home: Path, file: Pa
 
 @pytest.mark.slow
 @pytest.mark.parametrize("signal_number", [signal.SIGKILL, signal.SIGTERM])
-def test_a_killed_restore_leaves_no_database_and_can_be_repeated(
+def test_a_killed_restore_leaves_nothing_behind_and_can_be_repeated(
     home: Path, file: Path, signal_number: signal.Signals
 ) -> None:
     arguments = ["node", "restore", "--home", str(home), "--trust-validator-changes"]
-    with subprocess.Popen([*MBI, *arguments, "-"], stdin=subprocess.PIPE) as process:
+    with subprocess.Popen(
+        [*MBI, *arguments, "-"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, process_group=0
+    ) as process:
         assert process.stdin is not None
         process.stdin.write(file.read_bytes()[:-100])
         process.stdin.flush()
         wait_until((home / "data.restoring").exists)
         command = " ".join([*arguments, str(file)])
         assert mbi_json(command, 2)["error"]["code"] == "store_locked"
-        process.send_signal(signal_number)
-        process.wait(DEADLINE_S)
-    remains = {"data.restoring"} if signal_number == signal.SIGKILL else set()
-    assert names_in(home) == {"genesis.json", *remains}
+        os.killpg(process.pid, signal_number)
+        # The output ends only when the process that deletes the directory has exited too.
+        process.communicate(timeout=DEADLINE_S)
+    assert names_in(home) == {"genesis.json"}
     mbi(command)
     assert names_in(home) == {"genesis.json", DATA, MARKER}
 
 
-def test_rejoin_deletes_the_remains_of_a_killed_restore(home: Path) -> None:
-    (home / "data.restoring").mkdir()
-    (home / "data.restoring" / "000003.log").touch()
-    init_home(home, rejoin=True)
-    assert names_in(home) == {"genesis.json", DATA, MARKER}
+def test_rejoin_and_start_delete_the_remains_of_a_power_failure(home: Path, archive: Chain) -> None:
+    def start() -> None:
+        store, _ = open_database(home / DATA, home / MARKER, archive.chain_id)
+        store.close()
+
+    for step in (lambda: init_home(home, rejoin=True), start):
+        (home / "data.restoring").mkdir()
+        (home / "data.restoring" / "000003.log").touch()
+        step()
+        assert names_in(home) == {"genesis.json", DATA, MARKER}
+
+
+def test_rejoin_does_not_disturb_a_running_restore(home: Path) -> None:
+    with staging_directory(home / DATA) as staging:
+        staging.mkdir()
+        with pytest.raises(OpenError, match="is running"):
+            init_home(home, rejoin=True)
+        assert names_in(home) == {"genesis.json", staging.name}
+
+
+def test_an_address_without_a_scheme_is_explained(home: Path) -> None:
+    assert "a URL such as http://" in mbi(f"node restore --home {home} 127.0.0.1:9", 2).err
