@@ -43,6 +43,7 @@ from mbi.errors import (
     UsageError,
 )
 from mbi.results import Json
+from mbi.sdk.queries import may_be_pruned
 from mbi.sdk.transactions import Transaction
 
 WAIT_TIMEOUT_S: Final = 30.0
@@ -309,7 +310,8 @@ def submit_signed(session: Session, decoded: DecodedTransaction, *, wait: bool) 
     Raises:
         UsageError: A signature is missing or invalid, or the window is not open in time.
         OperationFailed: The transaction failed, was rejected or expired.
-        OutcomeUnknown: The response was lost, or the wait timed out.
+        OutcomeUnknown: The response was lost, the wait timed out, or the transaction may be in a
+            block that the node has pruned.
     """
     if missing := missing_signers(decoded):
         raise UsageError(f"the transaction can be submitted only after {_have_signed(missing)}")
@@ -343,11 +345,26 @@ def _post(session: Session, decoded: DecodedTransaction, *, wait: bool) -> Json:
             f"{error}; check it with `mbi tx status {decoded.id.hex()}`; sending the same bytes "
             "again is safe"
         ) from error
+    except ApiProblem as error:
+        # A script that took this for a failure would sign the payment again.
+        if error.problem_code == "pruned":
+            raise OutcomeUnknown(str(error)) from error
+        raise
 
 
 def look_up(session: Session, transaction_id: str) -> Json:
     """Return the node's document of a transaction, whose ``status`` may be ``unknown``."""
     return dict(session.client().get(f"/v1/transactions/{path_segment(transaction_id)}"))
+
+
+def pruning_hint(document: Json) -> str | None:
+    """Return advice if a transaction is unknown to a node that has pruned blocks, or else None."""
+    if not may_be_pruned(document):
+        return None
+    return (
+        f"this node has no history before block {document['first_height']}, so ask an archive "
+        "node if the transaction may be older"
+    )
 
 
 def wait_for_outcome(session: Session, transaction_id: str, started: float) -> Json:
@@ -373,7 +390,8 @@ def wait_for_outcome(session: Session, transaction_id: str, started: float) -> J
             session.output.note(f"not final yet: {reason}", "yellow")
             has_explained = True
         if time.monotonic() + pause_s > started + timeout_s:
-            cause = f" ({reason})" if reason else ""
+            explanation = reason or pruning_hint(outcome)
+            cause = f" ({explanation})" if explanation else ""
             raise OutcomeUnknown(
                 f"transaction {transaction_id} is {outcome['status']} after {timeout_s:g} s"
                 f"{cause}; keep waiting with: mbi tx wait {transaction_id}"

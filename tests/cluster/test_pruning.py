@@ -9,6 +9,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
 from typing import Any, Final
+from unittest import mock
 
 import pytest
 
@@ -99,6 +100,15 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
             received = cluster.balance(node, "bob") - opening_balance
             assert received == 1_000_000 + 100_000
 
+        draft = tmp_path / "draft.json"
+        signed = tmp_path / "signed.json"
+        node_option = f"--node {source.entry.http}"
+        payment = f"--to {cluster.address('dave')} --asset {DEV_ASSET} --amount 1"
+        mbi(f"tx build transfer {payment} --out {draft} {node_option}")
+        signer = cluster.network.accounts_directory / "alice.pem"
+        mbi(f"tx sign {draft} --from {signer} --yes --out {signed} {node_option}")
+        mbi(f"tx submit {signed} --wait {node_option}")
+
         # A payment is executed, but its response is lost. The SDK retries after it was pruned.
         original = pay(source.entry.http, 1_000_000, key="invoice-1")
         with (
@@ -107,6 +117,12 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
         ):
             pay(url, 100_000)
         assert_no_second_payment(source)
+
+        # The command line reports an unknown outcome too (exit code 4), and not a failure.
+        assert "may have been executed" in mbi(f"tx submit {signed} {node_option}", 4).err
+        assert "ask an archive" in mbi(f"tx status {original.id} {node_option}").err
+        with mock.patch("mbi.cli.sending.WAIT_TIMEOUT_S", 0):
+            assert "ask an archive" in mbi(f"tx wait {original.id} {node_option}", 4).err
 
         # No peer can provide the chain from the genesis any more.
         wiped.kill()
