@@ -40,6 +40,7 @@ from node.home import (
     read_node_key,
     read_validator_keys,
     require_not_halted,
+    validate_config_for_network,
 )
 from node.members import MEMBERS, load_peers, member_paths, read_members
 from p2p.addresses import join_host_port, split_host_port
@@ -50,6 +51,7 @@ from p2p.protocol import FRAME_BYTES_MAX, FrameParser
 from p2p.transport import describe_dial_error
 from storage.errors import StorageError
 from storage.signer import read_marker
+from storage.staging import staging_path
 
 DISK_FREE_BYTES_MIN: Final = 5 * 10**9
 """The free space below which the alert MbiDiskLow fires."""
@@ -79,11 +81,17 @@ def check_home(session: Session, home: Path) -> list[CheckResult]:
     genesis = load("genesis", partial(read_genesis, home), _describe_genesis)
     identity = load("node key", partial(read_node_key, home), lambda key: key.node_id.hex())
     results += [_check_permissions(home), _check_database(home), _check_disk(home)]
+    results += _check_unfinished_restore(home)
     if config is None:
         return results
     peers = load("peer list", partial(load_peers, home, config), lambda _: "valid")
     if genesis is None or identity is None:
         return results
+    load(
+        "settings",
+        partial(validate_config_for_network, home, config, genesis),
+        lambda _: "allowed on this network",
+    )
     keys = load(
         "validator key", partial(read_validator_keys, home, config, genesis), _describe_keys
     )
@@ -143,11 +151,28 @@ def _check_database(home: Path) -> CheckResult:
         return CheckResult("database", str(error), ok=False)
     if os.access(home / DATA / "CURRENT", os.R_OK):
         return CheckResult("database", "present; `mbi audit verify` checks its content")
+    rejoin = command_line("node", "rejoin", "--home", home)
+    restore = command_line("node", "restore", "--home", home, "URL")
+    recovery = f"run `{rejoin}`, or `{restore}` to start from a snapshot"
     if marker is None:
-        advice = f"if this node is new, run: {command_line('node', 'init', '--home', home)}"
+        # Keys that come from a backup look like those of a new node, but `init` would let the
+        # validator contradict its earlier votes.
+        init = command_line("node", "init", "--home", home)
+        advice = f"if this node has never run, run `{init}`; if it has lost its disk, {recovery}"
     else:
-        advice = f"the node has lost it; run: {command_line('node', 'rejoin', '--home', home)}"
+        advice = f"the node has lost it; {recovery}"
     return CheckResult("database", f"{home / DATA} has no database; {advice}", ok=False)
+
+
+def _check_unfinished_restore(home: Path) -> list[CheckResult]:
+    staging = staging_path(home / DATA)
+    if not os.access(staging, os.F_OK):
+        return []
+    problem = (
+        f"{staging} is an unfinished database; unless its restore is still running, the next "
+        "`mbi node restore`, `rejoin` or `start` deletes it"
+    )
+    return [CheckResult("restore", problem, ok=False)]
 
 
 def _check_disk(home: Path) -> CheckResult:
@@ -236,7 +261,7 @@ def _check_clock(genesis: Genesis, peer_statuses: Sequence[Json]) -> CheckResult
             return CheckResult("clock", "synchronized with NTP")
         case "no":
             return CheckResult("clock", "not synchronized; run: timedatectl set-ntp true", ok=False)
-    return CheckResult("clock", "not checked; repeat this while the node is connected to peers")
+    return CheckResult("clock", "not checked; repeat this once the node has had a peer for 5 s")
 
 
 def _ask_time_service() -> str:

@@ -423,6 +423,8 @@ class _NewNode:
             created.append("config.toml")
             publish()
         except Exception:
+            # Any error means that the member file was not written. That is not true of Ctrl-C,
+            # which can arrive just after the write, and published keys must never be deleted.
             for file_name in created:
                 (home / file_name).unlink()
             raise

@@ -62,6 +62,12 @@ def test_members_found_a_network_and_change_it_without_pasting_a_key(
     assert consortium.query("ministry", "node status")["dev"] is False
     assert all(finding["ok"] for finding in peer_findings("bank-one/node").values())
 
+    payee = consortium.query("bank-two", "organisation show bank-two")["admin"]
+    consortium.placeholders["PAYEE"] = payee
+    consortium.follow("The first payment")
+    (balance,) = consortium.query("ministry", f"account balances {payee}")["items"]
+    assert (balance["asset"], balance["amount"]) == ("bank-one/MYR", "1250")
+
     consortium.follow("Adding an observer")
     consortium.follow("A validator joins")
     joined = approve_and_wait(consortium, epoch=1)

@@ -133,16 +133,22 @@ def test_doctor_finds_a_foreign_validator_key_but_accepts_a_rotated_one() -> Non
 
 
 def test_doctor_reports_each_problem_of_a_home_with_a_remedy() -> None:
-    assert "mbi node init" in findings("b")["database"]
+    # The keys may be new, or may come from the backup of a validator that has voted.
+    advice = findings("b")["database"]
+    assert all(f"mbi node {command}" in advice for command in ("init", "rejoin", "restore"))
     mbi(f"{GENESIS} a.toml b.toml --out g.json --yes")
     mbi("node init --home b --genesis g.json a.toml b.toml")
     Path("b/keys/validator.pem").chmod(0o644)
     Path("b/members/aa.toml").chmod(0o666)
+    Path("b/data.restoring").mkdir()
+    replace_in("b/config.toml", "# retention_s = 604800", "retention_s = 3600")
     with socket.create_server(("127.0.0.1", 0)) as taken:
         replace_in("b/config.toml", "port = 9\n", f"port = {taken.getsockname()[1]}\n")
         found = findings("b")
     assert "chmod 600" in found["validator key"]
     assert "chmod o-w" in found["permissions"]
+    assert "data.restoring is an unfinished database" in found["restore"]
+    assert "must be at least 86400" in found["settings"]
     assert "change p2p.port" in found["p2p port"]
     assert "[::1]:9" in found["peer aa-1"]
     assert not found.keys() & {"database", "genesis", "configuration", "node key"}
