@@ -161,7 +161,8 @@ def create_database(
 def staged_database(path: Path, marker_path: Path, chain_id: Digest) -> Iterator[LevelDBStore]:
     """Build a database beside its final directory, and rename it when the ``with`` block succeeds.
 
-    The unfinished database is deleted after an error, and also if the process is killed.
+    After an error, the unfinished database is deleted. :mod:`storage.staging` explains what happens
+    if the process is killed.
 
     Args:
         path: Directory for the finished database. It must be empty or absent.

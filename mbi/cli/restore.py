@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import signal
+import subprocess
 import sys
 import time
 import urllib.error
@@ -36,6 +37,16 @@ RETRY_INTERVAL_S: Final = 5.0
 TEMPORARY_STATUSES: Final = (429, 503)
 PROBLEM_BYTES_MAX: Final = 16 * 1024
 PROGRESS_INTERVAL_S: Final = 2.0
+
+CLEANER_PROGRAM: Final = """
+import fcntl, os, shutil, sys
+staging = sys.argv[1]
+sys.stdin.read()
+fcntl.flock(os.open(os.path.dirname(staging), os.O_RDONLY), fcntl.LOCK_EX)
+shutil.rmtree(staging, ignore_errors=True)
+"""
+"""Deletes a staging directory when the parent's death closes its standard input. It takes the lock
+of :mod:`storage.staging`, so that it cannot delete the directory of another restore."""
 
 
 class CheckpointRequired(UsageError):
@@ -110,7 +121,7 @@ def restore(
     with _interrupt_on_signals(), install_genesis(home, genesis_file, chain_id) as (genesis, _):
         # Hashing a large genesis takes long, so it is done before the download starts.
         start = GenesisBlock(genesis)
-        with _read_snapshot(session, source) as reader:
+        with _clean_up_if_killed(home / DATA), _read_snapshot(session, source) as reader:
             head = _verify_head(reader, genesis, trusted_hashes)
             if head.last_set_change > max(trusted_hashes, default=0):
                 _report_missing_checkpoint(session, head.last_set_change, trust_validator_changes)
@@ -209,6 +220,23 @@ def _interrupt_on_signals() -> Iterator[None]:
     finally:
         for number, handler in previous.items():
             signal.signal(number, handler)
+
+
+@contextmanager
+def _clean_up_if_killed(database: Path) -> Iterator[None]:
+    """Keep a child process ready to delete the unfinished database after a SIGKILL."""
+    from storage.staging import staging_path
+
+    # Its own session protects the child from signals that are sent to this process group.
+    with subprocess.Popen(
+        [sys.executable, "-I", "-S", "-c", CLEANER_PROGRAM, staging_path(database)],
+        stdin=subprocess.PIPE,
+        start_new_session=True,
+    ) as cleaner:
+        try:
+            yield
+        finally:
+            cleaner.kill()  # This process is alive, so it has cleaned up by itself.
 
 
 @contextmanager
