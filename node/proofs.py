@@ -107,17 +107,18 @@ class Prover:
     def snapshot_key(self, key: bytes) -> KeySnapshot:
         """Capture the current value or absence of a state key, for :meth:`key_proof`.
 
-        The snapshot normally has the current height, which no header covers yet. If the newest
-        covered block has the same state root, the snapshot uses that block's height instead. It can
-        then be proved at once, even on an idle network that produces no further block.
+        The snapshot gets the earliest height that has the current state root, counting from the
+        newest covered block. An idle network covers its last block with transactions, but not the
+        empty blocks after it, so a snapshot with their height might not become provable in time.
         """
-        height = self._state.height
         certified = self._newest_covering(Height(0))  # Every header covers the genesis.
-        if certified is not None:
-            certified_height = certified.header.executed_height
-            covered = self._chain.executed(certified_height)
-            if covered is not None and covered.state_root == self._state.root:
-                height = certified_height
+        covered_height = 0 if certified is None else certified.header.executed_height
+        height = self._state.height  # This block may not be stored yet.
+        first = max(covered_height, height - SEARCHED_HEADERS_MAX)
+        for executed in self._chain.executed_blocks(first, height):
+            if executed.state_root == self._state.root:
+                height = executed.height
+                break
         return KeySnapshot(key=key, height=height, proof=self._state.prove(key))
 
     def key_proof(self, snapshot: KeySnapshot) -> bytes | None:

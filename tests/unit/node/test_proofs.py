@@ -116,6 +116,19 @@ def test_a_missing_closing_certificate_is_an_invariant_violation(chain: Chain) -
         prover.transaction_proof(chain.ids[0], newest=True)
 
 
+def test_a_snapshot_taken_while_the_seal_block_is_written_needs_no_further_block() -> None:
+    """The empty block that certifies the state is executed, but is not in the database yet."""
+    chain = Chain(make_network(), lag=0)
+    chain.add_anchor_block()
+    seal = chain.apply(chain.next_block())
+    prover = Prover(chain.chain, chain.state)
+    found = prover.snapshot_key(KEYS[0])
+    assert (chain.state.height, chain.chain.head().height) == (2, 1)
+    assert prover.key_proof(found) is None
+    chain.save(seal)
+    assert check(chain, prover.key_proof(found))["height"] == 1
+
+
 def test_an_unchanged_state_can_be_proved_at_once() -> None:
     """An idle network produces no further block, so the proof uses the last certified height."""
     chain = Chain(make_network(), lag=0)
