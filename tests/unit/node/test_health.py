@@ -37,7 +37,7 @@ from p2p.protocol import ClockOffset
 from storage.errors import StoreCorrupt, WriteError
 from tests.world.chain import Chain
 from tests.world.genesis import make_network
-from tests.world.node import make_homes, make_observer, until
+from tests.world.node import make_homes, make_node, make_observer, until
 
 OTHER_OBSERVER = PeerId(b"p" * 32)
 
@@ -161,6 +161,32 @@ async def test_one_lying_validator_cannot_make_an_observer_unready(observer: Nod
     connect(observer, liar, height=10**9, ahead_ms=0, **lies)
     connect(observer, honest)
     await assert_state(observer, "ready", reads=True)
+
+
+async def test_a_peer_that_claims_to_be_ahead_and_pruned_does_not_cause_a_need_for_a_snapshot(
+    observer: Node,
+) -> None:
+    upstream = members(observer)[0]
+    connect(observer, upstream)
+    connect(observer, OTHER_OBSERVER, height=10**9)
+    observer.fetcher.pruned_peers.add(OTHER_OBSERVER)
+    assert 10**9 in [peer.height for peer in observer.network.peers()]
+    await assert_state(observer, "ready", reads=True)
+
+    connect(observer, upstream, height=1000)
+    observer.fetcher.pruned_peers.add(upstream)
+    await assert_state(observer, "needs_snapshot", reads=False)
+
+
+async def test_the_only_validator_ignores_the_height_that_an_observer_claims(
+    tmp_path: Path,
+) -> None:
+    with closing(make_node(tmp_path)) as node:
+        node.engine.start(now_ms=0)
+        node.peers.configure([PeerEntry("obs-2", OTHER_OBSERVER.hex())])
+        connect(node, OTHER_OBSERVER, height=10**9, hops=1)
+        assert [source.peer.height for source in node.voter_tracker.sources()] == [10**9]
+        await assert_state(node, "ready", reads=True)
 
 
 async def test_an_observer_behind_one_validator_finds_out_whose_clock_is_wrong(
