@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
+from aiohttp import web
 from msgspec.structs import asdict
 
 from ledger.errors import TooLarge
 from ledger.execution import simulate_changes
 from ledger.json_codec import record_to_json
 from ledger.transaction import decode_transaction
-from ledger.values import name_of
+from ledger.values import encode, name_of
 from node.core.clock import now_ms
+from node.http.connection import CONNECTION
 from node.http.routes.submission import (
+    DECODED_SIZE_FACTOR,
     TRANSACTION_BODY,
     Simulation,
     duplicate_simulation,
@@ -44,7 +47,7 @@ class Preview(Simulation, kw_only=True):
 
 
 @post("/v1/transactions/preview", TRANSACTION_BODY)
-async def preview_transaction(node: Node, body: bytes) -> Preview:
+async def preview_transaction(node: Node, request: web.Request, body: bytes) -> Preview:
     """Show what a transaction would change, without needing its signatures.
 
     The transaction is executed on the current state as if all its signers had signed, and its
@@ -60,6 +63,7 @@ async def preview_transaction(node: Node, body: bytes) -> Preview:
     bytes_max = min(parameters.transaction_bytes_max, parameters.block_bytes_max)
     if len(body) > bytes_max:
         raise TooLarge(f"transaction: expected at most {bytes_max} bytes, got {len(body)}")
+    request[CONNECTION].reserve(DECODED_SIZE_FACTOR * len(body))
     await asyncio.sleep(0)  # Let other tasks run between the expensive steps.
     duplicate = duplicate_simulation(node, transaction)
     if duplicate is not None:
@@ -68,6 +72,7 @@ async def preview_transaction(node: Node, body: bytes) -> Preview:
     # Read the current records before yielding, so that they belong to the same block.
     simulation = to_simulation(node, transaction, receipt, detail)
     records = [(key, node.state.record(key), after) for key, after in writes.items()]
+    request[CONNECTION].reserve(DECODED_SIZE_FACTOR * len(encode(records)))
     changes = []
     for index, (key, before, after) in enumerate(records):
         if index % RECORDS_PER_TURN == 0:

@@ -40,6 +40,9 @@ BATCH_TRANSACTIONS_MAX: Final = 1000
 """Maximum number of transactions in a batch. Verifying their signatures takes about 20 ms."""
 WAIT_S: Final = 10.0
 """Default time for which a request waits for a block."""
+DECODED_SIZE_FACTOR: Final = 12
+"""Estimated memory of a transaction or a record that a request holds, as a multiple of its encoded
+size. It covers the decoded form and the JSON form, and counts toward ``http.buffer_mib``."""
 PRUNED_DETAIL: Final = (
     "the transaction is older than the history that this node retains, so it may have been "
     "executed; look up its id on a node that keeps the complete history before you sign it again"
@@ -273,7 +276,7 @@ class Simulation(ResponseModel):
 
 
 @post("/v1/transactions/simulate", TRANSACTION_BODY)
-async def simulate_transaction(node: Node, body: bytes) -> Simulation:
+async def simulate_transaction(node: Node, request: web.Request, body: bytes) -> Simulation:
     """Simulate a signed transaction without submitting it.
 
     The transaction is executed on the current state, and its effects are discarded. The real result
@@ -287,6 +290,7 @@ async def simulate_transaction(node: Node, body: bytes) -> Simulation:
     # Validating the public keys inside operations is expensive, so it is done only after the
     # signatures have shown that the transaction comes from a registered account.
     unverified = decode_transaction(node.chain_id, body, validate_keys=False)
+    request[CONNECTION].reserve(DECODED_SIZE_FACTOR * len(body))
     if impossible := duplicate_simulation(node, unverified) or _expired(node, unverified, time_ms):
         return impossible
     head_time_ms = node.chain.head().header.time_ms

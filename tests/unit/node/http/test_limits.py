@@ -27,6 +27,7 @@ from tests.unit.node.http.limited import (
     request_bytes,
 )
 from tests.unit.waiting import NEVER_S, wait_until
+from tests.world.wallet import operation
 
 LONG_POLL_PATH = "/v1/blocks/99999999/ids?timeout=30"
 LONG_POLL = request_bytes(LONG_POLL_PATH)
@@ -235,6 +236,21 @@ def test_memory_is_bounded_and_taken_from_the_client_that_uses_the_most(
         wait_until(lambda: limited.table.memory_bytes <= 4 * MIB)
         honest.sendall(upload[-1:])
         assert read_response(honest).document["code"] == "malformed_encoding"
+
+
+@pytest.mark.parametrize("route", ["preview", "simulate"])
+def test_a_dry_run_counts_the_memory_of_its_decoded_transaction(served: Served, route: str) -> None:
+    """Dry runs take turns, so the node holds the decoded forms of all of them at once."""
+    fields = [{"reference": f"dry-{number}", "document": "d" * 64} for number in range(100)]
+    wire = served.alice.sign([operation("anchor_record", item) for item in fields]).wire
+    with (
+        limited_server(served) as limited,
+        patch.object(limited.table, "set_memory", wraps=limited.table.set_memory) as set_memory,
+    ):
+        assert limited.request(ATTACKER, f"/v1/transactions/{route}", wire).document["code"] == "ok"
+        peak_bytes = max(call.args[1] for call in set_memory.call_args_list)
+    # A preview also holds the records that the transaction writes.
+    assert peak_bytes > (25 if route == "preview" else 10) * len(wire)
 
 
 def test_memory_is_released_after_each_request(served: Served) -> None:
