@@ -10,7 +10,7 @@ from typing import Final
 
 from aiohttp import web
 
-from node.http.connection import CONNECTION
+from node.http.connection import CONNECTION, CONNECTION_TABLE
 from node.http.problems import COMMON_HEADERS, SnapshotForbidden, SnapshotUnavailable
 from node.http.routing import get
 from node.node import Node
@@ -34,6 +34,11 @@ TIMER_RESOLUTION_S: Final = 0.001
 """The event loop's timers can be this late on an idle node, so this much of a delay is ignored."""
 EXTENSION_S_MAX: Final = 0.03
 """Limit on the extension of a pause, so that an overloaded node still completes the export."""
+READ_BYTES_PER_S_MIN: Final = 256 * 1024
+"""Lowest average rate at which a client must read. An export locks out other clients and keeps the
+database from freeing disk space, so a client must not be able to prolong it at will."""
+READ_GRACE_S: Final = 60.0
+"""Time by which a client may fall behind that rate."""
 
 EXPORT_LOCK: Final = web.AppKey[asyncio.Lock]("export_lock")
 """The key of the lock that is held while a snapshot is being sent. Requests never wait for it."""
@@ -65,7 +70,10 @@ async def snapshot(node: Node, request: web.Request) -> web.StreamResponse:
             response = web.StreamResponse(headers=COMMON_HEADERS | {"X-Accel-Buffering": "no"})
             response.content_type = MEDIA_TYPE
             await response.prepare(request)
-            await _send(request, response, parts)
+            try:
+                await _send(request, response, parts)
+            except TimeoutError:
+                request.app[CONNECTION_TABLE].evict(request[CONNECTION], "write_stall")
     return response
 
 
@@ -90,8 +98,13 @@ async def _prepare_export(node: Node, cleanup: ExitStack) -> Iterator[bytes]:
 
 
 async def _send(request: web.Request, response: web.StreamResponse, parts: Iterator[bytes]) -> None:
-    """Send the file in slices, with a pause after each."""
+    """Send the file in slices, with a pause after each.
+
+    Raises:
+        TimeoutError: The client reads too slowly.
+    """
     lag_s = 0.0
+    allowed_wait_s = READ_GRACE_S
     while True:
         started_s = perf_counter()
         data = bytearray()
@@ -101,9 +114,13 @@ async def _send(request: web.Request, response: web.StreamResponse, parts: Itera
                 break
         if not data:
             return
-        work_s = perf_counter() - started_s
-        await response.write(data)
-        await request.writer.drain()  # This bounds the memory that a slow client occupies.
+        encoded_s = perf_counter()
+        work_s = encoded_s - started_s
+        allowed_wait_s += len(data) / READ_BYTES_PER_S_MIN
+        async with asyncio.timeout(allowed_wait_s):
+            await response.write(data)
+            await request.writer.drain()  # This bounds the memory that a slow client occupies.
+        allowed_wait_s -= perf_counter() - encoded_s
         pause_s = PAUSE_FACTOR * work_s + min(LAG_FACTOR * lag_s, EXTENSION_S_MAX)
         resume_s = perf_counter() + pause_s
         await asyncio.sleep(pause_s)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import copy
+import socket
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
+from itertools import repeat
 from typing import Any, Final
 
 import pytest
@@ -15,12 +17,15 @@ from ledger.values import format_address
 from node.config import HttpConfig, NodeConfig
 from node.home import Database
 from node.http import server
+from node.http.routes import snapshot
 from node.node import Node
+from node.snapshots.export import Export
 from tests.cluster.api import Api, Response
 from tests.cluster.cluster import free_port
 from tests.unit.mbi.commands import mbi, mbi_json
+from tests.unit.node.http.limited import read_until_closed
 from tests.unit.node.snapshots.conftest import OLD_KEY
-from tests.unit.waiting import wait_until
+from tests.unit.waiting import DEADLINE_S, NEVER_S, wait_until
 from tests.world.chain import Chain
 from tests.world.genesis import MYR, address
 from tests.world.node import in_a_thread, make_observer
@@ -230,3 +235,22 @@ def test_a_production_node_sends_snapshots_only_to_listed_clients(
 
     assert download("10.0.0.0/8").document["code"] == "snapshot_forbidden"
     assert download("127.0.0.0/8").body == b"".join(parts)
+
+
+def test_a_slow_reader_cannot_keep_the_export_open(
+    archive: Chain, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The timeout of a single write is disabled, because a slow reader can always avoid it."""
+    monkeypatch.setattr("node.http.connection.WRITE_STALL_S", NEVER_S)
+    monkeypatch.setattr(snapshot, "READ_GRACE_S", 0.1)
+    monkeypatch.setattr(snapshot, "READ_BYTES_PER_S_MIN", 10**12)
+    # The test chain's snapshot would fit into the buffers of the sockets.
+    monkeypatch.setattr(Export, "_record_frames", lambda _: repeat(bytes(2**20), 1000))
+    with (
+        serving(archive, archive.records) as (_, api),
+        socket.create_connection((api.host, api.port), DEADLINE_S) as reader,
+    ):
+        reader.sendall(b"GET /v1/snapshot HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert reader.recv(100).startswith(b"HTTP/1.1 200")
+        wait_until(lambda: api.request("HEAD", "/v1/snapshot").status == 200)
+        assert not read_until_closed(reader).endswith(b"0\r\n\r\n")  # The last chunk is missing.
