@@ -35,6 +35,7 @@ Each module imports only modules that are listed below it:
 * ``budget``: the share of CPU time that each peer, and all peers together, may use.
 * ``messages``: the message types and their strict decoding.
 * ``identity``: builds the TLS contexts from the node's key and the keys of its peers.
+* ``tls``: bounds the size of a TLS handshake, and measures the time of decryption.
 * ``addresses``: parses and formats ``host:port``.
 * ``errors``: the exception types and the penalty points of each protocol violation.
 

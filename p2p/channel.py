@@ -13,6 +13,7 @@ handles their messages.
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections import deque
 from time import monotonic, thread_time
 from typing import TYPE_CHECKING, Final, Protocol, TypeVarTuple, cast
@@ -32,12 +33,12 @@ from p2p.protocol import (
 )
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Callable
 
     from consensus.ports import PeerId
     from p2p.handshakes import HandshakeLimiter
     from p2p.peers import Peer
+    from p2p.tls import MeteredTls
 
 WRITE_BYTES: Final = 128 * 1024
 """Target size of one write: eight full TLS records, which take under a millisecond to encrypt."""
@@ -173,9 +174,10 @@ class Channel(asyncio.Protocol):
         dialed: The peer that this node dialed, or None for an inbound connection.
     """
 
-    # The transport is set after the TLS handshake. The other three attributes are set once the peer
-    # is authorized.
+    # The first two attributes are set after the TLS handshake, and the others once the peer is
+    # authorized.
     _transport: asyncio.Transport
+    _tls: MeteredTls
     connection: Connection
     _traffic: Traffic
     _queue: SendQueue
@@ -204,6 +206,8 @@ class Channel(asyncio.Protocol):
         """Authorize the peer and send the Hello, now that the TLS handshake is complete."""
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(high=TRANSPORT_BUFFER_BYTES)
+        self._tls = transport.get_extra_info("ssl_object")
+        self._tls.on_decrypted = self._on_decrypted
         self._owner.channels.add(self)
         self._owner.run_callback(self._start_handshake)
 
@@ -228,6 +232,7 @@ class Channel(asyncio.Protocol):
             self._owner.run_callback(self._process_frames, b"", CLOSING_FRAMES_MAX)
         self._owner.run_callback(self._finish, ChannelError("connection_lost", reason))
         self._owner.channels.discard(self)
+        self._tls.on_decrypted = None  # A reference cycle would keep the buffers in memory.
         self.socket_closed.set()
 
     def pause_writing(self) -> None:
@@ -284,9 +289,8 @@ class Channel(asyncio.Protocol):
     # --- Internals --------------------------------------------------------------------------------
 
     def _start_handshake(self) -> None:
-        tls = cast("ssl.SSLObject", self._transport.get_extra_info("ssl_object"))
         try:
-            node_id = node_id_of(tls.getpeercert(binary_form=True) or b"")
+            node_id = node_id_of(self._tls.getpeercert(binary_form=True) or b"")
             peer = self._owner.authorize(self, node_id)
         except ChannelError as error:
             # The send queue does not exist yet, so the Goodbye is written directly.
@@ -315,8 +319,29 @@ class Channel(asyncio.Protocol):
         else:
             self._process_frames(data, TURN_FRAMES_MAX)
             pause_s = self._traffic.pause_s(monotonic())
-        must_pause = pause_s > 0 or self.connection.has_frame
-        if must_pause and not self.is_closed and not self._is_reading_paused:
+        if pause_s > 0 or self.connection.has_frame:
+            self._pause_reading(pause_s)
+
+    def _on_decrypted(self, cpu_s: float) -> None:
+        """Charge the peer for decryption, and stop reading until its budget allows more.
+
+        Raises:
+            ssl.SSLError: The channel is closed, but the other end keeps sending. Reading cannot be
+                paused during the TLS shutdown, so the shutdown is abandoned.
+        """
+        is_within_budget = False
+        if self.peer is not None:
+            cpu_budget = self.peer.traffic.cpu_budget
+            cpu_budget.charge(cpu_s, monotonic())
+            wait_s = cpu_budget.wait_s(monotonic())
+            is_within_budget = wait_s == 0
+            # Even a pause of zero helps, because uvloop reads one socket up to 32 times in a row.
+            self._pause_reading(wait_s)
+        if self.is_closed and not is_within_budget:
+            raise ssl.SSLError(ssl.SSL_ERROR_SSL, "too much data arrived during the shutdown")
+
+    def _pause_reading(self, pause_s: float) -> None:
+        if not self.is_closed and not self._is_reading_paused:
             self._is_reading_paused = True
             self._transport.pause_reading()
             self._loop.call_later(pause_s, self._owner.run_callback, self._resume_reading)

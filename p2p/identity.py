@@ -30,6 +30,7 @@ from cryptography.x509.oid import NameOID
 
 from consensus.ports import PeerId
 from p2p.errors import ChannelError
+from p2p.tls import MeteredContext
 
 VALID_FROM: Final = datetime(1970, 1, 1, tzinfo=UTC)
 VALID_UNTIL: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
@@ -72,7 +73,7 @@ class Identity:
         return self._contexts[protocol]
 
     def _build_context(self, protocol: int) -> ssl.SSLContext:
-        context = ssl.SSLContext(protocol)
+        context = MeteredContext(protocol)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         # Peers are identified by public key, because a validator's host name may change.
         context.check_hostname = False

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import ssl
+from contextlib import suppress
 from dataclasses import replace
+from itertools import count
 
 import pytest
 
@@ -15,7 +18,8 @@ from p2p.channel import TURN_FRAMES_MAX
 from p2p.handshakes import HandshakeLimiter, choose_eviction, source_of
 from p2p.messages import BlockResponse, GetChain, Hello, Message, Priority, TransactionBatch
 from p2p.peers import BAN_POINTS
-from p2p.protocol import Limits
+from p2p.protocol import Limits, frame_message
+from p2p.tls import HANDSHAKE_BYTES_MAX, REPORT_S
 from tests.unit.p2p.conftest import Lab, Node, inbound_config, make_hello, outbound_config
 from tests.unit.waiting import NEVER_S, until
 
@@ -73,6 +77,73 @@ async def test_a_flood_of_expensive_messages_is_read_only_within_the_cpu_budget(
     await until(lambda: (other.id, STATUS_REQUEST) in node.recorder.messages)
     handled = node.recorder.messages.count((attacker.id, STATUS_REQUEST))
     assert 10 <= handled <= 10 + TURN_FRAMES_MAX
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+async def test_a_message_in_tiny_tls_records_is_decrypted_only_within_the_cpu_budget(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, is_closed: bool
+) -> None:
+    """The message never ends. Once the node has closed the channel, the sender ignores that."""
+    monkeypatch.setattr("p2p.channel.monotonic", lambda: 1000.0)  # No budget is ever refilled.
+    monkeypatch.setattr("p2p.network.monotonic", lambda: 1000.0)
+    lab.set_limits(heartbeat_s=NEVER_S, tls_close_s=NEVER_S)
+    node, attacker = await lab.attach_raw_peer()
+    (channel,) = node.network.channels
+    if is_closed:
+        attacker.transport.pause_reading()
+        node.network.leave("halted", "the node has halted")
+    readings = count()  # The node reads this clock twice for each record.
+    monkeypatch.setattr("p2p.tls.thread_time", lambda: next(readings) * REPORT_S)
+
+    def send_records(data: bytes) -> None:
+        for byte in data:
+            attacker.writer.write(bytes([byte]))
+
+    frame = frame_message(BlockResponse(1, bytes(2000)))
+    send_records(frame[:1000])
+    await until(lambda: node.network.budget_wait_s(attacker.id) > 0)
+    if is_closed:
+        await until(channel.socket_closed.is_set)
+    else:
+        send_records(frame[1000:-1])
+        await lab.attach_raw_peer(node)  # Other peers are still served.
+    assert next(readings) // 2 < 1100
+
+
+async def test_a_stranger_cannot_make_the_node_parse_many_certificates(lab: Lab) -> None:
+    """A certificate is parsed before it is found to be unknown, which gives a different code."""
+    node = lab.start(lab.issue("one"), [inbound_config(lab.issue("two"))])
+    stranger = lab.issue("stranger")
+    pem = stranger.path.read_text()
+    certificate = pem[: pem.index("-----BEGIN PRIVATE KEY")]
+    for copies, code in [(3, "unknown_peer"), (HANDSHAKE_BYTES_MAX // 300, "tls_handshake_failed")]:
+        stranger.path.write_text(pem + certificate * copies)
+        with suppress(ssl.SSLError, ConnectionError):
+            await lab.connect(node, stranger)
+        await until(lambda: node.rejection_count(code) == 1)  # noqa: B023 - awaited at once
+    assert node.network.rejections.total() == 2
+
+
+async def test_data_that_arrives_with_the_handshake_does_not_count_toward_its_limit(
+    lab: Lab,
+) -> None:
+    credentials = lab.issue("two")
+    node = lab.start(lab.issue("one"), [inbound_config(credentials)])
+    gossip = TransactionBatch((bytes(2 * HANDSHAKE_BYTES_MAX),))
+    reader, writer = await asyncio.open_connection("127.0.0.1", node.network.port)
+    incoming = ssl.MemoryBIO()
+    outgoing = ssl.MemoryBIO()
+    tls = lab.client_context(credentials).wrap_bio(incoming, outgoing)
+    while True:
+        with suppress(ssl.SSLWantReadError):
+            tls.do_handshake()
+            break
+        writer.write(outgoing.read())
+        incoming.write(await reader.read(65536))
+    tls.write(frame_message(make_hello(credentials)) + frame_message(gossip))
+    writer.write(outgoing.read())
+    await until(lambda: node.recorder.messages == [(credentials.node_id, gossip)])
+    writer.close()
 
 
 async def test_a_peer_is_charged_for_the_size_of_the_responses_that_it_gets(lab: Lab) -> None:

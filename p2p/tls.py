@@ -1,0 +1,80 @@
+"""Bounds and measures the work that OpenSSL does for the other end (protocol section 9.5).
+
+The event loop runs TLS before it calls a :class:`p2p.channel.Channel`, so the limits on messages do
+not cover that work, and the sender chooses its cost. A stranger can send hundreds of certificates
+in one handshake, and a peer can put each byte of a message into a TLS record of its own.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Callable
+from time import thread_time
+from typing import Any, Final, cast
+
+HANDSHAKE_BYTES_MAX: Final = 8 * 1024
+"""Limit on the bytes that the other end sends in a handshake. A node sends less than 3 KiB."""
+
+REPORT_S: Final = 0.001
+"""CPU time that accumulates before it is reported, so that most records cause no callback."""
+
+OP_NO_RX_CERTIFICATE_COMPRESSION: Final = 1 << 34
+"""An option of OpenSSL 3.2 for which Python has no name. Earlier versions ignore it."""
+
+
+class MeteredTls(ssl.SSLObject):
+    """The TLS state of one connection."""
+
+    incoming: ssl.MemoryBIO
+    """The received bytes that OpenSSL has not read yet."""
+    on_decrypted: Callable[[float], None] | None = None
+    """Receives the CPU time of decryption, in seconds. It may raise ``ssl.SSLError`` to end the
+    connection."""
+    _handshake_bytes = 0
+    _unreported_s = 0.0
+
+    def do_handshake(self) -> None:
+        """Continue the handshake, and fail it once it needs more than ``HANDSHAKE_BYTES_MAX``."""
+        # The excess is withheld instead of rejected, because it may follow a complete handshake.
+        received = self.incoming.read()
+        allowed = received[: HANDSHAKE_BYTES_MAX - self._handshake_bytes]
+        excess = received[len(allowed) :]
+        self.incoming.write(allowed)
+        try:
+            super().do_handshake()
+        except ssl.SSLWantReadError as error:
+            if excess:
+                detail = f"the handshake is longer than {HANDSHAKE_BYTES_MAX} bytes"
+                raise ssl.SSLError(ssl.SSL_ERROR_SSL, detail) from error
+            raise
+        finally:
+            self._handshake_bytes += len(allowed) - self.incoming.pending
+            self.incoming.write(excess)
+
+    def read(self, len: int = 1024, buffer: Any = None) -> bytes:
+        """Decrypt the next record, and report the CPU time even if the record has no data."""
+        started_s = thread_time()
+        try:
+            return super().read(len, buffer)
+        finally:
+            self._unreported_s += thread_time() - started_s
+            if self._unreported_s >= REPORT_S and self.on_decrypted is not None:
+                cpu_s = self._unreported_s
+                self._unreported_s = 0.0
+                self.on_decrypted(cpu_s)
+
+
+class MeteredContext(ssl.SSLContext):
+    """A TLS context whose connections on the event loop are :class:`MeteredTls` objects."""
+
+    sslobject_class = MeteredTls
+
+    def __init__(self, protocol: int) -> None:
+        # Compressed certificates would evade the limit on the size of a handshake.
+        self.options |= OP_NO_RX_CERTIFICATE_COMPRESSION
+
+    def wrap_bio(self, incoming: ssl.MemoryBIO, *arguments: Any, **options: Any) -> MeteredTls:
+        """Return the TLS state for a new connection. The event loop calls this."""
+        tls = cast("MeteredTls", super().wrap_bio(incoming, *arguments, **options))
+        tls.incoming = incoming
+        return tls
