@@ -16,7 +16,7 @@ from ledger.values import time_text, units_text
 from mbi.cli.base import KEY_OPTIONS, PATH, MbiCommand, Session, path_segment, require_asset_id
 from mbi.errors import IntegrityViolation, UsageError
 from node import statement_csv
-from node.files import replace_file
+from node.files import create_file
 
 PAGE_ITEMS: Final = 100
 """The largest page that a node serves."""
@@ -42,7 +42,7 @@ _at_option = click.option(
 @click.option("--to", "end", metavar="DATE|TIME", help="The last day in UTC, or the time to stop.")
 @click.option("--from-height", type=HEIGHT, help="The first block, instead of --from.")
 @click.option("--to-height", type=HEIGHT, help="The last block, instead of --to.")
-@click.option("--csv", "csv_path", type=PATH, metavar="FILE", help="Save it as a CSV file.")
+@click.option("--csv", "csv_path", type=PATH, metavar="FILE", help="Save it as a new CSV file.")
 def account_statement(
     session: Session,
     address: str,
@@ -63,6 +63,8 @@ def account_statement(
     """
     if csv_path == Path("-"):
         raise UsageError("--csv needs the name of a file; to print the statement, omit --csv")
+    if csv_path is not None and csv_path.exists():  # Fail before a long download.
+        raise UsageError(f"{csv_path} already exists; choose another name")
     path = f"/v1/accounts/{path_segment(session.resolve_address(address))}/statement"
     statement = read_list(session, path, {**filters, "from": start, "to": end, "order": "asc"})
     lines = statement["items"]
@@ -74,7 +76,7 @@ def account_statement(
     else:
         last_row = statement_csv.format_end(statement, len(lines))
         text = statement_csv.HEADING + statement_csv.format_lines(lines) + last_row
-        replace_file(csv_path, text.encode())
+        create_file(csv_path, text.encode())
         del statement["items"]
         output.document({**statement, "file": str(csv_path), "lines": len(lines)})
         output.note(f"wrote {csv_path}")

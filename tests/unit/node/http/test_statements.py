@@ -312,6 +312,17 @@ def test_the_list_of_pending_transactions_counts_those_that_it_omits(ledger: Led
     assert (len(pending["items"]), pending["total"]) == (20, 25)
 
 
+def test_the_command_does_not_overwrite_an_existing_csv_file(
+    served: Served, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "statement.csv"
+    file.write_text("last month")
+    statement = ["account", "statement", served.bob, "--node", served.network.nodes[0].http]
+    assert run([*statement, "--csv", str(file)]) == 2
+    assert f"{file} already exists" in capsys.readouterr().err
+    assert file.read_text() == "last month"
+
+
 def test_the_commands_read_every_page(
     served: Served,
     tmp_path: Path,
