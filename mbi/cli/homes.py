@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from ledger.crypto import SigningKey
 from ledger.errors import GenesisError
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, chain_id, parse_genesis
 from ledger.values import PublicKey
@@ -16,7 +17,7 @@ from mbi.cli.confirm import Preview, change_text, fingerprint
 from mbi.errors import UsageError
 from node.config import PEERS_MAX, NodeConfig, load_config
 from node.files import create_file, replace_file
-from node.home import VALIDATOR_KEY, read_genesis, read_node_key
+from node.home import VALIDATOR_KEY, read_genesis, read_node_key, read_validator_keys
 from node.members import (
     MEMBERS,
     Member,
@@ -43,6 +44,15 @@ def use_own_node(session: Session, config: NodeConfig) -> None:
     session.flags.setdefault("node", own_node_url(config))
 
 
+def load_config_and_keys(home: Path) -> tuple[NodeConfig, tuple[SigningKey, ...]]:
+    """Return a node's configuration and consensus keys. During a rotation, the new key is last."""
+    config = load_config(home, os.environ)
+    keys = read_validator_keys(home, config, read_genesis(home))
+    if not keys:
+        raise UsageError(f"{home} has no consensus key ({VALIDATOR_KEY}), so it is not a validator")
+    return config, keys
+
+
 def read_genesis_file(path: Path) -> Genesis:
     """Read and validate a genesis file. An error names the file."""
     return _parse_genesis_file(path, read_file(path, GENESIS_BYTES_MAX))
@@ -59,9 +69,10 @@ def _parse_genesis_file(path: Path, content: bytes) -> Genesis:
 def install_genesis(
     home: Path, file: Path | None, expected_id: str | None
 ) -> Iterator[tuple[Genesis, str]]:
-    """Copy a genesis file into a home that has none, for a ``with`` block that creates a database.
+    """Copy a genesis file into a home that has none.
 
-    If the block fails, the copy is removed, so that the next attempt can use another genesis.
+    The caller creates the database in the ``with`` block. If that fails, the copy is removed, so
+    that the next attempt can use another genesis.
 
     Args:
         home: The node's home directory.
@@ -94,15 +105,16 @@ def install_genesis(
 
 
 def setup_warnings(home: Path, genesis: Genesis) -> list[str]:
-    """Return the signs that a new node was given the wrong genesis or too few member files."""
+    """Return warnings if a new node seems to have the wrong genesis or too few member files."""
     own_id = PublicKey(read_node_key(home).node_id)
     peers = load_peers(home, load_config(home, os.environ))
     dialable = {peer.node_id for peer in peers if peer.address is not None}
     others = [validator for validator in genesis.validators if validator.node_key != own_id]
     unknown = sorted(item.name for item in others if item.node_key.hex() not in dialable)
     has_consensus_key = (home / VALIDATOR_KEY).exists()
+    is_in_genesis = len(others) < len(genesis.validators)
     warnings = []
-    if has_consensus_key and len(others) == len(genesis.validators):
+    if has_consensus_key and not is_in_genesis:
         warnings.append(
             "this node is not a validator in the genesis, so it is an observer until the "
             "validators add it"

@@ -1,0 +1,178 @@
+"""Builds a governance change from the options of ``mbi network propose``.
+
+A change states its complete result, such as the whole new validator set. The options state only the
+differences, so the other values come from the node, or from the pending change that is amended.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+
+from ledger.errors import LedgerError
+from ledger.instruments.governance import Change, SetOrganisation, SetParameters, SetValidators
+from ledger.json_codec import from_json, to_json
+from ledger.records import AssetClass, Parameters
+from ledger.validators import Chamber, Validator, ValidatorSet
+from ledger.values import PublicKey, parse_address
+from mbi.cli.base import path_segment
+from mbi.cli.change_preview import current_validators
+from mbi.cli.homes import load_config_and_keys
+from mbi.cli.node import node_key
+from mbi.errors import UsageError
+from mbi.results import Json
+from mbi.sdk.client import Client
+from node.members import read_members
+
+
+@dataclass(frozen=True)
+class ProposalOptions:
+    """The command-line options of ``mbi network propose``."""
+
+    member_files: tuple[Path, ...]
+    joining_home: Path | None
+    leaving: tuple[str, ...]
+    settings: tuple[str, ...]
+    organisation: str | None
+    weight: int | None
+    powers: tuple[str, ...]
+    no_powers: bool
+    admin: str | None
+
+
+def build_change(client: Client, pending: Change | None, options: ProposalOptions) -> Change:
+    """Return the change that the options describe.
+
+    Args:
+        client: The node that supplies the current values.
+        pending: The change to amend, or None.
+        options: The command's options.
+
+    Raises:
+        UsageError: The options conflict with each other, or with the pending change.
+    """
+    changes_validators = bool(options.member_files or options.joining_home or options.leaving)
+    changes_parameters = bool(options.settings)
+    changes_organisation = bool(
+        options.weight or options.powers or options.no_powers or options.admin
+    )
+    if sum((changes_validators, changes_parameters, changes_organisation)) != 1:
+        raise UsageError(
+            "specify exactly one kind of change: validators (--member, --join, --remove), "
+            "parameters (--set), or organisation settings (--organisation with --weight, "
+            "--power, --no-powers or --admin)"
+        )
+    uses_organisation = changes_organisation or options.joining_home is not None
+    if options.organisation is not None and not uses_organisation:
+        raise UsageError("--organisation has no effect on this change; leave it out")
+    if changes_parameters:
+        change: Change = _parameters_change(client, pending, options.settings)
+    elif changes_organisation:
+        change = _organisation_change(client, pending, options)
+    else:
+        change = _validators_change(client, pending, options)
+    if pending is not None and _subject(pending) != _subject(change):
+        raise UsageError(
+            f"the file already contains a pending change of {_subject(pending)}, which would be "
+            "lost; submit that change first, or delete the file"
+        )
+    return change
+
+
+def _subject(change: Change) -> str:
+    if isinstance(change, SetOrganisation):
+        return f"the organisation {change.organisation}"
+    return "the parameters" if isinstance(change, SetParameters) else "the validators"
+
+
+def _validators_change(
+    client: Client, pending: Change | None, options: ProposalOptions
+) -> SetValidators:
+    if isinstance(pending, SetValidators):
+        members = list(pending.validators)
+    else:
+        members = current_validators(client.get("/v1/consensus"))
+    for member_file in read_members(options.member_files):
+        members = [item for item in members if item.organisation != member_file.organisation.id]
+        members += member_file.ledger_validators()
+    names = {member.name for member in members}
+    for name in options.leaving:
+        if name not in names:
+            raise UsageError(
+                f"no validator named {name!r}; the validators are: {', '.join(sorted(names))}"
+            )
+    members = [member for member in members if member.name not in options.leaving]
+    if options.joining_home is not None:
+        joining = _joining_validator(client, options.joining_home, members, options.organisation)
+        # If the node is already a validator, as in a key rotation, replace its entry.
+        members = [member for member in members if member.node_key != joining.node_key]
+        members.append(joining)
+    # ValidatorSet puts the members into the order that the ledger requires.
+    return SetValidators(ValidatorSet(members).members)
+
+
+def _joining_validator(
+    client: Client, home: Path, members: Iterable[Validator], organisation: str | None
+) -> Validator:
+    """Describe the node in ``home`` as a validator.
+
+    A node that is already a validator keeps its name and, by default, its organisation.
+    """
+    config, keys = load_config_and_keys(home)
+    joining_node_key = PublicKey(node_key(home))
+    name = config.name
+    for member in members:
+        if member.node_key == joining_node_key:
+            name = member.name
+            organisation = organisation or member.organisation
+    if organisation is None:
+        raise UsageError("specify the organisation that runs the node with --organisation ID")
+    kind: str = client.get(f"/v1/organisations/{path_segment(organisation)}")["kind"]
+    return Validator(
+        name=name,
+        organisation=organisation,
+        chamber=Chamber[kind.upper()],
+        consensus_key=keys[-1].public_key,  # During a key rotation, this is the new key.
+        node_key=joining_node_key,
+    )
+
+
+def _parameters_change(
+    client: Client, pending: Change | None, settings: tuple[str, ...]
+) -> SetParameters:
+    parameters: Json = dict(client.get("/v1/parameters"))
+    if isinstance(pending, SetParameters):
+        parameters = to_json(pending.parameters)
+    names = set()
+    for setting in settings:
+        name, _, text = setting.partition("=")
+        if name in names:
+            raise UsageError(f"--set {name} was given more than once")
+        names.add(name)
+        # Text that is not a number is passed on, so that `from_json` reports the valid range.
+        parameters[name] = int(text) if text.isascii() and text.isdigit() else text
+    return SetParameters(from_json(Parameters, parameters, "--set"))
+
+
+def _organisation_change(
+    client: Client, pending: Change | None, options: ProposalOptions
+) -> SetOrganisation:
+    if options.organisation is None:
+        raise UsageError("specify the organisation to change with --organisation ID")
+    if options.powers and options.no_powers:
+        raise UsageError("specify either --power or --no-powers, not both")
+    current: Json = client.get(f"/v1/organisations/{path_segment(options.organisation)}")
+    if isinstance(pending, SetOrganisation):
+        current = to_json(pending)
+    power_names = () if options.no_powers else (options.powers or current["powers"])
+    try:
+        admin = parse_address(options.admin or current["admin"])
+    except LedgerError as error:
+        raise UsageError(f"--admin: expected an address mbi1...: {error}") from error
+    return SetOrganisation(
+        organisation=options.organisation,
+        weight=options.weight or int(current["weight"]),
+        powers=tuple(sorted({AssetClass[name.upper()] for name in power_names})),
+        admin=admin,
+    )
