@@ -49,7 +49,8 @@ def advance(
       mbi localnet advance demo --to 2040-01-01T00:00Z
     """
     duration_s = (days * 24 + hours) * 3600 + seconds
-    if (to is None) == (duration_s == 0):
+    has_duration = duration_s > 0
+    if has_duration == (to is not None):  # Both were given, or neither.
         raise UsageError("give either --to, or a duration with --days, --hours or --seconds")
     if directory is not None and directory_option is not None:
         raise UsageError("give the directory either as an argument or with --dir")
@@ -68,7 +69,10 @@ def advance(
 
 
 def _select_node(session: Session, directory: Path | None) -> None:
-    """Point the session at a running node of the network in a directory, if one applies."""
+    """Select a running node of the network in the given directory, or in a default directory.
+
+    Without a directory, a node that the user has named takes priority over the default directories.
+    """
     if directory is not None and "node" in session.flags:
         raise UsageError("give either a directory or --node")
     is_node_named = "node" in session.flags or bool(os.environ.get("MBI_NODE"))

@@ -32,8 +32,8 @@ from mbi.results import Json
 from mbi.sdk.client import Client
 
 VALIDITY_WINDOW_MS_MIN: Final = 300_000
-"""The time for which clients sign a transaction by default. With a shorter window, the network
-rejects their transactions, including the one that would undo the change."""
+"""How long a client's transaction is valid by default. With a shorter window, the network rejects
+such transactions, including the one that would undo the change."""
 
 
 def current_validators(consensus: Json) -> list[Validator]:
@@ -101,9 +101,10 @@ def quorum_dangers(client: Client, consensus: Json, change: Change) -> list[str]
         return []
     online = {peer["node_id"] for peer in client.get("/v1/peers")["items"] if peer["connected"]}
     online.add(client.get("/v1/status")["node_id"])
-    # A node that sees no quorum now, such as an observer with a single peer, cannot judge.
-    can_judge = _is_quorum(current_validators(consensus), online)
-    if not can_judge or _is_quorum(change.validators, online):
+    # A node that sees no quorum now, such as an observer with a single peer, has too few
+    # connections to tell which nodes are online.
+    sees_quorum_now = _is_quorum(current_validators(consensus), online)
+    if not sees_quorum_now or _is_quorum(change.validators, online):
         return []
     offline = sorted(item.name for item in change.validators if item.node_key.hex() not in online)
     return [
@@ -160,7 +161,8 @@ def _add_organisation(preview: Preview, client: Client, change: SetOrganisation)
     before = {**current, "powers": ", ".join(current["powers"]) or "none"}
     after = {"weight": change.weight, "powers": describe_classes(change.powers), "admin": admin}
     preview.add(f"Organisation {change.organisation}", _compare(before, after))
-    # The change also moves, reactivates and possibly unfreezes the admin account.
+    # The change also makes the organisation the sponsor of the admin account, and reactivates that
+    # account. If the organisation has powers, it lifts a freeze of the account too.
     detail: Json = client.get(f"/v1/accounts/{admin}")
     account = from_json(Account, detail["account"])
     freeze = f"until {time_text(account.frozen_until_ms)}" if detail["is_frozen"] else "no"

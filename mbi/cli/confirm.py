@@ -26,8 +26,8 @@ from mbi.cli.output import Output
 from mbi.errors import Declined, UsageError
 
 FINGERPRINT_BYTES: Final = 16
-"""Length of a fingerprint. A dishonest author could find two documents with the same fingerprint
-in about 2**64 attempts. With half of this length, a laptop would find them."""
+"""Length of a fingerprint. A dishonest author needs about 2**64 attempts to find two documents with
+the same fingerprint. With half of this length, the search would be feasible on a laptop."""
 
 YES_OPTION: Final = click.Option(
     ["--yes", "-y"], is_flag=True, help="Do not ask for confirmation. Scripts need this option."

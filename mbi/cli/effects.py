@@ -1,8 +1,8 @@
 """Describes operations, records and whole transactions for people (ADR 0040).
 
 Every description is derived from the types of the ledger's structures, so no operation or field can
-be left out. The values before and after a transaction come from a node, which executes it without
-its signatures.
+be left out. The values before and after a transaction come from a *simulation*, in which a node
+executes the transaction without its signatures and discards the result.
 """
 
 from __future__ import annotations
@@ -50,12 +50,12 @@ RECORD_TYPES: Final = {name_of(record_type): record_type for record_type in RECO
 NOTHING: Final = "none"
 """The text for a null value or an empty list."""
 _SHORT_PHRASE: Final = re.compile(r"(?=.{,40}$)\S+( \S+)*")
-"""Matches words with single spaces that are too few to reach the next line of a terminal."""
+"""Matches a text of at most 40 characters whose words are separated by single spaces."""
 
 
 def field_label(name: str) -> str:
     """Return the name under which a field of the API is shown to people."""
-    # An asset's field `holders` counts the authorisations that were ever granted, not its holders.
+    # Despite its name, an asset's field `holders` counts the authorisations ever granted.
     return "authorisations" if name == "holders" else name.removesuffix("_ms")
 
 
@@ -76,6 +76,7 @@ def describe_fields(view: NodeView, structure: type[Wire], values: Json) -> dict
 def _describe(
     view: NodeView, annotation: Any, value: Any, path: str, asset: str | None
 ) -> Iterator[tuple[str, str]]:
+    """Yield the path and text of each scalar in a value. Amounts are in units of ``asset``."""
     value_type = base_type(annotation)
     if value is None or value == []:
         yield path, NOTHING
@@ -89,6 +90,7 @@ def _describe(
         asset = asset_of(value_type, value) or asset
         for name, item in value.items():
             item_type = field_types(value_type).get(name)
+            # A time is shown as a date, but a duration stays a number and needs its suffix `_ms`.
             is_duration = name.endswith("_ms") and base_type(item_type) is not TimeMs
             label = name if is_duration else field_label(name)
             yield from _describe(view, item_type, item, f"{path}.{label}".lstrip("."), asset)
@@ -103,12 +105,17 @@ def _describe_scalar(view: NodeView, value_type: Any, value: Any, asset: str | N
         return time_text(value) if value else "0"
     if isinstance(value, bool):
         return "yes" if value else "no"
-    # Quotes show where free text starts and ends, so that it cannot pass for other values.
-    if isinstance(value, str) and " " in value and not _SHORT_PHRASE.fullmatch(value):
-        return json.dumps(value, ensure_ascii=False)
-    if value in ("", NOTHING):
+    if isinstance(value, str) and _needs_quotes(value):
         return json.dumps(value, ensure_ascii=False)
     return str(value)
+
+
+def _needs_quotes(text: str) -> bool:
+    """Return whether a text could be mistaken for a missing value or for other output."""
+    looks_missing = text in ("", NOTHING)
+    # An author could use spaces to push words to the next line, where they look like another field.
+    could_imitate_field = " " in text and not _SHORT_PHRASE.fullmatch(text)
+    return looks_missing or could_imitate_field
 
 
 # --- Operations -----------------------------------------------------------------------------------
@@ -219,8 +226,11 @@ def reveals_secret(decoded: DecodedTransaction) -> bool:
     return any(isinstance(item, AffirmSettlement) and item.secret for item in operations)
 
 
-def request_preview(session: Session, decoded: DecodedTransaction) -> Json:
-    """Ask the node what a transaction would do. No signature is sent, so it cannot be submitted."""
+def request_simulation(session: Session, decoded: DecodedTransaction) -> Json:
+    """Ask the node what a transaction would do.
+
+    The signatures are left out, so that the node cannot submit the transaction.
+    """
     blanks = (NO_SIGNATURE,) * len(decoded.transaction.signers)
     unsigned = encode(replace(decoded.transaction, signatures=blanks))
     document = {"tx": unsigned.hex()}
@@ -254,7 +264,7 @@ def _add_changes(preview: Preview, session: Session, decoded: DecodedTransaction
     if not view.status["ready"]:
         preview.warnings.append(f"the node may be out of date: {view.status['reason']}")
     try:
-        simulation = request_preview(session, decoded)
+        simulation = request_simulation(session, decoded)
     except (ApiProblem, Unreachable) as error:
         preview.warnings.append(f"the values before and after are unknown: {error}")
         return
@@ -308,6 +318,7 @@ def _time_warnings(decoded: DecodedTransaction, now_ms: int) -> Iterator[str]:
             if base_type(annotation) is not TimeMs or time_ms is None:
                 continue
             lifts_freeze = isinstance(operation, FreezeAccount) and time_ms == 0
-            if not lifts_freeze and not now_ms <= time_ms < PLAUSIBLE_TIMES_MS.stop:
+            is_plausible = now_ms <= time_ms < PLAUSIBLE_TIMES_MS.stop
+            if not is_plausible and not lifts_freeze:
                 when = relative_time_text(time_ms, now_ms)
                 yield f"operation {number} has an implausible time: {when}"

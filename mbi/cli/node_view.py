@@ -1,4 +1,4 @@
-"""Facts about the network that a command uses if a node is reachable, and can do without offline.
+"""Reads facts about the network from a node, for commands that must also work offline.
 
 Building and signing must work on a machine without a network. There, the user supplies the chain
 id and the decimals of assets, and every other fact is reported as unknown.
@@ -156,7 +156,8 @@ class NodeView:
     def _chain_decimals(self, asset: str) -> int | None:
         # A title that is not registered yet will have the decimals of its register.
         response = self.get(f"/v1/assets/{asset}") or self.get(f"/v1/assets/{_register_of(asset)}")
-        # An id from a file may resolve to another route, or to another asset through "..".
+        # The id may come from an untrusted file, and could select another route or, with "..",
+        # another asset. Check that the response is about the requested asset.
         record = (response or {}).get("asset")
         if isinstance(record, dict) and record["id"] in (asset, _register_of(asset)):
             return int(record["decimals"])

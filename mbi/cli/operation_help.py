@@ -83,7 +83,8 @@ OPERATION_EXAMPLE_VALUES: Final = {
     "revoke_licence": {"holder": "com-1"},
     "set_asset": {"transfer_max": "5000"},
 }
-"""Values that replace those in ``EXAMPLE_VALUES``, and that appear in the example command."""
+"""Values that override ``EXAMPLE_VALUES`` for one operation. Its example command includes these
+options even if they are not required."""
 
 _FORMATS: Final[dict[Any, tuple[str, str]]] = {
     Address: ("ACCOUNT", "An address or the name of one of your keys."),

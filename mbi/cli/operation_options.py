@@ -7,7 +7,7 @@ option for each of its own fields. Values have these forms:
 * A time has one of the forms in :mod:`mbi.cli.units`.
 * An address or a public key can be the name of one of the user's keys.
 * A hash can be the path of a file to hash, and a secret the path of a file that contains it.
-* A list is comma-separated. An item that is a structure is its values, separated by spaces.
+* A list is comma-separated. If its items are structures, spaces separate the values in an item.
 * The word ``none`` leaves an optional value empty.
 
 Any other value has its JSON form. JSON is not accepted for structures with amounts, because amounts
@@ -86,7 +86,7 @@ class OptionField(NamedTuple):
 
     @property
     def flag(self) -> str:
-        """The option as the user types it. A time is not in milliseconds, so it has no ``-ms``."""
+        """The option as the user types it, without ``-ms``, because it also accepts dates."""
         return "--" + self.name.removesuffix("_ms").replace("_", "-")
 
 
@@ -102,7 +102,7 @@ def option_fields(operation_type: type[Operation]) -> Iterator[OptionField]:
 
 
 def _nested_options(field: FieldInfo) -> list[OptionField]:
-    """Return the options of a nested structure. Those of an optional one start with its name."""
+    """Return the options of a nested structure, prefixed with its name if it is optional."""
     structure = base_type(field.type)
     prefix = f"{field.name}_" if _is_optional(field.type) else ""
     return [

@@ -137,7 +137,7 @@ def print_line(text: str, *, err: bool = False) -> bool:
 
 
 def print_stream_line(text: str) -> None:
-    """Print a line of a long or endless stream. Exit with code 0 if the reader has left."""
+    """Print a line of a long or endless stream. Exit with code 0 if the pipe is closed."""
     if not print_line(text):
         raise click.exceptions.Exit(0)
 
@@ -154,7 +154,7 @@ def escape_controls(text: str) -> str:
 
 
 def _indent_later_lines(message: str) -> str:
-    """Mark the later lines of a message, such as a log, so that none can pass for other output."""
+    """Indent all lines but the first, so that a quoted log cannot be mistaken for other output."""
     return "\n  | ".join(map(escape_controls, message.split("\n")))
 
 

@@ -63,7 +63,7 @@ def _create_database(
     settings = own_pod.plan.restore
     sources = _find_sources(session, settings, chain_id)
     founding = own_pod.plan.founding if own_pod.is_validator else None
-    # A founder that is late is recorded too, because it will vote after its quarantine.
+    # A founder is recorded even if the network is already running, because it will vote later.
     is_first_start = founding is not None and claim_founding(founding, f"{chain_id}.{node_id}")
     is_network_running = any(status["height"] > 0 for status in sources.values())
     if is_first_start and not is_network_running:
@@ -149,7 +149,11 @@ def wait_to_stop(session: Session, home: Path, service: str | None) -> None:
 
 
 def should_keep_running(consensus: Json) -> bool:
-    """Return whether a node's ``/v1/consensus`` shows that it is needed until another one votes."""
+    """Return whether a quorum needs this validator only because another one is not voting.
+
+    Args:
+        consensus: The validator's response from ``/v1/consensus``.
+    """
     validators = consensus["validators"]
     is_needed = any(
         item["name"] == consensus["validator"] and item["voting"] and not item["can_stop"]

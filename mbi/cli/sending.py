@@ -1,8 +1,9 @@
 """Signs and submits transactions, waits for them, and explains their outcome.
 
 A transaction is valid during a *window* that ends at its expiry and has a length set by the
-network, at most ten minutes. By default the window has already opened and half of it remains, which
-allows for clocks that differ. With ``--at``, the window opens at the given time.
+network, at most ten minutes. By default the current time is in the middle of the window, so a node
+accepts the transaction even if its clock is ahead or behind. With ``--at``, the window opens at the
+given time.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from mbi.cli.effects import (
     created_ids,
     describe_transaction,
     failure_text,
-    request_preview,
+    request_simulation,
     reveals_secret,
     signature_states,
 )
@@ -49,7 +50,8 @@ from mbi.sdk.transactions import Transaction
 WAIT_TIMEOUT_S: Final = 30.0
 """Default time to wait for a transaction to be finalized."""
 LONG_POLL_S: Final = 2.0
-"""Time for which the node delays its response to a submission. After it, the command polls."""
+"""With ``--wait``, the longest time that the node may wait for the outcome before it responds to a
+submission. If the outcome is still unknown, the command polls for it."""
 POLL_FIRST_S: Final = 0.05
 """First interval between two requests for a transaction's status. It doubles each time."""
 POLL_S_MAX: Final = 1.0
@@ -209,9 +211,9 @@ def send(
         wait: Whether to wait until the transaction is final.
         dry_run: Whether to simulate the transaction instead of signing and submitting it.
         yes: Whether the user has confirmed in advance.
-        must_confirm: Whether the draft was prepared elsewhere. The user then sees its whole effect
-            and must confirm it. That is always so for an affirmation of a settlement, whose terms
-            were written by its proposer.
+        must_confirm: Whether the user must see and confirm the whole effect, because the draft was
+            prepared elsewhere. Affirming a settlement always needs confirmation, because its terms
+            were written by the proposer.
         simulate_first: Whether to sign the transaction only if a simulation succeeds.
 
     Raises:
@@ -234,7 +236,7 @@ def send(
     unsigned = prepare(session, draft, [key.public_key for key in keys], at)
     if dry_run or simulate_first:
         _require_no_secret(unsigned)
-        simulation = request_preview(session, unsigned)
+        simulation = request_simulation(session, unsigned)
         _require_success(simulation, unsigned)
         if dry_run:
             _print_dry_run(session, simulation, unsigned)
@@ -262,15 +264,16 @@ def simulate_signed(session: Session, decoded: DecodedTransaction) -> None:
     missing = missing_signers(decoded)
     _require_no_secret(decoded)
     # The node's preview checks neither signatures nor times, so they are checked here.
-    simulation = request_preview(session, decoded)
+    simulation = request_simulation(session, decoded)
     until_ms = decoded.transaction.until_ms
     has_expired = until_ms < session.view.require_node()["now_ms"]
-    if has_expired and simulation["code"] != "already_final":
+    was_executed = simulation["code"] == "already_final"
+    if has_expired and not was_executed:
         detail = f"it was valid until {time_text(until_ms)}"
         simulation = {"would_succeed": False, "code": "expired", "detail": detail}
     _require_success(simulation, decoded)
     if missing:
-        raise OperationFailed(f"the transaction would succeed only after {_have_signed(missing)}")
+        raise OperationFailed(f"the transaction would succeed {_only_after_signing(missing)}")
     _print_dry_run(session, simulation, decoded)
 
 
@@ -279,8 +282,9 @@ def _require_no_secret(decoded: DecodedTransaction) -> None:
         raise UsageError("a dry run would reveal the secret of the hash lock to the node")
 
 
-def _have_signed(keys: list[str]) -> str:
-    return f"these keys have signed it with `mbi tx sign`: {', '.join(keys)}"
+def _only_after_signing(keys: list[str]) -> str:
+    """Return the end of an error message that lists the keys whose signatures are missing."""
+    return f"only after these keys have signed it with `mbi tx sign`: {', '.join(keys)}"
 
 
 def _require_success(simulation: Json, decoded: DecodedTransaction) -> None:
@@ -314,7 +318,7 @@ def submit_signed(session: Session, decoded: DecodedTransaction, *, wait: bool) 
             block that the node has pruned.
     """
     if missing := missing_signers(decoded):
-        raise UsageError(f"the transaction can be submitted only after {_have_signed(missing)}")
+        raise UsageError(f"the transaction can be submitted {_only_after_signing(missing)}")
     _wait_for_window(session, decoded, may_wait=wait)
     created = []
     for operation in decoded.transaction.operations:
@@ -405,9 +409,8 @@ def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait:
     opens_ms = decoded.transaction.until_ms - session.view.window_ms
     if session.view.require_node()["now_ms"] >= opens_ms:
         return
-    now_ms = session.client().get("/v1/status")[
-        "now_ms"
-    ]  # The first status may be older than a prompt.
+    # The view's status is cached, and the user may have spent minutes at a prompt since then.
+    now_ms = session.client().get("/v1/status")["now_ms"]
     if now_ms >= opens_ms:
         return
     opening = f"the transaction's window opens at {relative_time_text(opens_ms, now_ms)}"
@@ -422,7 +425,7 @@ def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait:
     while (remaining_ms := opens_ms + WINDOW_MARGIN_MS - now_ms) > 0:
         pause_s = min(remaining_ms / 1000, CLOCK_POLL_INTERVAL_S)
         time.sleep(pause_s)
-        # The node may be restarted during a long wait, and then only the estimate is available.
+        # Estimate the node's time, in case the node is restarting and cannot be asked.
         now_ms += round(1000 * pause_s)
         with contextlib.suppress(Unreachable):
             now_ms = session.client().get("/v1/status")["now_ms"]
@@ -462,7 +465,7 @@ def _explain_failure(session: Session, outcome: Json) -> str:
         chain_id = session.view.chain_id
         transaction = decode_transaction(chain_id, bytes.fromhex(final["wire"])).transaction
         repetition = encode(replace(transaction, nonce=Nonce(secrets.randbits(64))))
-        simulation = request_preview(session, decode_transaction(chain_id, repetition))
+        simulation = request_simulation(session, decode_transaction(chain_id, repetition))
         if (simulation["code"], simulation["operation_index"]) == (code, final["operation_index"]):
             explanation = f"{code}: {simulation['detail']}; {final['detail']}"
     return explanation

@@ -105,7 +105,7 @@ def asset_of(structure: type[Wire], values: Mapping[str, Any]) -> str | None:
     """
     types = {**dict(getattr(structure, "key_only_fields", ())), **field_types(structure)}
     for name, annotation in types.items():
-        # A holding has its asset in its state key, where every text is declared as `str`.
+        # A holding's asset is a field of its state key, and is declared there as a plain `str`.
         if annotation == AssetField or (name, annotation) == ("asset", str):
             return values.get(name)
     return None

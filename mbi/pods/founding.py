@@ -2,10 +2,12 @@
 
 A founder must start without a quarantine, because a quarantine ends only when a quorum is running.
 A validator that has lost its volume must start in quarantine, or it could contradict its earlier
-votes. Both have an empty volume, and a setting cannot tell them apart, because it may have been
-left on. Each validator therefore enters itself in the *founding record*, a ConfigMap, before it
-creates its database. It can do so only once. The record could be lost with the whole cluster, so
-the setting is a deadline that expires by itself.
+votes. Both have an empty volume.
+
+A setting that permits founding cannot tell them apart, because the operator may forget to turn it
+off. Each validator therefore adds itself to the *founding record*, a ConfigMap, before it creates
+its database, and it can do so only once. The record could be lost with the whole cluster, so the
+permission also has a deadline.
 """
 
 from __future__ import annotations

@@ -7,8 +7,10 @@
     MOUNTS/seed/seed                            the secret from which the observers' keys derive
     MOUNTS/keys/INDEX/                          the Secret of each validator
 
-``HOME/keys`` is a volume in memory that the node cannot write to. The Secret is thus the only
-lasting copy of a key, and no key can be lost together with a pod or a volume.
+A *release* is one installation of the chart.
+
+A validator's keys are copied from its Secret to ``HOME/keys``, which is a volume in memory. The
+node cannot add keys there, so every key is also in the Secret and survives the loss of the pod.
 """
 
 from __future__ import annotations
@@ -51,15 +53,17 @@ class OwnValidator(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Restore(Struct, frozen=True, forbid_unknown_fields=True):
-    """The nodes from which an empty volume can be restored."""
+    """The settings for restoring an empty volume from another node's snapshot."""
 
     own_urls: tuple[str, ...]
-    """The Services of the release. They are trusted to report changes of the validator set."""
+    """The URLs of the release's own Services. Their snapshots are trusted without a checkpoint."""
     min_height: int
-    """A shorter chain is replayed from the genesis instead, which keeps the complete history."""
+    """The chain height from which a snapshot is used. Below it, the node replays all blocks if they
+    are still available, and so gets the complete history."""
     url: str | None = None
     """A node outside the release, which is used if no node of the release is ready."""
     checkpoint: str | None = None
+    """A trusted ``EPOCH:HASH``. A snapshot from ``url`` needs it if the validators have changed."""
 
 
 class Plan(Struct, frozen=True, forbid_unknown_fields=True):
@@ -72,11 +76,12 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True):
     host_names: tuple[str, ...]
     """The names of the Services. They are added to ``http.allowed_hosts``."""
     domain: str
-    """The Service below which each pod has its own host name."""
+    """The name of the headless Service, which gives each pod the host name ``POD.DOMAIN``."""
     config: dict[str, dict[str, Any]]
     """The sections of ``config.toml``, without the settings that this module adds."""
     restore: Restore
     founding: Founding | None = None
+    """The permission to found a network, or None if the validators join an existing one."""
 
 
 class Pod:
@@ -171,7 +176,7 @@ class Pod:
             )
 
     def _peers(self, node_ids: dict[str, str]) -> list[dict[str, str]]:
-        """Return the peers within the release. Observers connect to no other nodes."""
+        """Return the release's other validators. For a validator, add the release's observers."""
         peers = [
             {
                 "name": item.name,

@@ -53,12 +53,15 @@ def trial_files(validator_count: int, keys: KeySource) -> TrialFiles:
 
 
 def store_trial_files(release: str, files: TrialFiles) -> None:
-    """Create the missing Secrets and ConfigMap of a release. Existing ones may have new keys.
+    """Create the missing Secrets and ConfigMap of a release.
+
+    Existing objects are kept, because an operator may have replaced the keys in them.
 
     Raises:
         MbiError: The Kubernetes API failed. The call can be repeated.
     """
-    # Kubernetes deletes the objects together with their owner, which `helm uninstall` deletes.
+    # Helm does not know these objects. The founding record is made their owner, so that Kubernetes
+    # deletes them when `helm uninstall` deletes the record.
     record = api.request("GET", f"configmaps/{release}-founding")["metadata"]
     owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": record["name"], "uid": record["uid"]}
     objects = [("configmaps", "network", {"data": files.network})]

@@ -2,16 +2,17 @@
 
 The work for a client is done in *turns*. A turn runs a request from one ``await`` to the next, or
 parses one piece of its input. Its duration is charged to two token buckets, one for the client and
-one for all clients together. While either bucket is empty, the next turn waits. Only one turn runs
-at a time, so concurrent requests cannot all start before the first of them has been charged.
+one for all clients together. While either bucket is empty, the next turn waits. Turns run one after
+another, and each is charged before the next starts, so many concurrent requests cannot overdraw the
+buckets together.
 
 A *job* is a sequence of turns for one client, such as the requests on one connection. The next turn
 goes to the waiting client that has used the least time recently, and within that client to the job
 that has used the least. Cheap requests therefore overtake expensive ones.
 
-There is a short delay between granting a turn and starting it. During that delay, the estimated
-duration of the turn is charged as a *deposit*, so that the scheduler does not grant more turns than
-the buckets can pay for. The deposit is refunded when the turn starts.
+The scheduler *grants* a turn by waking the job's task, and it can grant several turns before the
+first one starts. It therefore charges the estimated duration of each as a *deposit*, so that it
+does not grant more turns than the buckets can pay for. The deposit is refunded when the task wakes.
 
 A turn is measured in elapsed time and not in CPU time, because a request also blocks consensus
 while it waits for the disk, or for a CPU on an overloaded machine.
@@ -39,7 +40,8 @@ ended."""
 TURN_OVERHEAD_S: Final = 0.000_05
 """Charge for the part of a turn that cannot be measured, such as waking its task."""
 SLICE_S: Final = 0.002
-"""A request that calls ``asyncio.sleep(0)`` keeps its turn until the turn has lasted this long."""
+"""A request that calls ``asyncio.sleep(0)`` keeps its turn until the turn has lasted this long.
+This also limits the estimate in a deposit, and each payment of a client's unpaid time."""
 
 T = TypeVar("T")
 
@@ -70,8 +72,8 @@ class FairQueue(Generic[C]):
     def add(self, consumer: C) -> None:
         """Add a consumer to the queue. This has no effect if it is already waiting."""
         if consumer not in self.waiting:
-            # Adding the overhead makes the virtual clock advance even if only new consumers are
-            # served. A steady stream of them could otherwise starve the other consumers.
+            # Without the overhead, serving a new consumer would not advance the virtual clock. A
+            # steady stream of new consumers would then stay ahead of all others and starve them.
             consumer.used_s = max(consumer.used_s, self._virtual_s) + TURN_OVERHEAD_S
             self.waiting[consumer] = None
 
@@ -82,7 +84,7 @@ class FairQueue(Generic[C]):
         return consumer
 
     def on_served(self, consumer: C) -> None:
-        """Raise the virtual clock to the ``used_s`` of a consumer whose turn is starting."""
+        """Start a consumer's turn: set its ``used_s`` and the virtual clock to the larger value."""
         self._virtual_s = max(self._virtual_s, consumer.used_s)
         consumer.used_s = self._virtual_s
 
@@ -132,8 +134,8 @@ class Job(Consumer):
     def charge_later(self, seconds: float) -> None:
         """Record time that another task or thread has used for this job.
 
-        The time is charged later in small amounts, each of which takes the place of one of the
-        client's turns. Charging it to the total budget at once would stall all other clients.
+        Charging it to the total budget at once would stall all other clients. Instead, each time
+        the client is due for a turn, it pays up to ``SLICE_S`` of this time and gets no turn.
         """
         if self.budget is not None:
             self.budget.unpaid_s += seconds
@@ -215,8 +217,8 @@ class Scheduler:
                 finally:
                     self.charge(job, perf_counter() - started_s)
                 error = await _pass_to_task(awaited)
-                # asyncio reports a timeout by cancelling the task. The coroutine must wait for a
-                # turn before it handles that cancellation, as it does for any other work.
+                # A timeout may cancel the task during this wait. Handling a cancellation is work
+                # too, so keep waiting, and throw it into the coroutine in the next turn.
                 while not job.is_abandoned and not self.try_turn(job):
                     try:
                         await self.wait_turn(job)
