@@ -4,12 +4,14 @@
     python -m tests.aged_chain start DIR      # disk, memory and start time of one node
     python -m tests.aged_chain restore DIR    # a restore from a snapshot against a restart
     python -m tests.aged_chain serve DIR      # p99 latency with and without a snapshot download
+    python -m tests.aged_chain throughput DIR # throughput against that on a new chain
     python -m tests.aged_chain prune          # disk use after each retention period
+    python -m tests.aged_chain memory         # start-up memory with ten million synthetic records
 
 ``DIR`` becomes an ordinary local network, which ``mbi localnet start DIR`` can run. Its chain has
 real signatures and certificates, and is written by the node's own execution and storage code. The
 measurements run on a temporary copy, so one chain serves many of them. Each prints JSON lines.
 
 * ``builder``: extends the chain.
-* ``measurements``: the measurements.
+* ``measurements``, ``throughput`` and ``synthetic_state``: the measurements.
 """

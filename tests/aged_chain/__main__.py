@@ -15,6 +15,8 @@ from node.config import DEV_RETENTION_S_MIN
 from node.tuning import tune_garbage_collector
 from tests.aged_chain import measurements
 from tests.aged_chain.builder import AgedChain, open_network
+from tests.aged_chain.synthetic_state import measure_state_memory
+from tests.aged_chain.throughput import measure_throughput
 
 PROGRESS_INTERVAL_S: Final = 10.0
 
@@ -89,6 +91,22 @@ def serve(directory: Path, rate: int, duration: int, pairs: int) -> None:
 def prune(accounts: int, rate: float, retention: int, periods: int) -> None:
     """Measure the disk use of a pruning node after each retention period."""
     _print_rows(measurements.measure_pruning(accounts, rate, retention, periods))
+
+
+@main.command()
+@_directory_argument
+@click.option("--duration", default=20, help="Seconds of each run.")
+@click.option("--rounds", default=3, help="Number of runs of each kind.")
+def throughput(directory: Path, duration: int, rounds: int) -> None:
+    """Compare the throughput of payments with that on a new chain."""
+    _print_rows(measure_throughput(directory, duration, rounds))
+
+
+@main.command()
+@click.option("--records", default=10_000_000, help="Number of synthetic account records.")
+def memory(records: int) -> None:
+    """Compare the peak memory while a large state is loaded with the memory afterwards."""
+    _print_rows(measure_state_memory(records))
 
 
 def _print_rows(rows: Iterable[measurements.Row]) -> None:
