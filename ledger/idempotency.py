@@ -1,8 +1,12 @@
 """Idempotency keys, which let a request take effect at most once (protocol section 2.8).
 
 A nonce prevents the replay of one signed transaction, but not a second transaction for the same
-payment. A client prevents that by starting each attempt with an anchor whose reference is a key of
-its choice. The ledger has no rule for these anchors. They are a convention that the node and the
+payment. *Anchors* close this gap. An anchor is a document hash that an account records under a
+*reference*, and an account can use each reference only once. The client chooses an idempotency key
+for its request, and starts every attempt with an anchor whose reference is that key. Once one
+attempt has succeeded, every other attempt fails with ``anchor_exists``.
+
+The ledger treats these anchors like any others. Their format is a convention that the node and the
 client libraries share, so that each of them recognizes a request that another one has made.
 """
 
@@ -28,7 +32,7 @@ def idempotency_record(key: str, operations: Sequence[Operation], memo: str) -> 
 
     Args:
         key: The idempotency key. It is public, belongs to the sender, and never expires.
-        operations: The operations of the request, without this record.
+        operations: The operations of the request, without the anchor.
         memo: The memo of the transaction.
 
     Returns:

@@ -5,8 +5,10 @@ children. Level 0 holds the leaf digests. A *page* is the concatenation of the d
 children, and the node's digest is the hash of its page. Wide nodes make the tree fast in Python,
 where the cost of hashing is dominated by the number of calls to the hash function.
 
-The root also commits to the number of leaves. The tree's shape and the path of each leaf follow
-from that number, so a proof is valid only for the leaf's actual index.
+The highest level has a single node, the *top node*. The *root* is the hash of the top node's digest
+and the number of leaves. A leaf's *path*, which proves the leaf, consists of the other digests in
+its page and in the page of each of its ancestors. The tree's shape follows from the number of
+leaves, so a path is valid only for the leaf's actual index.
 
 The *history* tree has one leaf per executed block, so a recent root can prove any older block.
 Leaves are only appended. All its pages are stored on disk, and only the last page of each level,
@@ -83,6 +85,7 @@ def path_through_page(page: Sequence[bytes], digests: bytes, index: int) -> tupl
 
 
 def _parent_level(level: bytes | bytearray) -> bytes:
+    """Hash the concatenated digests of one level into those of the level above it."""
     return b"".join(
         [
             sha256(NODE_TAG + level[start : start + PAGE_BYTES]).digest()
@@ -138,6 +141,8 @@ class DenseTree:
         level_changes = changes
         node_count = count
         digests_copied = 0
+        # Each pass handles one level, starting at the leaves. It writes the level's changes into
+        # copies of their pages. The hashes of those pages are the changes of the level above.
         while True:
             depth = len(staged)
             level = self._levels[depth] if depth < len(self._levels) else bytearray()
@@ -152,6 +157,7 @@ class DenseTree:
                     start = page_number * PAGE_BYTES
                     page = level[start : start + PAGE_BYTES]
                     pages[page_number] = page
+                # For a new node, the slice starts at the end of the page, so this appends to it.
                 start = index % ARITY * DIGEST_BYTES
                 page[start : start + DIGEST_BYTES] = digest
             staged.append(pages)
@@ -261,10 +267,12 @@ class History:
 
     @classmethod
     def before_leaf(cls, height: Height, path: tuple[bytes, ...]) -> History:
-        """Return a history to which a block's leaf can be appended, from the leaf's verified path.
+        """Return the history before a block's leaf was appended, given the leaf's verified path.
 
-        The path may belong to any larger tree. ``append`` reads only the digests to the left of the
-        new leaf, and those never change. The ``root`` of the returned history has no meaning.
+        The path can take the place of the right edge, because ``append`` reads only the digests to
+        the left of the new leaf and of its ancestors. The path starts with those digests on each
+        level. They never change, so the path may come from the tree at any later height. The
+        returned history is only for calling ``append``, and its ``root`` has no meaning.
         """
         return cls(height, path)
 
@@ -321,6 +329,7 @@ def path_pages(
     node_count = count
     for level, siblings in enumerate(path):
         position = index % ARITY
+        # The page starts at node ``index - position``. Only a level's last page can be partly full.
         page_nodes = min(ARITY, node_count - (index - position))
         if node_count == 1 or len(siblings) != (page_nodes - 1) * DIGEST_BYTES:
             raise ValueError(f"level {level} of the Merkle path has the wrong size")
@@ -332,7 +341,7 @@ def path_pages(
         node_count = _parent_count(node_count)
     if node_count > 1 or height >= count:
         raise ValueError(f"the Merkle path does not fit leaf {height} in a tree of {count} leaves")
-    pages.append((page_key(len(path), 0), digest))
+    pages.append((page_key(len(path), 0), digest))  # The top node is stored as a page of its own.
     return root_digest(count, digest), pages
 
 
@@ -367,6 +376,7 @@ def history_path(read_page: ReadPage, count: int, height: Height) -> tuple[bytes
         stored_page = _require_page(read_page, level, last_index // ARITY)
         if level == 0:  # Leaves never change.
             edge_digest = stored_page[edge_offset : edge_offset + DIGEST_BYTES]
+        # Rebuild the level's last page as it was then, without the nodes that were added later.
         edge_page = stored_page[:edge_offset] + edge_digest
         is_on_edge_page = index // ARITY == last_index // ARITY
         page = edge_page if is_on_edge_page else _require_page(read_page, level, index // ARITY)

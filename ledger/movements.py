@@ -1,9 +1,11 @@
 """Movements: the changes that a transaction makes to available balances.
 
 A movement is one debit or one credit of one account. A transfer therefore has two movements, and a
-transaction that pays three accounts has six. An amount that is locked in a settlement or under a
-court order leaves the giver's balance when it is locked, and enters a balance again when it is
-delivered or released.
+transaction that pays three accounts has six.
+
+A settlement (an atomic exchange) or a court order can *lock* an amount, which is then no longer
+available. The amount leaves the balance of its owner, the *giver*, when it is locked. It enters a
+balance again when it is *delivered* to another account or *released* back to the giver.
 
 Movements are not part of the protocol's data. They follow from the events in a receipt, and each
 line of an account's statement is one movement.
@@ -58,7 +60,7 @@ def _event_movements(event: Event) -> list[Movement]:
         case Locked(settlement=settlement, giver=giver, receiver=to, asset=asset, amount=amount):
             return [Movement("lock", giver, asset, -amount, to, settlement)]
         case Delivered(settlement=settlement, giver=giver, to=to, asset=asset, amount=amount):
-            if to == giver:
+            if to == giver:  # A release has no event of its own. It is a delivery to the giver.
                 return [Movement("release", giver, asset, amount, settlement=settlement)]
             return [Movement("delivery", to, asset, amount, giver, settlement)]
     return []
@@ -67,12 +69,14 @@ def _event_movements(event: Event) -> list[Movement]:
 def rewind_balances(
     receipts: Sequence[Receipt], balances: MutableMapping[tuple[bytes, str], int]
 ) -> list[list[int]]:
-    """Compute ``BlockOutcome.balances`` without executing the block, by undoing its movements.
+    """Compute the balance after each movement of a block, by undoing the movements in reverse.
+
+    The result equals ``BlockOutcome.balances``, but the block does not have to be executed.
 
     Args:
         receipts: The receipts of one block.
-        balances: The available balances after the block, by address and asset id. On return, it
-            holds the balances before the block.
+        balances: The available balances after the block, by address and asset id. This function
+            changes them in place to the balances before the block.
 
     Returns:
         For each receipt, the balance after each of its movements.

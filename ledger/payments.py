@@ -73,7 +73,8 @@ def apply_ordinary_payment(
     if sender is None:
         return None
 
-    # Each lookup inlines `context.record`, to save a call.
+    # Each lookup inlines `context.record`, to save a call: it tries the records that this block has
+    # changed, and then loads the record from the state.
     changed = context.changed
     load = context.load
     receiver_key = _ACCOUNT_PREFIX + transfer.to
@@ -99,6 +100,7 @@ def apply_ordinary_payment(
     if sender_balance < 0 or receiver_balance > AMOUNT_MAX:
         return None
 
+    # A holding is one account's balance of one asset. Only its first field, the amount, changes.
     changed[debit_key] = Holding(
         sender_balance, sender_holding.is_authorised, sender_holding.day, sender_holding.day_sent
     )

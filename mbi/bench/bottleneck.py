@@ -1,6 +1,7 @@
 """Decides what limited the throughput of a stage, mainly from the CPU time of each program.
 
-:mod:`mbi.bench.load` defines the terms *stage*, *open loop* and *closed loop*.
+A *stage* is a period of uninterrupted load. In an *open loop*, the load generator sends at a fixed
+rate, the *offered load*. In a *closed loop*, it keeps a fixed number of transactions in flight.
 """
 
 from __future__ import annotations
@@ -14,8 +15,9 @@ SATURATED: Final = 0.85
 """A core, or the whole machine, counts as saturated at this utilization. The load generator and a
 node each have one event loop, so a single saturated core can limit them."""
 KEEPS_UP: Final = 0.95
-"""A network keeps up with the load if at least this share of the transactions succeeds. The
-remaining share is also the tolerance for errors, and for finishing later than the load."""
+"""A network keeps up with the load if at least this share of the transactions succeeds. The rest,
+``1 - KEEPS_UP``, is also the tolerated share of errors, and the share of the load's duration by
+which the last transaction may finish after the load."""
 OTHER_PROGRAMS_MAX: Final = 0.25
 """The share of a saturated machine that other programs can use without spoiling the result."""
 RATE_LIMITED_MAX: Final = 0.01
@@ -81,16 +83,18 @@ def find_bottleneck(
     Returns:
         The bottleneck, with a sentence for the user.
     """
+    sent = len(recording.due_s)
     rate_limited = sum(code in RATE_LIMIT_CODES for code in recording.rejected.values())
-    if rate_limited > RATE_LIMITED_MAX * len(recording.due_s):
+    if rate_limited > RATE_LIMITED_MAX * sent:
         return Bottleneck(
             "rate_limit",
             "A rate limit rejected requests. Add this machine to http.trusted_clients on the "
             "nodes, and check the limits of any proxy.",
         )
     overloaded = sum(code in OVERLOAD_CODES for code in recording.rejected.values())
-    errors = len(recording.due_s) - len(recording.succeeded_s) - overloaded
-    has_many_errors = errors > (1 - KEEPS_UP) * len(recording.due_s)
+    errors = sent - len(recording.succeeded_s) - overloaded
+    has_many_errors = errors > (1 - KEEPS_UP) * sent
+    # The benchmark's payments are all valid, so even one that failed in a block spoils the result.
     if recording.failed or has_many_errors or not recording.succeeded_s:
         return Bottleneck("errors", "Not known, because too many transactions did not succeed.")
     is_open_loop = recording.stage.concurrency is None
@@ -102,6 +106,8 @@ def find_bottleneck(
     if saturated := _find_saturated_cpu(cpu, shares_machine=shares_machine):
         return saturated
     generator_text = f"The load generator used only {cpu.generator:.0%} of a core"
+    # Here an open loop has not kept up, and a search has already tried more load. Any other closed
+    # loop may just have had too few transactions in flight.
     if is_open_loop or is_capacity:
         return Bottleneck(
             "nodes",
@@ -117,13 +123,14 @@ def find_bottleneck(
 
 def _has_kept_up(recording: Recording) -> bool:
     """Return whether nearly all transactions succeeded, and no backlog remained at the end."""
-    backlog_s = recording.busy_s - recording.load_s
+    backlog_s = recording.busy_s - recording.load_s  # From the load's end to the last success.
     backlog_s_max = max(1.0, (1 - KEEPS_UP) * recording.load_s)
     has_succeeded = len(recording.succeeded_s) >= KEEPS_UP * len(recording.due_s)
     return has_succeeded and backlog_s <= backlog_s_max
 
 
 def _find_saturated_cpu(cpu: CpuUse, *, shares_machine: bool) -> Bottleneck | None:
+    """Check the load generator, the whole machine and the busiest node for a saturated CPU."""
     generator_text = f"load generator used {cpu.generator:.0%} of a core"
     if cpu.generator >= SATURATED:
         return Bottleneck(

@@ -13,6 +13,7 @@ from mbi.bench.result import RESULT_FILE, RESULT_FORMAT_VERSION
 from mbi.errors import UsageError
 
 COMPARED_MACHINE_FIELDS: Final = ("processor", "cores", "python")
+"""A comparison warns if two runs differ in one of these properties of the machine."""
 
 
 class _Version(Struct):
@@ -20,6 +21,8 @@ class _Version(Struct):
 
 
 class _Read(Struct):
+    """The statistics of one kind of read request, such as reading an account."""
+
     throughput_per_s: float
     latency_ms: dict[str, float | None]
 
@@ -53,6 +56,7 @@ def load_result(path: Path) -> Result:
         path /= RESULT_FILE
     content = path.read_bytes()
     try:
+        # Decode the version alone first, because another version may have different fields.
         version = msgspec.json.decode(content, type=_Version).version
         if version != RESULT_FORMAT_VERSION:
             raise UsageError(
@@ -105,7 +109,7 @@ def _warnings(before: Result, after: Result) -> list[str]:
     ]
     new_conditions = _conditions(after)
     for name, old in _conditions(before).items():
-        new = new_conditions.get(name, old)
+        new = new_conditions.get(name, old)  # A condition that only one run has is not compared.
         if old != new:
             warnings.append(f"the runs differ in {name}: {old} and {new}")
     return warnings
@@ -115,6 +119,7 @@ def _conditions(result: Result) -> dict[str, Any]:
     """Return the parameters and the properties of the machine that affect the figures."""
     ignored = {"workload_description"}
     if result.parameters.get("mode") == "capacity_search":
-        ignored.add("concurrency")  # The search chooses it, so it is an outcome of the run.
+        # The search chooses the number of transactions in flight, so that is an outcome of the run.
+        ignored.add("concurrency")
     parameters = {name: value for name, value in result.parameters.items() if name not in ignored}
     return parameters | {name: result.machine.get(name) for name in COMPARED_MACHINE_FIELDS}

@@ -1,8 +1,11 @@
 """Creates and funds the accounts of a benchmark run, and returns their funds afterwards.
 
+The *funder* is an existing account, the admin of an organisation, that registers the run's accounts
+and gives them their balances.
+
 The accounts' keys are never stored. They are derived from the funder's private key and the *run
-id*, which is public: it is printed, and it is the memo of the funding transactions. The funder can
-therefore always get the funds back, even if the benchmark was killed and its files are lost.
+id*, which is public: it is printed, and it is in the memo of the funding transactions. The funder
+can therefore always get the funds back, even if the benchmark was killed and its files are lost.
 """
 
 from __future__ import annotations
@@ -26,12 +29,16 @@ from mbi.sdk.requests import Request
 
 ACCOUNTS_MAX: Final = 1_000_000
 KEY_TAG: Final = b"MBI-BENCH-KEY-v1"
+"""Domain separation prefix for deriving the accounts' keys."""
 ACCOUNTS_PER_FUNDING_ROUND: Final = 2500
+"""Accounts that are funded between two progress updates."""
 ACCOUNTS_PER_REFUND: Final = 16
 """Accounts that share one refund transaction. Each of them signs it."""
 REFUND_ATTEMPTS: Final = 3
-"""A refund fails if a late payment of the benchmark has lowered a balance, so it is repeated."""
+"""A benchmark payment that was still pending can lower a balance after the refund has read it. The
+refund then fails, and is repeated with the new balances."""
 THREADS: Final = 8
+"""Number of concurrent requests for reading balances and for refunds."""
 
 
 def new_run_id(accounts: int) -> str:
@@ -42,7 +49,7 @@ def new_run_id(accounts: int) -> str:
 def read_balances(
     client: Client, addresses: Sequence[str], asset: str, height: int
 ) -> list[int | None]:
-    """Read the balances of many accounts at one height, so that payments cannot distort the sum.
+    """Read the balances of many accounts at one height, so that they are consistent.
 
     Args:
         client: A client of the network.
@@ -61,6 +68,7 @@ def read_balances(
             if problem.problem_code == "not_found":
                 return None
             raise
+        # The page has one item, or none if the account does not hold the asset.
         return sum(int(item["amount"]) for item in page["items"])
 
     pool = ThreadPoolExecutor(THREADS)
@@ -95,7 +103,7 @@ class Funds:
         """Whether the accounts were found to be empty, with no funding still to come."""
         self._is_funding_pending = False
         """Whether a funding transaction has an unknown outcome, and may still take effect."""
-        self._count = int(match[1])
+        self._account_count = int(match[1])
         self._funder_seed = funder_seed
         self._target = target
         self._client = target.client
@@ -110,23 +118,26 @@ class Funds:
     def keys(self) -> list[Key]:
         """The keys of the run's accounts, in the order of their registration."""
         prefix = KEY_TAG + self._target.chain_id + self.run_id.encode()
-        messages = (prefix + index.to_bytes(4, "big") for index in range(self._count))
+        messages = (prefix + index.to_bytes(4, "big") for index in range(self._account_count))
         return [Key(hmac.digest(self._funder_seed, message, "sha256")) for message in messages]
 
     def validate(self, balance: int) -> None:
         """Raise an MbiError unless each account can get this balance, and can return it."""
         asset_id = self._target.asset
         asset = self._asset
+        # The client returns a decimal amount, and `scaleb` converts it to minor units.
         available = self._client.balance(self.funder.address, asset_id).scaleb(asset["decimals"])
-        if available < balance * self._count:
+        if available < balance * self._account_count:
             raise UsageError(
-                f"this run needs {self.amount_text(balance * self._count)}, but "
+                f"this run needs {self.amount_text(balance * self._account_count)}, but "
                 f"the funder has {self.amount_text(int(available))}; choose "
                 "another --funder, or a smaller load with --rate and --duration"
             )
-        # An asset's limits do not apply to transfers to its issuer.
+        # An asset's transfer limits could block the refund, unless the funder is its issuer,
+        # because they do not apply to transfers to the issuer. Test money is not worth protecting.
         has_limits = asset["policy"]["day_max"] or asset["policy"]["transfer_max"]
-        if has_limits and asset["issuer"] != self.funder.address and not self._target.is_dev:
+        is_funder_issuer = asset["issuer"] == self.funder.address
+        if has_limits and not is_funder_issuer and not self._target.is_dev:
             raise UsageError(
                 f"the transfer limits of {asset_id} could prevent the return of the funds; "
                 "use its issuer as the --funder, or choose another --asset"
@@ -139,8 +150,8 @@ class Funds:
             MbiError: Not all accounts were funded.
         """
         funder = self._client.get(f"/v1/accounts/{self.funder.address}")["account"]
-        for start in range(0, self._count, ACCOUNTS_PER_FUNDING_ROUND):
-            yield start / self._count
+        for start in range(0, self._account_count, ACCOUNTS_PER_FUNDING_ROUND):
+            yield start / self._account_count
             operations: list[ops.Operation] = []
             for key in self.keys[start : start + ACCOUNTS_PER_FUNDING_ROUND]:
                 registration = ops.RegisterAccount(
@@ -159,13 +170,16 @@ class Funds:
             Request(*operations[start : start + OPERATIONS_MAX], memo=self._memo)
             for start in range(0, len(operations), OPERATIONS_MAX)
         ]
+        # Set both flags before sending. If `send_many` raises, the outcome is unknown, and they
+        # must remain set.
         was_funded = self.may_be_funded
         self.may_be_funded = True
         self._is_funding_pending = True
         results = self._client.account(self.funder).send_many(requests)
         self._is_funding_pending = False
         errors = [result for result in results if isinstance(result, TransactionError)]
-        self.may_be_funded = was_funded or len(errors) < len(results)
+        has_any_succeeded = len(errors) < len(results)
+        self.may_be_funded = was_funded or has_any_succeeded
         if errors:
             raise OperationFailed(
                 f"could not fund the accounts ({errors[0].reason}); the funder must be the admin "

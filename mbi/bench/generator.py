@@ -1,14 +1,18 @@
 """The load generator, which sends one stage of the load and records each transaction's outcome.
 
+A *stage* is a period of uninterrupted load. Its transactions are already signed, and are identified
+by their *numbers*, which count from the start of the run. All times are seconds from the start of
+the stage.
+
 In an *open loop*, requests follow a fixed schedule regardless of how the network responds. Latency
 is measured from the scheduled time, when the request is *due*, even if the load generator sends it
 late. A slow network therefore cannot hide its delays by slowing down the generator (an error known
 as coordinated omission). In a *closed loop*, the generator keeps a fixed number of transactions in
 flight.
 
-Requests are spread over all nodes that respond. Blocks are read from one node at a time, the
-*watched* node. If it delivers none for half a second, all nodes are asked, and the first to deliver
-the block becomes the watched node.
+Requests are spread over all nodes that respond. The generator learns the outcomes by reading each
+new block from one node, the *watched* node. If that node delivers no block for half a second, all
+nodes are asked, and the first to deliver the block becomes the watched node.
 """
 
 from __future__ import annotations
@@ -44,7 +48,7 @@ TAKEOVER_S: Final = 0.5
 """If the watched node delivers no block for this long, the other nodes are asked too."""
 HEALTH_INTERVAL_S: Final = 0.5
 HEALTH_TIMEOUT_S: Final = 3.0
-"""A node that takes longer than this to report its status receives no load until it does."""
+"""A node that takes longer than this to report its status gets no load until it recovers."""
 OUTAGE_S_MAX: Final = 15.0
 """If no node responds for this long, the run is aborted, because nothing can be measured."""
 STALL_S: Final = 2.0
@@ -54,8 +58,10 @@ DRAIN_TIMEOUT_S: Final = 30.0
 DOWNTIME_S: Final = 5.0
 """Time before a killed validator is restarted, long enough for it to miss many blocks."""
 PROOF_AGE_BLOCKS: Final = 8
-"""Proofs are requested for transactions of this age, because a proof needs a later block."""
+"""Proofs are requested for transactions that are about this many blocks old, because a transaction
+can be proven only after a later block is final."""
 READ_KINDS: Final = ("account", "statement", "proof")
+"""The read requests that a workload with reads sends in rotation."""
 
 _SUCCESS_STATUSES: Final = (HTTPStatus.OK.value, HTTPStatus.ACCEPTED.value)
 
@@ -101,10 +107,14 @@ class _Reply(NamedTuple):
     error: str | None = None
     """Set if no node responded. A node may have admitted the transactions nevertheless."""
     should_try_next: bool = False
+    """Whether to send the same request to the next node."""
     retry_after_s: float = 0
+    """How long a closed loop pauses before it sends its next request."""
 
 
-_NO_RESPONSE: Final = _Reply({}, "no_response", should_try_next=True, retry_after_s=RETRY_DELAY_S)
+_NO_RESPONSE: Final = _Reply(
+    rejections={}, error="no_response", should_try_next=True, retry_after_s=RETRY_DELAY_S
+)
 
 decode_block_ids: Final = msgspec.msgpack.Decoder(BlockIds).decode
 _decode_outcome: Final = msgspec.json.Decoder(_Outcome).decode
@@ -132,7 +142,7 @@ class Generator:
         self._numbers_by_id = {load.ids[number]: number for number in self._numbers}
         self._next_number = load.sent
         self._in_flight: dict[int, NodeUrl] = {}
-        """The node to which each undecided transaction was sent."""
+        """The node to which each transaction was sent, as long as its outcome is awaited."""
         self._has_room = asyncio.Event()
         """Set when the number of transactions in flight may have fallen, and when the load ends."""
         self._connections: dict[NodeUrl, list[HttpConnection]] = {url: [] for url in target.urls}
@@ -183,6 +193,7 @@ class Generator:
         self._has_room.set()
 
     async def _supervise(self, on_tick: Callable[[], bool]) -> None:
+        """Call ``on_tick`` until it returns False, and abort the stage if all nodes are down."""
         while on_tick():
             if self.elapsed_s - self._last_response_s > OUTAGE_S_MAX:
                 self._end_load_at(self._last_response_s)
@@ -200,12 +211,12 @@ class Generator:
             self._send(index % len(urls)) for index in range(CONNECTIONS_PER_NODE * len(urls))
         ]
         await asyncio.gather(self._kill_and_restart_validator(), *senders)
-        # The last request of an open loop is due before its end, and the rest must be observed too.
+        # An open loop sends its last request before the stage ends. Keep observing until the end.
         await asyncio.sleep(self.recording.load_s - self.elapsed_s)
         await self._drain()
 
     async def _send(self, node_index: int) -> None:
-        """Send one request at a time, to the node with this index or else to the nodes after it."""
+        """Send one request at a time to the node with this index, failing over to the next ones."""
         urls = self._target.urls[node_index:] + self._target.urls[:node_index]
         connections = {url: HttpConnection(url) for url in urls}
         for url, connection in connections.items():
@@ -228,7 +239,7 @@ class Generator:
         numbers = range(self._next_number, stop)
         self._next_number = stop
         if not numbers:
-            if concurrency is not None:
+            if concurrency is not None:  # The closed loop has run out of signed transactions.
                 self._end_load_at(self.elapsed_s)
             return numbers
         due_s = self.elapsed_s
@@ -252,23 +263,24 @@ class Generator:
         return False
 
     def _available(self, connections: dict[NodeUrl, HttpConnection]) -> list[NodeUrl]:
-        """Return the nodes to try, in order of preference."""
+        """Return the available nodes in order of preference, or all nodes if none is available."""
         return [url for url in connections if url not in self._unavailable] or list(connections)
 
     async def _submit(self, numbers: range, connections: dict[NodeUrl, HttpConnection]) -> _Reply:
-        """Submit transactions. Trying several nodes is safe, as each is executed at most once."""
+        """Submit transactions, trying one node after another. A duplicate is never executed."""
         wires = self._load.wires[numbers.start : numbers.stop]
         is_batch = self._stage.request_size > 1
         if is_batch:
             request = ("/v1/transactions/batch", msgspec.msgpack.encode(wires), MSGPACK)
         else:
             request = ("/v1/transactions", b'{"tx":"%s"}' % wires[0].hex().encode(), JSON)
-        # After a lost response, a rejection by another node does not settle the outcome.
+        # A node whose response was lost may have admitted the transactions. A later rejection by
+        # another node then proves nothing, so it is not recorded.
         may_be_admitted = False
         reply = _NO_RESPONSE
-        undecided: Iterable[int] = numbers
+        awaited: Iterable[int] = numbers
         for url in self._available(connections):
-            self._in_flight.update(dict.fromkeys(undecided, url))
+            self._in_flight.update(dict.fromkeys(awaited, url))
             try:
                 response = await connections[url].request(*request)
                 reply = _interpret(response, numbers, is_batch=is_batch)
@@ -280,16 +292,19 @@ class Generator:
             if not reply.should_try_next:
                 break
             self._unavailable.add(url)
-            undecided = filter(self._is_undecided, numbers)
+            # Transactions that reached a block meanwhile must not count as in flight again.
+            awaited = filter(self._is_not_in_block, numbers)
         if not may_be_admitted:
             self.recording.rejected.update(reply.rejections)
+        # If the last attempt got no response, the transactions may be lost. Waiting for them would
+        # block a closed loop.
         no_longer_awaited = numbers if reply.error else reply.rejections
         for number in no_longer_awaited:
             self._in_flight.pop(number, None)
             self._has_room.set()
         return reply
 
-    def _is_undecided(self, number: int) -> bool:
+    def _is_not_in_block(self, number: int) -> bool:
         return number not in self.recording.succeeded_s and number not in self.recording.failed
 
     async def _read_after(self, numbers: range, connections: dict[NodeUrl, HttpConnection]) -> None:
@@ -303,16 +318,18 @@ class Generator:
             if path is None:
                 continue
             connection = connections[self._available(connections)[0]]
+            media_type = MSGPACK if kind == "proof" else JSON
             sent_s = self.elapsed_s
             try:
-                response = await connection.request(path, b"", MSGPACK if kind == "proof" else JSON)
+                response = await connection.request(path, media_type=media_type)
             except Unreachable:
                 self.recording.read_errors["no_response"] += 1
                 continue
-            if response.status == HTTPStatus.OK and not response.body.startswith(b"<"):
+            is_html = response.body.startswith(b"<")  # A proxy's error page can have status 200.
+            if response.status == HTTPStatus.OK and not is_html:
                 self.recording.read_latencies_ms[kind].append((self.elapsed_s - sent_s) * 1000)
             else:
-                self.recording.read_errors[_problem_code(response) or _page_code(response)] += 1
+                self.recording.read_errors[_problem_code(response) or _http_code(response)] += 1
 
     def _read_path(self, kind: str, round_number: int) -> str | None:
         """Return the path of a read request, or None if there is nothing to prove yet."""
@@ -328,12 +345,12 @@ class Generator:
     # --- Observing --------------------------------------------------------------------------------
 
     async def _watch_blocks_forever(self, url: NodeUrl) -> None:
-        """Long-poll a node for the next block, while it is the watched node or that one is late."""
+        """Long-poll a node for blocks while it is the watched node, or the next block is late."""
         with closing(HttpConnection(url)) as connection:
             while True:
-                patience_s = self._last_block_s + TAKEOVER_S - self.elapsed_s
-                if url is not self._watched and patience_s > 0:
-                    await asyncio.sleep(patience_s)
+                until_takeover_s = self._last_block_s + TAKEOVER_S - self.elapsed_s
+                if url is not self._watched and until_takeover_s > 0:
+                    await asyncio.sleep(until_takeover_s)
                     continue
                 path = f"/v1/blocks/{self._next_height}/ids?timeout=10"
                 try:
@@ -350,19 +367,19 @@ class Generator:
         seen_s = self.elapsed_s
         failures = dict(block.failures)
         succeeded_s = self.recording.succeeded_s
-        own_id = None
+        last_sent_id = None
         for index, transaction_id in enumerate(block.ids):
             number = self._numbers_by_id.get(transaction_id)
             if number is None:
                 continue
-            own_id = transaction_id
+            last_sent_id = transaction_id
             self._in_flight.pop(number, None)
             if index in failures:
                 self.recording.failed[number] = failures[index]
             else:
                 succeeded_s[number] = seen_s
-        if own_id is not None:
-            self._provable.append((own_id, block.height))
+        if last_sent_id is not None:
+            self._provable.append((last_sent_id, block.height))
         self._next_height += 1
         self._last_block_s = seen_s
         self._last_response_s = seen_s
@@ -390,9 +407,10 @@ class Generator:
     def _abandon(self, url: NodeUrl) -> None:
         """Stop waiting for a failed node, so that it does not hold up the load on the others."""
         if len(self._unavailable) == len(self._target.urls):
-            return
+            return  # No other node could take over the load.
         self._close_connections(url)
-        # Transactions that the node had not passed on are lost, and would block a closed loop.
+        # Transactions that the node had not sent to its peers are lost. They would block a closed
+        # loop if they still counted as in flight.
         self._in_flight = {number: to for number, to in self._in_flight.items() if to is not url}
         self._has_room.set()
 
@@ -477,11 +495,13 @@ def _interpret(response: HttpResponse, numbers: range, *, is_batch: bool) -> _Re
     code = _problem_code(response)
     retry_after_s = response.retry_after_s or RETRY_DELAY_S
     is_client_error = HTTPStatus.BAD_REQUEST <= response.status < HTTPStatus.INTERNAL_SERVER_ERROR
-    if is_client_error or (code and response.status == HTTPStatus.SERVICE_UNAVAILABLE):
-        rejections = dict.fromkeys(numbers, code or _page_code(response))
+    # A 503 with a code comes from the node itself, so the transactions were certainly not admitted.
+    is_unavailable_node = code and response.status == HTTPStatus.SERVICE_UNAVAILABLE
+    if is_client_error or is_unavailable_node:
+        rejections = dict.fromkeys(numbers, code or _http_code(response))
         return _Reply(rejections, should_try_next=code == "not_ready", retry_after_s=retry_after_s)
     # A proxy responds with 502 or 504 when it has lost the node, perhaps after the node has acted.
-    error = code or _page_code(response)
+    error = code or _http_code(response)
     return _Reply({}, error, should_try_next=True, retry_after_s=retry_after_s)
 
 
@@ -493,7 +513,8 @@ def _problem_code(response: HttpResponse) -> str | None:
         return None
 
 
-def _page_code(response: HttpResponse) -> str:
+def _http_code(response: HttpResponse) -> str:
+    """Return an error code for a response that has none, such as a proxy's error page."""
     return f"http_{response.status}"
 
 
@@ -510,4 +531,4 @@ async def _run_until_first_finishes(*coroutines: Coroutine[Any, Any, None]) -> N
             task.cancel()
         await asyncio.wait(tasks)
     for task in done:
-        task.result()
+        task.result()  # This raises the task's exception, if it has one.

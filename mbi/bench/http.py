@@ -42,19 +42,20 @@ class _ResponseReader(asyncio.Protocol):
         self.response: asyncio.Future[HttpResponse] | None = None
         """Future for the response to the current request."""
         self.is_closing = False
-        """Whether the server closes the connection after its last response."""
+        """Whether the latest response announced that the server will close the connection."""
         self._buffer = b""
 
     def data_received(self, data: bytes) -> None:
         self._buffer += data
-        self._complete_response(has_ended=False)
+        self._complete_response(is_connection_closed=False)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._complete_response(has_ended=True)
+        self._complete_response(is_connection_closed=True)
         if self.response is not None and not self.response.done():
             self.response.set_exception(ConnectionError(exc or "connection closed or timed out"))
 
-    def _complete_response(self, *, has_ended: bool) -> None:
+    def _complete_response(self, *, is_connection_closed: bool) -> None:
+        """Resolve the ``response`` future if the buffer holds a whole response."""
         if self.response is None or self.response.done():
             return
         head, separator, rest = self._buffer.partition(b"\r\n\r\n")
@@ -63,7 +64,7 @@ class _ResponseReader(asyncio.Protocol):
         headers = dict(_RELEVANT_HEADER.findall(head.lower()))
         try:
             status = int(head[_STATUS_CODE])
-            body = _complete_body(headers, rest, has_ended=has_ended)
+            body = _complete_body(headers, rest, is_connection_closed=is_connection_closed)
         except ValueError:
             self.response.set_exception(ConnectionError("the response is not valid HTTP"))
             return
@@ -75,12 +76,17 @@ class _ResponseReader(asyncio.Protocol):
             self.response.set_result(HttpResponse(status, body, retry_after_s))
 
 
-def _complete_body(headers: dict[bytes, bytes], data: bytes, *, has_ended: bool) -> bytes | None:
+def _complete_body(
+    headers: dict[bytes, bytes], data: bytes, *, is_connection_closed: bool
+) -> bytes | None:
     """Return the body in the bytes after the headers, or None if more bytes must arrive."""
     if b"content-length" in headers:
         return data if len(data) >= int(headers[b"content-length"]) else None
     if headers.get(b"transfer-encoding") != b"chunked":
-        return data if has_ended else None
+        # A body without a stated length ends when the server closes the connection.
+        return data if is_connection_closed else None
+    # Each chunk is a line with its size in hexadecimal, then the data and a CRLF (2 bytes). A chunk
+    # of size 0 ends the body.
     chunks: list[bytes] = []
     start = 0
     while (line_end := data.find(b"\r\n", start)) >= 0:
@@ -129,6 +135,7 @@ class HttpConnection:
                     )
             self._reader.response = loop.create_future()
             self._transport.write(head.encode() + body)
+            # On a timeout, closing the connection makes the awaited future raise ConnectionError.
             timer = loop.call_later(self._timeout_s, self.close)
             try:
                 return await self._reader.response

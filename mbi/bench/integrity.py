@@ -61,6 +61,7 @@ class _BlockSummary(NamedTuple):
 def check_integrity(benchmark: Benchmark) -> Integrity:
     """Compare the blocks of all nodes that respond, and verify the balance of every account."""
     result = Integrity()
+    # A recording holds the outcomes that the load generator saw in one period of the load.
     for recording in benchmark.recordings:
         finalized = recording.succeeded_s.keys() | recording.failed.keys()
         if contradictory := recording.rejected.keys() & finalized:
@@ -98,6 +99,7 @@ def _read_height(url: NodeUrl) -> int | None:
 
 
 def _wait_for_height(url: NodeUrl, height: int | None, target_height: int) -> None:
+    """Wait until a node catches up from its last known ``height``, or raise Unreachable."""
     deadline = time.monotonic() + CATCH_UP_TIMEOUT_S
     while height is not None and height < target_height:
         if time.monotonic() > deadline:
@@ -136,7 +138,10 @@ def _check_chains(
         if other_blocks != blocks:
             result.problems.append(f"{url} has different blocks or state roots than {first_url}")
     result.blocks = len(blocks)
-    result.state_root = blocks[0].state_root if blocks else ""
+    result.state_root = blocks[0].state_root if blocks else ""  # The newest block comes first.
+
+    # Each transaction that was recorded as finalized must be in exactly one block. The recordings
+    # identify a transaction by its number, which is its index in ``ids``.
     contents = [block.contents for block in blocks]
     inclusions = Counter(tx_id for block in contents for tx_id in block.ids)
     ids = benchmark.load.ids
@@ -148,6 +153,7 @@ def _check_chains(
     if misplaced:
         result.problems.append(f"{misplaced} finalized transactions are not in exactly one block")
 
+    # Recompute the balances from the successful transactions. Each payment moves one minor unit.
     failed_ids = {block.ids[index] for block in contents for index, _ in block.failures}
     expected = [benchmark.plan.initial_balance] * benchmark.plan.accounts
     for number, tx_id in enumerate(ids):

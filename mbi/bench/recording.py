@@ -1,5 +1,7 @@
 """The raw measurements of one stage of a benchmark, and the statistics that follow from them.
 
+A *stage* is a period of uninterrupted load. Its statistics are computed for a chosen period:
+
 * Throughput is the number of transactions that *succeeded* in a period, according to their
   receipts, divided by the period's full length. A network that stalls cannot appear fast.
 * Latency is the time from when a transaction was *due* (scheduled to be sent) until it was seen in
@@ -41,7 +43,7 @@ class Recording:
     rejected: dict[int, str] = field(default_factory=dict)
     """Error code of each transaction that certainly was not admitted."""
     request_errors: Counter[str] = field(default_factory=Counter)
-    """Number of submissions that got no response from a node, by cause."""
+    """Number of submission requests that no node responded to, by cause."""
     read_latencies_ms: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
     """Response time of each successful read request, by kind of read."""
     read_errors: Counter[str] = field(default_factory=Counter)
@@ -76,6 +78,7 @@ class Recording:
 
         This suits a short stage, whose measurement window would hold only a few blocks.
         """
+        # A period excludes its end, so end it just after the last transaction succeeded.
         return self.statistics(0.0, math.nextafter(self.busy_s, math.inf))
 
     def statistics(self, start_s: float, end_s: float) -> dict[str, Any]:
@@ -91,9 +94,16 @@ class Recording:
             due[int(due_s)].append(number)
         succeeded = Counter(map(int, self.succeeded_s.values()))
         seconds = range(int(self.load_s))
-        return [self._summarize(due[second], succeeded[second], 1.0) for second in seconds]
+        return [self._summarize(due[second], succeeded[second], length_s=1.0) for second in seconds]
 
     def _summarize(self, due: list[int], succeeded: int, length_s: float) -> dict[str, Any]:
+        """Return the statistics of one period.
+
+        Args:
+            due: The numbers of the transactions that were due in the period.
+            succeeded: How many transactions succeeded in the period, whenever they were due.
+            length_s: The length of the period.
+        """
         latencies_ms = (
             (self.succeeded_s[number] - self.due_s[number]) * 1000
             for number in due

@@ -1,4 +1,9 @@
-"""Runs a benchmark: funds the accounts, and then signs and sends one stage after another."""
+"""Runs a benchmark: funds the accounts, and then signs and sends one stage after another.
+
+A *stage* is a period of uninterrupted load. If the user has chosen the load, the run has only that
+stage. Otherwise it searches for the network's capacity with short stages, the *probes*, and ends
+with a long stage at the best load that it has found.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +58,7 @@ class Benchmark:
         self.recordings: list[Recording] = []
         """The measurements of each stage that has started."""
         self.main_recording: Recording | None = None
-        """The stage that the user chose or that the search ended with, once it has started."""
+        """The measurements of the stage that is not a probe, once that stage has started."""
         self.initial_supply = 0
         """Total supply of the asset before the run."""
         self.first_height = 0
@@ -85,13 +90,13 @@ class Benchmark:
     def _run_stages(self) -> None:
         self.initial_supply = read_supply(self.target)
         self._progress.note(f"funding {self.plan.accounts:,} accounts")
-        self._complete("funding", self._funds.distribute(self.plan.initial_balance))
+        self._run_with_progress("funding", self._funds.distribute(self.plan.initial_balance))
         self.first_height = self._next_height()
         stage = self.plan.stage
         if stage is None:
             self._progress.note("searching for the capacity, which takes about a minute")
             stage = choose_last_stage(self.plan, self._probe)
-        if stage is not None:
+        if stage is not None:  # The search returns None if transactions do not succeed.
             self._progress.note(f"measuring for {stage.duration_s} s with {_describe(stage)}")
             self._run_stage(stage, is_main=True)
 
@@ -105,7 +110,7 @@ class Benchmark:
         return recording
 
     def _run_stage(self, stage: Stage, *, is_main: bool) -> Recording:
-        self._complete("signing transactions", self.load.sign(stage))
+        self._run_with_progress("signing transactions", self.load.sign(stage))
         first_height = self._next_height()
         generator = Generator(self.target, self.plan, self.load, stage)
         recording = generator.recording
@@ -115,6 +120,7 @@ class Benchmark:
         shown_events = 0
 
         def on_tick() -> bool:
+            """Update the display, and return whether the stage should continue."""
             nonlocal shown_events
             for _, event in recording.events[shown_events:]:
                 self._progress.note(event)
@@ -139,7 +145,8 @@ class Benchmark:
     def _next_height(self) -> int:
         return int(self.target.client.get("/v1/status")["height"]) + 1
 
-    def _complete(self, activity: str, work: Iterator[float]) -> None:
+    def _run_with_progress(self, activity: str, work: Iterator[float]) -> None:
+        """Run a generator that yields its completed fraction, checking for Ctrl-C at each step."""
         for fraction in work:
             self._raise_if_interrupted()
             self._progress.update(activity, fraction)
@@ -153,15 +160,16 @@ class Benchmark:
     def _interrupt_at_safe_points(self) -> Iterator[None]:
         """Delay the first Ctrl-C until no funding is pending and the recording is consistent.
 
-        A second Ctrl-C interrupts the run at once.
+        The first Ctrl-C or SIGTERM only sets ``is_interrupted``, which the run checks at such
+        points. A second one interrupts the run at once.
         """
 
         def on_signal(*_: object) -> None:
             self._raise_if_interrupted()
             self.is_interrupted = True
 
-        numbers = (signal.SIGINT, signal.SIGTERM)
-        previous_handlers = {number: signal.signal(number, on_signal) for number in numbers}
+        signals = (signal.SIGINT, signal.SIGTERM)
+        previous_handlers = {number: signal.signal(number, on_signal) for number in signals}
         try:
             yield
         finally:

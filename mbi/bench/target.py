@@ -32,6 +32,7 @@ class Target:
     """A client for the work before and after the measurement. It fails over between the nodes."""
     chain_id: Digest
     name: str
+    """The name of the network."""
     is_dev: bool
     """Whether it is a development network, whose money is only for testing."""
     validators: int
@@ -39,7 +40,7 @@ class Target:
     asset: str
     """The asset that the benchmark transfers."""
     nodes: tuple[NodeEntry, ...] = ()
-    """The nodes, if the benchmark started the network itself."""
+    """The nodes of a temporary network, in the order of ``urls``. Empty for an existing network."""
     children: dict[str, Popen[bytes]] = field(default_factory=dict)
     """The processes of those nodes, by node name."""
 
@@ -87,7 +88,7 @@ def temporary_network(
     """Run a new local network for the duration of a ``with`` block, then delete it.
 
     Args:
-        nodes: The planned nodes.
+        nodes: The names and ports of the nodes to create.
         asset: The asset that the benchmark transfers.
         on_progress: Called with progress messages for the user.
 
@@ -97,6 +98,7 @@ def temporary_network(
     require_free_ports(nodes)
     on_progress(f"starting a temporary network (validators: {len(nodes)})")
     with tempfile.TemporaryDirectory(prefix="mbi-bench-", ignore_cleanup_errors=True) as directory:
+        # Without a seed, the keys are random.
         network = build_network(Path(directory), nodes, seed=None)
         issuer = next(account for account in network.accounts if account.name == ISSUER)
         with run_nodes(network.nodes, READY_TIMEOUT_S, on_progress) as children:

@@ -55,13 +55,14 @@ def usable_cores() -> list[int]:
 
 async def sample_usage(target: Target) -> Usage:
     """Read the counters of this machine and of all nodes."""
-    if target.nodes:
+    if target.nodes:  # The benchmark started the nodes, so it can inspect their processes.
         samples = [_sample_process(node) for node in target.nodes]
     else:
         samples = await asyncio.gather(*map(_sample_metrics, target.urls))
     names = map(target.node_name, target.urls)
     cores = usable_cores()
-    core_times = [times for core, times in enumerate(psutil.cpu_times(True)) if core in cores]
+    all_core_times = psutil.cpu_times(percpu=True)
+    core_times = [times for core, times in enumerate(all_core_times) if core in cores]
     return Usage(
         generator_cpu_s=time.process_time(),
         machine_cpu_s=sum(
@@ -94,6 +95,7 @@ def _sample_process(node: NodeEntry) -> NodeUsage | None:
 
 
 async def _sample_metrics(url: NodeUrl) -> NodeUsage | None:
+    """Read a node's usage from its Prometheus metrics, or return None if they are unavailable."""
     try:
         with closing(HttpConnection(url, METRICS_TIMEOUT_S)) as connection:
             response = await connection.request("/metrics", media_type="text/plain")
@@ -109,7 +111,7 @@ async def _sample_metrics(url: NodeUrl) -> NodeUsage | None:
 
 
 def compare_nodes(before: Usage, after: Usage) -> dict[str, tuple[NodeUsage, NodeUsage]]:
-    """Return both samples of each node that ran without interruption between them."""
+    """Pair the two samples of each node, leaving out a node that was down or has restarted."""
     return {
         name: (first, after.nodes[name])
         for name, first in before.nodes.items()

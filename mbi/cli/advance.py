@@ -16,7 +16,9 @@ from mbi.localnet import processes
 from mbi.localnet.network import NETWORK_FILE, load_network
 
 DEFAULT_DIRECTORIES: Final = (Path(), Path("localnet"))
+"""Where to look for a network if the user names none. ``Path()`` is the current directory."""
 COUNT: Final = click.IntRange(min=0, max=10**10)
+"""Parameter type for a number of days, hours or seconds."""
 
 
 @click.command(cls=MbiCommand)
@@ -58,9 +60,11 @@ def advance(
 
     client = session.client()
     now_ms = client.get("/v1/status")["now_ms"]
-    target_ms = (
-        now_ms + duration_s * 1000 if to is None else parse_time(to, "--to", now_ms, is_start=True)
-    )
+    if to is None:
+        target_ms = now_ms + duration_s * 1000
+    else:
+        # `is_start` rejects a date without a time, which would mean the end of that day.
+        target_ms = parse_time(to, "--to", now_ms, is_start=True)
     if target_ms < now_ms:
         raise UsageError(f"the clock cannot move back, and it already shows {time_text(now_ms)}")
     state = client.post("/dev/clock", {"now_ms": target_ms})
@@ -80,7 +84,7 @@ def _select_node(session: Session, directory: Path | None) -> None:
         existing = (path for path in DEFAULT_DIRECTORIES if (path / NETWORK_FILE).exists())
         directory = next(existing, None)
     if directory is None:
-        return
+        return  # The session keeps its configured node, which by default is that of `mbi dev`.
     running = [node for node in load_network(directory).nodes if processes.process_of(node)]
     if not running:
         raise OperationFailed(
