@@ -14,7 +14,9 @@ from mbi.cli.output import ERASE_LINE, Output
 
 BAR_CHARACTERS: Final = 24
 TERMINAL_INTERVAL_S: Final = 0.2
+"""Shortest time between two redraws of the progress bar."""
 LOG_INTERVAL_S: Final = 5.0
+"""Shortest time between two progress lines when stderr is not a terminal."""
 
 
 class ProgressDisplay:
@@ -23,14 +25,14 @@ class ProgressDisplay:
     def __init__(self, output: Output) -> None:
         self._output = output
         self._is_terminal = sys.stderr.isatty()
-        self._printed_s = time.monotonic()
+        self._printed_at_s = time.monotonic()
 
     def update(self, activity: str, fraction: float) -> None:
         """Show the current activity and its completed fraction."""
         interval_s = TERMINAL_INTERVAL_S if self._is_terminal else LOG_INTERVAL_S
-        if time.monotonic() - self._printed_s < interval_s:
+        if time.monotonic() - self._printed_at_s < interval_s:
             return
-        self._printed_s = time.monotonic()
+        self._printed_at_s = time.monotonic()
         bar = ("#" * round(fraction * BAR_CHARACTERS)).ljust(BAR_CHARACTERS, "-")
         line = f"  [{bar}] {activity}"
         if self._is_terminal:
@@ -41,13 +43,13 @@ class ProgressDisplay:
             self._output.note(line)
 
     def note(self, line: str) -> None:
-        """Print a line that stays visible."""
+        """Erase the progress bar, and print a line that later updates do not overwrite."""
         self.close()
         self._output.note(line)
-        self._printed_s = time.monotonic()
+        self._printed_at_s = time.monotonic()
 
     def close(self) -> None:
-        """Remove the progress bar."""
+        """Erase the progress bar. A later ``update`` draws it again."""
         if self._is_terminal:
             click.echo(ERASE_LINE, err=True, nl=False)
 
@@ -69,13 +71,16 @@ def print_summary(output: Output, result: dict[str, Any], report_path: Path | No
         "unknown": counts["unknown"],
     }
     throughput = f"{format_number(result['throughput_per_s'])} successful transactions per second"
+    # If the run found the network's limit, its throughput is the network's capacity.
+    throughput_label = "capacity" if result["capacity_per_s"] else "throughput"
     summary = {
         "verdict": result["verdict"],
-        "capacity" if result["capacity_per_s"] else "throughput": throughput,
+        throughput_label: throughput,
         "latency": _latency_text(result["latency_ms"]),
         "bottleneck": result["bottleneck"]["explanation"],
         "transactions": ", ".join(f"{total:,} {name}" for name, total in totals.items() if total),
     }
+    # A run can also measure read requests of several kinds.
     for kind, read in result["reads"].items():
         rate = format_number(read["throughput_per_s"])
         summary[f"{kind} reads"] = f"{rate} per second, {_latency_text(read['latency_ms'])}"
@@ -94,6 +99,7 @@ def print_summary(output: Output, result: dict[str, Any], report_path: Path | No
         output.table(("node", "CPU time per tx (µs)", "memory (MiB)", "disk per tx (bytes)"), rows)
     for warning in result["warnings"]:
         output.warn(warning)
+    # In JSON mode the summary above is not printed, so the path goes to stderr instead.
     if output.is_json and report_path is not None:
         output.note(f"report: {report_path}")
 

@@ -1,6 +1,9 @@
 """Reads and writes the file in which operators collect the approvals of a governance change.
 
-A change file is JSON. It is passed between operators, so its form and all of its signatures are
+A governance change replaces the validator set, the network's parameters or an organisation's
+settings. An *approval* is one validator's signature of the change.
+
+A change file is JSON. It is passed between operators, so its format and all of its signatures are
 verified whenever it is read.
 """
 
@@ -45,24 +48,26 @@ class ChangeFile(Wire, frozen=True):
     number: ChangeNumberField
     """Sequence number of the change, one higher than that of the last applied change."""
     until_ms: TimeField
+    """The last block time at which the change can be applied."""
     change: Change
     signatures: Annotated[tuple[Approval, ...], Meta(max_length=2 * VALIDATORS_MAX)]
+    """The approvals. The limit allows for both the current and a proposed validator set."""
 
     def preimage(self) -> bytes:
         """Return the message that the validators sign."""
         return change_preimage(self.chain_id, self.number, self.until_ms, self.change)
 
     def fingerprint(self) -> str:
-        """Return a short hash of the signed message. Approvals do not change it."""
+        """Return a short hash of the signed message. It stays the same as approvals are added."""
         return fingerprint(sha256(self.preimage()))
 
     def with_approvals(self, approvals: Iterable[Approval]) -> ChangeFile:
-        """Return a copy with more approvals, in the order that the ledger requires."""
+        """Return a copy with more approvals: one per key, sorted by key as the ledger requires."""
         by_key = {approval.consensus_key: approval for approval in (*self.signatures, *approvals)}
         return replace(self, signatures=tuple(by_key[key] for key in sorted(by_key)))
 
     def operation(self) -> ChangeNetwork:
-        """Return the operation that applies the change."""
+        """Return the operation that applies the change. Any account may send it."""
         return ChangeNetwork(
             source=None,
             number=self.number,
@@ -106,8 +111,8 @@ def read_pending_change(file: Path, network_id: Digest, number: int) -> ChangeFi
     if not file.exists():
         return None
     content = read_change_file(file)
-    # A file with a different sequence number is outdated. Amending it would undo the changes that
-    # the network has applied since the file was written.
+    # The caller builds a new proposal on top of the pending one. A file with another sequence
+    # number is outdated, and its values would undo the changes that the network has applied since.
     is_pending = content.chain_id == network_id and content.number == number
     return content if is_pending else None
 
@@ -139,7 +144,7 @@ def require_chain(file: Path, content: ChangeFile, expected_id: str, owner: str)
 
 
 def merge_approvals(content: ChangeFile, copy: Path) -> ChangeFile:
-    """Return the change with the approvals of a copy added."""
+    """Return ``content`` plus the approvals in ``copy``, another file with the same change."""
     other = read_change_file(copy)
     if other.preimage() != content.preimage():
         raise UsageError(

@@ -32,8 +32,9 @@ from mbi.results import Json
 from mbi.sdk.client import Client
 
 VALIDITY_WINDOW_MS_MIN: Final = 300_000
-"""How long a client's transaction is valid by default. With a shorter window, the network rejects
-such transactions, including the one that would undo the change."""
+"""The lowest safe value of the parameter ``validity_window_ms``, which limits how far in the future
+a transaction may expire. Clients set the expiry this far ahead by default. A lower value would make
+the network reject their transactions, including one that would restore the parameter."""
 
 
 def current_validators(consensus: Json) -> list[Validator]:
@@ -87,7 +88,8 @@ def parameter_dangers(change: Change) -> list[str]:
 def quorum_dangers(client: Client, consensus: Json, change: Change) -> list[str]:
     """Return a reason if the nodes that are online are a quorum now, but would not be afterwards.
 
-    A joining validator's approval shows that its key exists, but not that its node is running.
+    The approvals alone do not rule this out. A joining validator must sign the change, but that
+    shows only that its key exists, not that its node is running.
 
     Args:
         client: The node whose connections show which nodes are online.
@@ -95,14 +97,14 @@ def quorum_dangers(client: Client, consensus: Json, change: Change) -> list[str]
         change: The change.
 
     Returns:
-        One reason, or none.
+        A list with one reason, or an empty list.
     """
     if not isinstance(change, SetValidators):
         return []
     online = {peer["node_id"] for peer in client.get("/v1/peers")["items"] if peer["connected"]}
     online.add(client.get("/v1/status")["node_id"])
-    # A node that sees no quorum now, such as an observer with a single peer, has too few
-    # connections to tell which nodes are online.
+    # A node that is not connected to a quorum of the current set, such as an observer with a single
+    # peer, has too few connections to tell which nodes are online. No danger is reported then.
     sees_quorum_now = _is_quorum(current_validators(consensus), online)
     if not sees_quorum_now or _is_quorum(change.validators, online):
         return []
@@ -114,12 +116,14 @@ def quorum_dangers(client: Client, consensus: Json, change: Change) -> list[str]
 
 
 def _is_quorum(members: Sequence[Validator], node_keys: Collection[str]) -> bool:
+    """Return whether the members with these node keys (node ids, in hex) are a quorum of all."""
     validators = ValidatorSet(members)
     indices = (index for index, item in enumerate(validators) if item.node_key.hex() in node_keys)
     return validators.has_quorum(mask_of(indices))
 
 
 def _compare(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, str]:
+    """Return the text "old -> new" or "new (unchanged)" for each label in ``after``."""
     return {label: change_text(before[label], value) for label, value in after.items()}
 
 
@@ -161,8 +165,9 @@ def _add_organisation(preview: Preview, client: Client, change: SetOrganisation)
     before = {**current, "powers": ", ".join(current["powers"]) or "none"}
     after = {"weight": change.weight, "powers": describe_classes(change.powers), "admin": admin}
     preview.add(f"Organisation {change.organisation}", _compare(before, after))
-    # The change also makes the organisation the sponsor of the admin account, and reactivates that
-    # account. If the organisation has powers, it lifts a freeze of the account too.
+    # The change also affects the admin account, which acts for the organisation. The organisation
+    # becomes its sponsor (the organisation that an account belongs to), and it becomes active. If
+    # the organisation will have any powers, the change also lifts a freeze of the account.
     detail: Json = client.get(f"/v1/accounts/{admin}")
     account = from_json(Account, detail["account"])
     freeze = f"until {time_text(account.frozen_until_ms)}" if detail["is_frozen"] else "no"

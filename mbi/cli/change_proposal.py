@@ -1,7 +1,8 @@
 """Builds a governance change from the options of ``mbi network propose``.
 
 A change states its complete result, such as the whole new validator set. The options state only the
-differences, so the other values come from the node, or from the pending change that is amended.
+differences, so the other values come from the node. If the change file already contains a proposal
+that has not been applied, they come from that *pending* change instead, so the options amend it.
 """
 
 from __future__ import annotations
@@ -31,10 +32,15 @@ class ProposalOptions:
     """The command-line options of ``mbi network propose``."""
 
     member_files: tuple[Path, ...]
+    """``--member``: files that each list all validators that one organisation is to have."""
     joining_home: Path | None
+    """``--join``: the home directory of a node that is to become a validator."""
     leaving: tuple[str, ...]
+    """``--remove``: the names of the validators to remove."""
     settings: tuple[str, ...]
+    """``--set``: network parameters, each as ``NAME=NUMBER``."""
     organisation: str | None
+    """The organisation that runs the joining node, or to which the options below apply."""
     weight: int | None
     powers: tuple[str, ...]
     no_powers: bool
@@ -81,6 +87,7 @@ def build_change(client: Client, pending: Change | None, options: ProposalOption
 
 
 def _subject(change: Change) -> str:
+    """Name the part of the network that a change affects. Only the same part can be amended."""
     if isinstance(change, SetOrganisation):
         return f"the organisation {change.organisation}"
     return "the parameters" if isinstance(change, SetParameters) else "the validators"
@@ -90,30 +97,30 @@ def _validators_change(
     client: Client, pending: Change | None, options: ProposalOptions
 ) -> SetValidators:
     if isinstance(pending, SetValidators):
-        members = list(pending.validators)
+        validators = list(pending.validators)
     else:
-        members = current_validators(client.get("/v1/consensus"))
-    for member_file in read_members(options.member_files):
-        members = [item for item in members if item.organisation != member_file.organisation.id]
-        members += member_file.ledger_validators()
-    names = {member.name for member in members}
+        validators = current_validators(client.get("/v1/consensus"))
+    for member in read_members(options.member_files):
+        validators = [item for item in validators if item.organisation != member.organisation.id]
+        validators += member.ledger_validators()
+    names = {item.name for item in validators}
     for name in options.leaving:
         if name not in names:
             raise UsageError(
                 f"no validator named {name!r}; the validators are: {', '.join(sorted(names))}"
             )
-    members = [member for member in members if member.name not in options.leaving]
+    validators = [item for item in validators if item.name not in options.leaving]
     if options.joining_home is not None:
-        joining = _joining_validator(client, options.joining_home, members, options.organisation)
+        joining = _joining_validator(client, options.joining_home, validators, options.organisation)
         # If the node is already a validator, as in a key rotation, replace its entry.
-        members = [member for member in members if member.node_key != joining.node_key]
-        members.append(joining)
-    # ValidatorSet puts the members into the order that the ledger requires.
-    return SetValidators(ValidatorSet(members).members)
+        validators = [item for item in validators if item.node_key != joining.node_key]
+        validators.append(joining)
+    # ValidatorSet puts the validators into the order that the ledger requires.
+    return SetValidators(ValidatorSet(validators).members)
 
 
 def _joining_validator(
-    client: Client, home: Path, members: Iterable[Validator], organisation: str | None
+    client: Client, home: Path, validators: Iterable[Validator], organisation: str | None
 ) -> Validator:
     """Describe the node in ``home`` as a validator.
 
@@ -122,12 +129,13 @@ def _joining_validator(
     config, keys = load_config_and_keys(home)
     joining_node_key = PublicKey(node_key(home))
     name = config.name
-    for member in members:
-        if member.node_key == joining_node_key:
-            name = member.name
-            organisation = organisation or member.organisation
+    for validator in validators:
+        if validator.node_key == joining_node_key:
+            name = validator.name
+            organisation = organisation or validator.organisation
     if organisation is None:
         raise UsageError("specify the organisation that runs the node with --organisation ID")
+    # An organisation's kind, government or commercial, is the chamber of its validators.
     kind: str = client.get(f"/v1/organisations/{path_segment(organisation)}")["kind"]
     return Validator(
         name=name,
@@ -152,7 +160,7 @@ def _parameters_change(
         names.add(name)
         # Text that is not a number is passed on, so that `from_json` reports the valid range.
         parameters[name] = int(text) if text.isascii() and text.isdigit() else text
-    return SetParameters(from_json(Parameters, parameters, "--set"))
+    return SetParameters(from_json(Parameters, parameters, path="--set"))
 
 
 def _organisation_change(
@@ -165,6 +173,7 @@ def _organisation_change(
     current: Json = client.get(f"/v1/organisations/{path_segment(options.organisation)}")
     if isinstance(pending, SetOrganisation):
         current = to_json(pending)
+    # A power is the right to regulate one asset class, and is named after that class.
     power_names = () if options.no_powers else (options.powers or current["powers"])
     try:
         admin = parse_address(options.admin or current["admin"])

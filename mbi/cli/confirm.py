@@ -3,7 +3,7 @@
 A command that signs something prepared elsewhere follows these steps::
 
     preview = Preview("Change of the validators", fingerprint(signed_digest))
-    preview.add("Validator bank-1", {"power": change_text(1, 3)})
+    preview.add("Validator set", {"commercial chamber": change_text(2, 3)})
     preview.show(session.output)
     confirm("Approve this change?", yes=yes)
     ...  # Sign.
@@ -26,8 +26,9 @@ from mbi.cli.output import Output
 from mbi.errors import Declined, UsageError
 
 FINGERPRINT_BYTES: Final = 16
-"""Length of a fingerprint. A dishonest author needs about 2**64 attempts to find two documents with
-the same fingerprint. With half of this length, the search would be feasible on a laptop."""
+"""Length of a fingerprint, the short hash by which people check that they see the same document.
+A dishonest author needs about 2**64 attempts to find two documents with the same fingerprint. With
+half of this length, the search would be feasible on a laptop."""
 
 YES_OPTION: Final = click.Option(
     ["--yes", "-y"], is_flag=True, help="Do not ask for confirmation. Scripts need this option."
@@ -36,7 +37,7 @@ YES_OPTION: Final = click.Option(
 
 def fingerprint(digest: bytes) -> str:
     """Return the start of a hash in groups of four hex digits, for people to compare by phone."""
-    return digest[:FINGERPRINT_BYTES].hex(" ", 2)
+    return digest[:FINGERPRINT_BYTES].hex(sep=" ", bytes_per_sep=2)
 
 
 def change_text(before: object, after: object) -> str:
@@ -89,7 +90,7 @@ class Preview:
 
 
 def confirm(question: str, *, yes: bool) -> None:
-    """Return if the user agrees, either with ``--yes`` or by answering the question.
+    """Require the user's consent, given either with ``--yes`` or by answering the question.
 
     Raises:
         Declined: The answer was not "y" or "yes".
@@ -115,6 +116,7 @@ def _ask(prompt: str) -> str | None:
         click.echo(prompt, err=True, nl=False)
         return sys.stdin.readline()
     # Piped input is never taken as an answer, because it may be the document that is being signed.
+    # Read from the terminal directly instead.
     try:
         with open("/dev/tty", encoding="utf-8", errors="replace") as terminal:
             click.echo(prompt, err=True, nl=False)

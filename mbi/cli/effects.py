@@ -1,8 +1,11 @@
 """Describes operations, records and whole transactions for people (ADR 0040).
 
-Every description is derived from the types of the ledger's structures, so no operation or field can
-be left out. The values before and after a transaction come from a *simulation*, in which a node
-executes the transaction without its signatures and discards the result.
+A transaction contains *operations*, such as transfers, which change the *records* of the ledger's
+state, such as accounts. Both are *structures*: subclasses of ``Wire`` with typed fields. Every
+description is derived from those types, so no operation or field can be left out.
+
+The values before and after a transaction come from a *simulation*, in which a node executes the
+transaction without its signatures and discards the result. A ``Preview`` is the text for the user.
 """
 
 from __future__ import annotations
@@ -55,7 +58,7 @@ _SHORT_PHRASE: Final = re.compile(r"(?=.{,40}$)\S+( \S+)*")
 
 def field_label(name: str) -> str:
     """Return the name under which a field of the API is shown to people."""
-    # Despite its name, an asset's field `holders` counts the authorisations ever granted.
+    # Despite its name, an asset's field `holders` counts the permissions to hold it ever granted.
     return "authorisations" if name == "holders" else name.removesuffix("_ms")
 
 
@@ -76,7 +79,11 @@ def describe_fields(view: NodeView, structure: type[Wire], values: Json) -> dict
 def _describe(
     view: NodeView, annotation: Any, value: Any, path: str, asset: str | None
 ) -> Iterator[tuple[str, str]]:
-    """Yield the path and text of each scalar in a value. Amounts are in units of ``asset``."""
+    """Yield the path and text of each scalar in a JSON value whose type is ``annotation``.
+
+    ``asset`` is the id of the asset that an enclosing structure names, if any. Amounts are shown in
+    the units of that asset.
+    """
     value_type = base_type(annotation)
     if value is None or value == []:
         yield path, NOTHING
@@ -84,6 +91,7 @@ def _describe(
         for number, item in enumerate(value, start=1):
             yield from _describe(view, get_args(value_type)[0], item, f"{path}[{number}]", asset)
     elif members := union_members(value_type):
+        # The JSON field "type" says which member of the union the value is.
         (member,) = (member for member in members if name_of(member) == value["type"])
         yield from _describe(view, member, value, path, asset)
     elif is_structure(value_type):
@@ -113,7 +121,8 @@ def _describe_scalar(view: NodeView, value_type: Any, value: Any, asset: str | N
 def _needs_quotes(text: str) -> bool:
     """Return whether a text could be mistaken for a missing value or for other output."""
     looks_missing = text in ("", NOTHING)
-    # An author could use spaces to push words to the next line, where they look like another field.
+    # With a long text or a run of spaces, a dishonest author could make the terminal wrap the line,
+    # so that the words on the next line look like another field.
     could_imitate_field = " " in text and not _SHORT_PHRASE.fullmatch(text)
     return looks_missing or could_imitate_field
 
@@ -139,6 +148,7 @@ def describe_operation(
     if isinstance(operation, SetAsset) and operation.terms is None:
         values["terms"] = "unchanged"
     if isinstance(operation, AffirmSettlement | CancelSettlement):
+        # These operations contain only the id of a settlement (an atomic exchange), not its terms.
         response = view.get(f"/v1/settlements/{operation.settlement.hex()}")
         if response is None:
             values["terms"] = "unknown, because the settlement could not be read from a node"
@@ -150,8 +160,8 @@ def describe_operation(
 
 def created_ids(operation: Operation, sender: Address | None) -> dict[str, str]:
     """Return the id of the account or settlement that an operation creates, by its kind."""
-    actor = operation.source or sender
-    # An agency's order to hold assets is stored as a settlement too.
+    actor = operation.source or sender  # The account on whose behalf the operation runs.
+    # An enforcement agency's order to lock assets is stored as a settlement too.
     if isinstance(operation, ProposeSettlement | OrderHold) and actor is not None:
         return {"settlement": settlement_id(actor, operation).hex()}
     if isinstance(operation, RegisterAccount | RegisterOrganisation):
@@ -196,6 +206,7 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
         "chain": view.chain_id.hex() + network,
         "sender": format_address(transaction.sender),
         "memo": json.dumps(transaction.memo, ensure_ascii=False) if transaction.memo else NOTHING,
+        # A transaction states only its expiry, and becomes valid a fixed time before that.
         "valid from": relative_time_text(transaction.until_ms - view.window_ms, now_ms),
         "valid until": relative_time_text(transaction.until_ms, now_ms),
         "nonce": transaction.nonce,
@@ -221,7 +232,10 @@ def signature_states(decoded: DecodedTransaction) -> dict[str, str]:
 
 
 def reveals_secret(decoded: DecodedTransaction) -> bool:
-    """Return whether a transaction contains a hash lock's secret, which anyone could then use."""
+    """Return whether a transaction contains the secret that releases a hash-locked settlement.
+
+    Anyone who sees the transaction learns the secret, and could use it.
+    """
     operations = decoded.transaction.operations
     return any(isinstance(item, AffirmSettlement) and item.secret for item in operations)
 
@@ -285,6 +299,7 @@ def _describe_change(view: NodeView, change: Json) -> tuple[str, dict[str, str]]
     subject = " ".join([change["type"], *map(str, key.values())])
     previous = change["before"]
     if previous is None and record_type is Holding:
+        # Show an account's first balance of an asset as a change from zero, not as a new record.
         previous = key | to_json(EMPTY_HOLDING)
     after = describe_fields(view, record_type, change["after"])
     if previous is None:
@@ -295,7 +310,9 @@ def _describe_change(view: NodeView, change: Json) -> tuple[str, dict[str, str]]
 
 
 def _key_names(record_type: type[Record]) -> list[str]:
-    return [*dict(record_type.key_only_fields), *record_type.key_fields]
+    """Return the names of the JSON fields that together identify a record of this type."""
+    key_only_names = [name for name, _ in record_type.key_only_fields]
+    return [*key_only_names, *record_type.key_fields]
 
 
 def _differences(before: Mapping[str, str], after: Mapping[str, str]) -> dict[str, str]:
@@ -306,6 +323,7 @@ def _differences(before: Mapping[str, str], after: Mapping[str, str]) -> dict[st
 
 
 def _time_warnings(decoded: DecodedTransaction, now_ms: int) -> Iterator[str]:
+    """Warn of an expired transaction, and of times in operations that are past or too distant."""
     transaction = decoded.transaction
     if transaction.until_ms < now_ms:
         yield (

@@ -1,4 +1,9 @@
-"""Describes everything that a genesis defines, for the members who have to agree to it."""
+"""Describes everything that a genesis defines, for the organisations that have to agree to it.
+
+A genesis consists of the first validators, the parameters, and the *records* of the initial state.
+Each validator gets its own section, as does each organisation with its licences and admin account.
+The *further records*, such as other accounts, assets and balances, are listed by kind.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +24,8 @@ from mbi.cli.confirm import Preview, fingerprint
 from mbi.localnet.network import chamber_size_advice, describe_quorum
 
 RECORDS_SHOWN_MAX: Final = 100
-"""Number of records of each further kind that are shown by default. An exported genesis can have
-millions. Organisations, licences and validators are always shown completely."""
+"""Default limit on the further records of each kind that are shown. A genesis that was exported
+from an earlier chain can have millions."""
 
 
 def preview_genesis(genesis: Genesis, records_max: int | None = RECORDS_SHOWN_MAX) -> Preview:
@@ -67,12 +72,12 @@ def describe_validator(validator: Validator) -> dict[str, str]:
 
 
 def describe_classes(classes: Iterable[AssetClass]) -> str:
-    """List the names of powers or licence classes."""
+    """List asset classes by name, such as those that an organisation has the power to regulate."""
     return ", ".join(item.name.lower() for item in classes) or "none"
 
 
 def describe_keys(account: Account) -> str:
-    """List an account's keys with their weights, and its thresholds."""
+    """List an account's keys with their weights, then its transfer and admin thresholds."""
     keys = ", ".join(f"{key.public_key.hex()} (weight {key.weight})" for key in account.keys)
     return f"{keys}; thresholds {account.transfer_threshold} and {account.admin_threshold}"
 
@@ -102,7 +107,11 @@ def _describe_status(account: Account) -> str:
 
 
 def _describe_licence(licence: Licence) -> str:
-    """Name a licence's class, and every way in which it differs from a founder's licence."""
+    """Name a licence's class, and every way in which it differs from a founder's licence.
+
+    A founding organisation's licence names the holder as its own regulator, never expires, has the
+    scope "genesis", and has no sandbox (the limits of a trial licence).
+    """
     details = []
     if licence.regulator != licence.holder:
         details.append(f"granted by {licence.regulator}")
@@ -119,11 +128,12 @@ def _describe_licence(licence: Licence) -> str:
 def _add_further_records(preview: Preview, genesis: Genesis, records_max: int | None) -> None:
     """Add a section for each kind of record that the organisations' sections do not cover."""
     records = genesis.records
-    admins = {
+    admin_state_keys = {
         Account.key(item.admin) for item in records.values() if isinstance(item, Organisation)
     }
+    # A record's collection is the name of its kind in a genesis file, such as "holdings".
     keys_by_collection: dict[str | None, list[bytes]] = defaultdict(list)
-    for key in sorted(records.keys() - admins):
+    for key in sorted(records.keys() - admin_state_keys):
         if not isinstance(records[key], Organisation | Licence):
             keys_by_collection[records[key].collection].append(key)
     for collection, keys in keys_by_collection.items():
@@ -141,6 +151,7 @@ def _add_further_records(preview: Preview, genesis: Genesis, records_max: int | 
 
 
 def _describe_record(genesis: Genesis, key: bytes, record: Record) -> str:
+    """Return a record as JSON, with a balance or supply converted from minor units to a decimal."""
     document = record_to_json(key, record)
     if isinstance(record, Holding):
         asset = genesis.records[Asset.key(document["asset"])]

@@ -1,7 +1,12 @@
 """The checks of ``mbi doctor --home``, for a node that is stopped or running.
 
-The checks change nothing and never open the database. A check that needs an unusable file is left
-out, because the check of that file has already failed.
+A node's *home* is the directory with its configuration, genesis, keys and database. It also has a
+*member file* for each organisation, which lists the addresses and public keys of its nodes. Every
+node has a *node key* for connections, whose public half is its node id. A validator also signs
+votes with a *consensus key*, also called its validator key.
+
+The checks change nothing and never open the database. If a file is unusable, that is reported once,
+and the checks that depend on the file are skipped.
 """
 
 from __future__ import annotations
@@ -54,12 +59,13 @@ from storage.signer import read_marker
 from storage.staging import staging_path
 
 DISK_FREE_BYTES_MIN: Final = 5 * 10**9
-"""The free space below which the alert MbiDiskLow fires."""
+"""The free space below which the Prometheus alert MbiDiskLow fires."""
 PROBE_TIMEOUT_S: Final = 3.0
 """Longest wait for each step of a connection to a peer."""
 PROBE_THREADS: Final = 16
 PROBE_READ_BYTES: Final = 4096
-"""The most that is read from a peer. It is enough for a Hello or a Goodbye."""
+"""The most that is read from a peer. It is enough for the peer's first message, which is a Hello
+if it accepts the connection, or a Goodbye with the reason why it does not."""
 
 T = TypeVar("T")
 
@@ -68,7 +74,8 @@ def check_home(session: Session, home: Path) -> list[CheckResult]:
     """Check a node's files, its machine, and the connections to its peers."""
     results: list[CheckResult] = []
 
-    def load(name: str, read: Callable[[], T], describe: Callable[[T], str]) -> T | None:
+    def attempt(name: str, read: Callable[[], T], describe: Callable[[T], str]) -> T | None:
+        """Call ``read`` and add the outcome to ``results``. Return its value, or None on error."""
         try:
             value = read()
         except (NodeError, OSError) as error:
@@ -77,25 +84,26 @@ def check_home(session: Session, home: Path) -> list[CheckResult]:
         results.append(CheckResult(name, describe(value)))
         return value
 
-    config = load("configuration", partial(load_config, home, os.environ), lambda _: "valid")
-    genesis = load("genesis", partial(read_genesis, home), _describe_genesis)
-    identity = load("node key", partial(read_node_key, home), lambda key: key.node_id.hex())
+    config = attempt("configuration", partial(load_config, home, os.environ), lambda _: "valid")
+    genesis = attempt("genesis", partial(read_genesis, home), _describe_genesis)
+    identity = attempt("node key", partial(read_node_key, home), lambda key: key.node_id.hex())
     results += [_check_permissions(home), _check_database(home), _check_disk(home)]
     results += _check_unfinished_restore(home)
     if config is None:
         return results
-    peers = load("peer list", partial(load_peers, home, config), lambda _: "valid")
+    peers = attempt("peer list", partial(load_peers, home, config), lambda _: "valid")
     if genesis is None or identity is None:
         return results
-    load(
+    attempt(
         "settings",
         partial(validate_config_for_network, home, config, genesis),
         lambda _: "allowed on this network",
     )
-    keys = load(
+    keys = attempt(
         "validator key", partial(read_validator_keys, home, config, genesis), _describe_keys
     )
-    if keys is not None and peers is not None:
+    are_member_files_valid = peers is not None
+    if keys is not None and are_member_files_valid:
         results += _check_published_keys(home, identity, keys)
 
     status, peer_statuses = _ask_running_node(session, config, identity)
@@ -119,18 +127,19 @@ def _describe_genesis(genesis: Genesis) -> str:
 
 
 def _describe_keys(keys: Sequence[SigningKey]) -> str:
+    """List the current consensus key and, during a key rotation, the next one."""
     return ", then ".join(key.public_key.hex() for key in keys) or "none; this node is an observer"
 
 
 def _check_permissions(home: Path) -> CheckResult:
-    """Check that the node can write its data, and that strangers cannot change its settings."""
+    """Check that the node can write its data, and that other users cannot change its settings."""
     for path in (home, home / DATA, home / MARKER):
         if path.exists() and not os.access(path, os.W_OK):
             advice = f"this user cannot write to {path}; run the command as the node's user"
             return CheckResult("permissions", advice, ok=False)
     settings = [home / name for name in ("config.toml", "genesis.json", "keys", MEMBERS)]
     for path in (home, *settings, *member_paths(home)):
-        if _is_open_to_all(path):
+        if _is_world_writable(path):
             remedy = shlex.join(["chmod", "o-w", str(path)])
             return CheckResult(
                 "permissions", f"any user can change {path}; run: {remedy}", ok=False
@@ -138,25 +147,29 @@ def _check_permissions(home: Path) -> CheckResult:
     return CheckResult("permissions", "other users cannot change the node's files")
 
 
-def _is_open_to_all(path: Path) -> bool:
-    # The mode of a directory on a read-only volume, such as a mounted secret, has no effect.
+def _is_world_writable(path: Path) -> bool:
+    # The mode bits alone are not enough, because they have no effect on a read-only volume, such as
+    # a mounted secret. `os.access` is false there, and also if the path does not exist.
     return os.access(path, os.W_OK) and bool(path.stat().st_mode & stat.S_IWOTH)
 
 
 def _check_database(home: Path) -> CheckResult:
+    """Check that the database exists, and that the node has not halted on a safety violation."""
     try:
         require_not_halted(home)
+        # The marker is a file outside the database. It shows that the node once had a database.
         marker = read_marker(home / MARKER)
     except (NodeError, StorageError) as error:
         return CheckResult("database", str(error), ok=False)
-    if os.access(home / DATA / "CURRENT", os.R_OK):
+    if os.access(home / DATA / "CURRENT", os.R_OK):  # Every LevelDB database has this file.
         return CheckResult("database", "present; `mbi audit verify` checks its content")
     rejoin = command_line("node", "rejoin", "--home", home)
     restore = command_line("node", "restore", "--home", home, "URL")
     recovery = f"run `{rejoin}`, or `{restore}` to start from a snapshot"
     if marker is None:
-        # Keys that come from a backup look like those of a new node, but `init` would let the
-        # validator contradict its earlier votes.
+        # This is either a new node, or one whose keys were restored from a backup after it lost its
+        # disk. Only the operator knows which. In the second case, `init` would let a validator
+        # contradict its earlier votes, so the advice covers both.
         init = command_line("node", "init", "--home", home)
         advice = f"if this node has never run, run `{init}`; if it has lost its disk, {recovery}"
     else:
@@ -188,7 +201,7 @@ def _check_disk(home: Path) -> CheckResult:
 def _check_published_keys(
     home: Path, identity: Identity, keys: Sequence[SigningKey]
 ) -> list[CheckResult]:
-    """Check that the home has the consensus key that its member file lists for its node key."""
+    """Check that the home has either both keys or neither key of each validator in member files."""
     own_keys = {key.public_key.hex() for key in keys}
     for member in read_members(member_paths(home)):
         for validator in member.validators:
@@ -210,11 +223,11 @@ def _ask_running_node(
     session: Session, config: NodeConfig, identity: Identity
 ) -> tuple[Json | None, list[Json]]:
     """Return the status and the peers of the home's node, or None and no peers if it is stopped."""
-    use_own_node(session, config)
+    use_own_node(session, config)  # Points the session's client at the configured HTTP port.
     try:
         client = session.client()
         status = client.get("/v1/status")
-        if status.get("node_id") != identity.node_id.hex():
+        if status.get("node_id") != identity.node_id.hex():  # Another node has responded.
             return None, []
         return status, client.get("/v1/peers")["items"]
     except MbiError:
@@ -223,13 +236,14 @@ def _ask_running_node(
 
 def _check_readiness(status: Json) -> CheckResult:
     summary = f"{status['role']} at height {status['height']}"
-    if status["reason"]:
+    if status["reason"]:  # The reason why the node is not ready.
         advice = "see section 4 of the operating guide"
         return CheckResult("node", f"{summary}, not ready: {status['reason']}; {advice}", ok=False)
     return CheckResult("node", f"{summary}, ready")
 
 
 def _check_port(section: str, host: str, port: int) -> CheckResult:
+    """Check that the node could listen on the port from this section of ``config.toml``."""
     name = f"{section} port"
     address = join_host_port(host, port)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -245,6 +259,7 @@ def _check_port(section: str, host: str, port: int) -> CheckResult:
 
 
 def _check_clock(genesis: Genesis, peer_statuses: Sequence[Json]) -> CheckResult:
+    """Compare the clock with the peers' clocks or, if none has been measured, ask systemd."""
     if genesis.time_ms > time.time_ns() // 1_000_000:
         problem = f"the network starts at {time_text(genesis.time_ms)}, which is in the future"
         return CheckResult("clock", f"{problem}; wait, or correct this machine's clock", ok=False)
@@ -284,11 +299,12 @@ def _check_peers(
 ) -> list[CheckResult]:
     others = [peer for peer in peers if peer.node_id != identity.node_id.hex()]
     validator_ids = {validator.node_key.hex() for validator in genesis.validators}
-    is_whole_network = validator_ids == {identity.node_id.hex()}
-    if not others and not is_whole_network:
+    is_only_validator = validator_ids == {identity.node_id.hex()}
+    if not others and not is_only_validator:
         advice = "none are listed; add the members' files with `mbi node peers`"
         return [CheckResult("peers", advice, ok=False)]
     connected = {peer["node_id"] for peer in peer_statuses if peer["connected"]}
+    # The TLS context trusts only the node keys that were allowed before it was built.
     identity.allow(PeerId(bytes.fromhex(peer.node_id)) for peer in others)
     context = identity.client_context()
     expected_chain = chain_id(genesis)
@@ -310,7 +326,8 @@ def _check_peers(
 def _probe(context: ssl.SSLContext, address: str, node_id: str, chain: bytes) -> str | None:
     """Connect to a peer and read its Hello. Return the problem, or None if there is none.
 
-    The probe sends no Hello, so it cannot displace the connection of a running node.
+    The probe uses this home's node key. If it sent a Hello too, the peer could take it for a new
+    connection from the running node and close the real one. It therefore only listens.
     """
     host, port = split_host_port(address)
     wrong_key = (

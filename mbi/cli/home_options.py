@@ -1,4 +1,4 @@
-"""The parameters of the commands that work on a node's home directory."""
+"""The click options and arguments of the commands that work on a node's home directory."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ home_option = click.option(
 
 
 def setup_options(command: Command) -> Command:
-    """Add the parameters that supply a node's genesis and its peers."""
+    """Add the parameters that supply a node's home, its genesis, and files that list its peers."""
     options = [
         home_option,
         click.option(
@@ -35,6 +35,7 @@ def setup_options(command: Command) -> Command:
         ),
         members_argument,
     ]
+    # Decorators apply from the bottom up, so reversing keeps this order in the help.
     for option in reversed(options):
         command = option(command)
     return command

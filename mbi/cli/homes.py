@@ -1,4 +1,9 @@
-"""Helpers for the commands that work on a node's home directory."""
+"""Helpers for the commands that work on a node's home directory.
+
+A *home* holds a node's configuration, genesis, keys and database. It also holds one *member file*
+for each organisation, which lists the addresses and public keys of that organisation's nodes. The
+node's peers are the nodes in those files, and any that ``p2p.peers`` in ``config.toml`` adds.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +50,10 @@ def use_own_node(session: Session, config: NodeConfig) -> None:
 
 
 def load_config_and_keys(home: Path) -> tuple[NodeConfig, tuple[SigningKey, ...]]:
-    """Return a node's configuration and consensus keys. During a rotation, the new key is last."""
+    """Return a node's configuration and consensus keys, which sign its votes.
+
+    A validator has two such keys while it rotates its key. The new key is then last.
+    """
     config = load_config(home, os.environ)
     keys = read_validator_keys(home, config, read_genesis(home))
     if not keys:
@@ -91,6 +99,7 @@ def install_genesis(
     genesis_id = chain_id(genesis).hex()
     if expected_id is not None and expected_id != genesis_id:
         raise UsageError(f"{file or target} has the chain id {genesis_id}, not {expected_id}")
+    # Without `file`, the home's genesis was read above, so it exists and nothing is copied.
     is_new = not target.exists()
     if is_new:
         create_file(target, content)
@@ -110,7 +119,7 @@ def setup_warnings(home: Path, genesis: Genesis) -> list[str]:
     peers = load_peers(home, load_config(home, os.environ))
     dialable = {peer.node_id for peer in peers if peer.address is not None}
     others = [validator for validator in genesis.validators if validator.node_key != own_id]
-    unknown = sorted(item.name for item in others if item.node_key.hex() not in dialable)
+    unreachable = sorted(item.name for item in others if item.node_key.hex() not in dialable)
     has_consensus_key = (home / VALIDATOR_KEY).exists()
     is_in_genesis = len(others) < len(genesis.validators)
     warnings = []
@@ -119,10 +128,10 @@ def setup_warnings(home: Path, genesis: Genesis) -> list[str]:
             "this node is not a validator in the genesis, so it is an observer until the "
             "validators add it"
         )
-    if has_consensus_key and unknown:
+    if has_consensus_key and unreachable:
         warnings.append(
-            f"no member file gives an address for {', '.join(unknown)}; unless they have left the "
-            "network, add their files with `mbi node peers`"
+            f"no member file gives an address for {', '.join(unreachable)}; unless they have left "
+            "the network, add their files with `mbi node peers`"
         )
     return warnings
 
@@ -135,7 +144,7 @@ class MemberUpdate:
 
         Args:
             home: The node's home directory.
-            members: Members to add. Each replaces the file of the same organisation.
+            members: The contents of new member files. Each replaces its organisation's old file.
             removed: Ids of the organisations whose files are removed.
 
         Raises:
@@ -148,12 +157,14 @@ class MemberUpdate:
         self.before = {member.organisation.id: member for member in stored.values()}
         """The members by organisation id, as they are now."""
         self.after = self.before | {member.organisation.id: member for member in members}
+        """The members by organisation id, as they will be after :meth:`apply`."""
         for organisation in removed:
             if self.after.pop(organisation, None) is None:
                 raise UsageError(
                     f"{self._directory} has no file of {organisation!r}; "
                     f"its organisations are: {', '.join(self.before) or 'none'}"
                 )
+        # The keys of this dictionary name the files in an error message.
         validate_distinct({f"the file of {id_}": member for id_, member in self.after.items()})
         node_count = sum(len(member.nodes) for member in self.after.values())
         if node_count > PEERS_MAX:
@@ -166,7 +177,7 @@ class MemberUpdate:
 
     def previews(self, config: NodeConfig) -> list[Preview]:
         """Describe the change to the peers, with one preview for each changed member file."""
-        configured = {peer.node_id for peer in config.p2p.peers}
+        keys_in_config = {peer.node_id for peer in config.p2p.peers}
         previews = []
         for organisation in self.changed():
             old_file = self.before.get(organisation)
@@ -184,9 +195,10 @@ class MemberUpdate:
                     pairs = after[name].items()
                     values = {label: change_text(before[name][label], new) for label, new in pairs}
                     preview.add(f"Node {name}", values)
-            kept = {values["node key"] for values in after.values()}
+            # A key that leaves the member file can still connect if config.toml lists it too.
+            kept_keys = {values["node key"] for values in after.values()}
             for name, values in before.items():
-                if values["node key"] in configured - kept:
+                if values["node key"] in keys_in_config - kept_keys:
                     preview.warnings.append(
                         f"the old key of {name} is also in p2p.peers; to revoke it, remove it from "
                         "config.toml and send the node SIGHUP"
@@ -195,7 +207,7 @@ class MemberUpdate:
         return previews
 
     def apply(self) -> None:
-        """Write the change. A running node notices it by itself."""
+        """Write the change. A running node reloads its member files without a restart."""
         for organisation in self.changed():
             path = self._paths.get(organisation, self._directory / f"{organisation}.toml")
             if organisation in self.after:

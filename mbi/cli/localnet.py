@@ -2,6 +2,9 @@
 
 ``mbi localnet`` manages a persistent network whose nodes run in the background. ``mbi dev`` runs a
 temporary network in the foreground and deletes it on exit.
+
+A network consists of *validators*, which vote on blocks, and *observers*, which only follow the
+chain. Each validator belongs to one of two *chambers*, government or commercial.
 """
 
 from __future__ import annotations
@@ -85,12 +88,12 @@ CommandFunction = Callable[..., Any]
 
 
 def _network_argument(function: CommandFunction) -> CommandFunction:
-    """Add the optional argument ``DIRECTORY`` as an alternative to ``--dir``."""
+    """Like :func:`_network_option`, but also accept the directory as the argument ``DIRECTORY``."""
     return click.argument("directory", type=PATH, required=False)(_network_option(function))
 
 
 def _node_argument(function: CommandFunction) -> CommandFunction:
-    """Add the argument ``NODE``, passed to the command as ``name``, and the option ``--dir``."""
+    """Like :func:`_network_option`, but also add the argument ``NODE``, passed as ``name``."""
     return click.argument("name", metavar="NODE")(_network_option(function))
 
 
@@ -103,7 +106,8 @@ def _network_option(function: CommandFunction) -> CommandFunction:
     ) -> Any:
         if directory is not None and directory_option is not None:
             raise UsageError("specify the network either as DIRECTORY or with --dir, not both")
-        default_directory = Path() if Path(NETWORK_FILE).exists() else DIRECTORY_DEFAULT
+        is_inside_network = Path(NETWORK_FILE).exists()
+        default_directory = Path() if is_inside_network else DIRECTORY_DEFAULT
         network = load_network(directory or directory_option or default_directory)
         return function(*args, network=network, **kwargs)
 
@@ -231,8 +235,8 @@ def compose(
         replace_file(path, content)
     files = [str(path) for path in contents]
     session.output.result({"files": files}, f"wrote {' and '.join(files)}")
-    enter = "" if directory == Path() else f"cd {shlex.quote(str(directory))} && "
-    session.output.note(f"start the network with: {enter}docker compose up -d --build")
+    cd_prefix = "" if directory == Path() else f"cd {shlex.quote(str(directory))} && "
+    session.output.note(f"start the network with: {cd_prefix}docker compose up -d --build")
 
 
 @localnet.command()
@@ -258,7 +262,7 @@ def stop(session: Session, network: LocalNetwork) -> None:
 @click.option("--watch", is_flag=True, help="Refresh every second until Ctrl-C.")
 def status(session: Session, network: LocalNetwork, watch: bool) -> None:
     """Show the state and block height of each node."""
-    while watch:
+    while watch:  # Only Ctrl-C ends this loop.
         click.clear()
         if not session.output.is_json:
             print_stream_line(f"{network.directory} at {time.strftime('%H:%M:%S')}")
@@ -290,7 +294,7 @@ def logs(session: Session, name: str, network: LocalNetwork, follow: bool, lines
         return
     with path.open("rb") as file:
         file.seek(0, os.SEEK_END)
-        unfinished = b""
+        unfinished = b""  # The start of a line whose newline has not been written yet.
         while True:
             *complete_lines, unfinished = (unfinished + file.read()).split(b"\n")
             for new_line in complete_lines:
@@ -353,7 +357,8 @@ def _stop_kill_or_pause_node(
     else:
         if new_state == "killed":
             processes.send_signal(node, signal.SIGKILL)
-        # For a killed node, this only waits for the process to exit and removes its pid file.
+        # This stops a running node gracefully. After SIGKILL, it only waits for the process to exit
+        # and removes its pid file.
         _stop_nodes(session, [node])
     document = {"name": node.name, "state": new_state, "pid": process.pid}
     session.output.result(document, f"node {node.name} {new_state}")
@@ -420,6 +425,7 @@ def _stop_nodes(session: Session, nodes: Sequence[NodeEntry]) -> list[str]:
 
 
 def _print_status(session: Session, network: LocalNetwork, *, is_stream: bool = False) -> None:
+    """Print a table of the nodes, or JSON with ``--json``. ``is_stream`` puts that on one line."""
     output = session.output
     statuses = processes.node_statuses(network.nodes)
     document = {
@@ -478,10 +484,11 @@ def dev(
         with output.busy("creating keys, genesis and databases"):
             network = build_network(directory, nodes, seed)
         timeout_s = session.wait_timeout_s(processes.READY_TIMEOUT_S)
-        with processes.run_nodes(network.nodes, timeout_s, output.note) as children:
-            document = network.to_json({name: child.pid for name, child in children.items()})
+        with processes.run_nodes(network.nodes, timeout_s, on_progress=output.note) as children:
+            document = network.to_json(pids={name: child.pid for name, child in children.items()})
             if ready_file is not None:
                 replace_private_file(ready_file, (json.dumps(document, indent=2) + "\n").encode())
+            # Once the network is ready, Ctrl-C is the normal way to end the command.
             with contextlib.suppress(KeyboardInterrupt):
                 output.document(document)
                 _print_banner(output, network)
@@ -523,6 +530,7 @@ def _report_exits_forever(
         exited = [name for name, child in children.items() if child.poll() is not None]
         for name in exited:
             code = children.pop(name).returncode
+            # A negative return code is the number of the signal that ended the process.
             cause = f"code {code}" if code >= 0 else f"signal {signal.Signals(-code).name}"
             output.warn(processes.describe_with_log(network.node(name), f"exited with {cause}"))
             restart = command_line("localnet", "node", "start", name, "--dir", network.directory)

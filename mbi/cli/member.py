@@ -1,8 +1,17 @@
 """``mbi member``: creates an organisation's keys and nodes, and maintains its member file.
 
+A *member* is an organisation in the network. Its *member file* (:mod:`node.members`) lists the
+addresses of its nodes, and three kinds of public key:
+
+- The *admin key* signs the organisation's transactions.
+- Each node has a *node key*, which authenticates its connections.
+- Each validator also has a *consensus key*, or validator key, which signs its votes.
+
+A node's private keys are stored in its *home*, the directory with its configuration and data.
+
 These commands run on the organisation's own machines. Private keys stay there, and only the member
-file (:mod:`node.members`) is sent to others. A private key is always written to disk before its
-public key appears in the member file.
+file is sent to others. A private key is always written to disk before its public key appears in the
+member file, so a crash cannot leave a published key without its private half.
 """
 
 from __future__ import annotations
@@ -101,6 +110,8 @@ passphrase_file = "{PASSPHRASE_FILE}"
 """
 
 CLASS_NAMES: Final = [asset_class.name.lower() for asset_class in AssetClass]
+"""The classes of licences and powers. A licence lets an organisation act in a class, for example by
+issuing e-money, and a power lets it grant such licences. ``enforcement`` exists only as a power."""
 
 Command = TypeVar("Command", bound=Callable[..., None])
 
@@ -136,6 +147,7 @@ def _node_options(command: Command) -> Command:
             "--observer", "is_observer", is_flag=True, help="Create a node that does not vote."
         ),
     ]
+    # Decorators apply from the bottom up, so reversing keeps this order in the help.
     for option in reversed(options):
         command = option(command)
     return command
@@ -211,6 +223,7 @@ def new(session: Session, /, organisation_id: str, **options: Any) -> None:
     admin_name = f"{organisation_id}-admin"
     admin_path = session.keys.path(admin_name)
     has_admin_key = admin_path.exists()
+    # A seed is the random value that makes up a private key.
     admin_seed = session.keys.open_seed(admin_name) if has_admin_key else _new_seed()
     organisation = MemberOrganisation(
         id=organisation_id,
@@ -290,7 +303,7 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
     file. Running the command again keeps that key. When the validators have approved the change,
     the node switches to the new key without a restart.
 
-    --finish asks the node whether the new key is in use. If so, it makes that key
+    --finish asks the node whether the new key is in use. If so, the command moves the new key to
     keys/validator.pem, and keeps the old key under another name.
 
     \b
@@ -321,7 +334,7 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
     )
     content = replace(before, validators=validators)
     replace_file(file, content.encode())
-    _record_own_keys(home, content, node_key)
+    _update_member_file_in_home(home, content, node_key)
     _print_member(session, file, content)
     session.output.note(f"back up {next_path}, and then run: {_propose_command(file)}")
 
@@ -386,7 +399,12 @@ class _NewNode:
         self._consensus_seed = _new_seed()
 
     def added_to(self, before: Member) -> Member:
-        """Return the member with this node added, or raise ``ConfigError`` if that is invalid."""
+        """Return the content of a member file with this node added.
+
+        Raises:
+            UsageError: Another node in the file has the same address.
+            ConfigError: The resulting file would be invalid for another reason.
+        """
         node_key = SigningKey(self._node_seed).public_key.hex()
         address = self._options.address
         if address is not None and any(node.address == address for node in before.nodes):
@@ -402,6 +420,7 @@ class _NewNode:
                 consensus_key=SigningKey(self._consensus_seed).public_key.hex(),
             )
             after = replace(before, validators=(*before.validators, validator))
+        # Parsing the result applies the same validation as reading it from a file.
         return parse_member(msgspec.to_builtins(after), source="the new member file")
 
     def create_home(self, publish: Callable[[], None]) -> None:
@@ -423,8 +442,9 @@ class _NewNode:
             created.append("config.toml")
             publish()
         except Exception:
-            # Any error means that the member file was not written. That is not true of Ctrl-C,
-            # which can arrive just after the write, and published keys must never be deleted.
+            # After an error, the member file has not been written, so the keys can be deleted.
+            # KeyboardInterrupt is deliberately not caught: it can arrive just after `publish`, and
+            # a key that is in the member file must never be deleted.
             for file_name in created:
                 (home / file_name).unlink()
             raise
@@ -468,7 +488,7 @@ def _listen_host(public_host: str) -> str:
     """Choose the host to listen on. The public address may belong to a router, not this machine."""
     try:
         address = ip_address("127.0.0.1" if public_host == "localhost" else public_host)
-    except ValueError:
+    except ValueError:  # It is a host name, not an IP address.
         return "0.0.0.0"
     if address.is_unspecified:
         raise UsageError(f"--address: other nodes cannot dial {public_host}; give a real address")
@@ -480,8 +500,12 @@ def _listen_host(public_host: str) -> str:
 # --- Rotating a key -------------------------------------------------------------------------------
 
 
-def _record_own_keys(home: Path, content: Member, node_key: str) -> None:
-    """Update a validator's entry in its own home, with which ``mbi doctor`` compares its keys."""
+def _update_member_file_in_home(home: Path, content: Member, node_key: str) -> None:
+    """Copy a validator's entry from ``content`` to the member file stored in its own home.
+
+    ``mbi doctor`` compares the home's keys with that file, and would report a mismatch once the old
+    key is retired. A file in a read-only directory is left as it is.
+    """
     entry = next(validator for validator in content.validators if validator.node_key == node_key)
     for path in member_paths(home):
         stored = read_member(path)
@@ -493,14 +517,15 @@ def _record_own_keys(home: Path, content: Member, node_key: str) -> None:
 def _require_key_in_use(
     session: Session, config: NodeConfig, node_key: str, consensus_key: str
 ) -> None:
-    """Raise unless the validator's own node has switched to a set that contains the key."""
+    """Raise unless the validator's own node has switched to a validator set with this key."""
     use_own_node(session, config)
     client = session.client()
     consensus = client.get("/v1/consensus")
     for validator in consensus["validators"]:
-        is_answering = validator["name"] == consensus["validator"]
+        # The response's field "validator" is the name of the node that sent the response.
+        is_responder = validator["name"] == consensus["validator"]
         has_node_key = validator["node_key"] == node_key
-        if is_answering and has_node_key and validator["consensus_key"] == consensus_key:
+        if is_responder and has_node_key and validator["consensus_key"] == consensus_key:
             return
     raise OperationFailed(
         f"the node at {client.url} does not vote with the new key {consensus_key}, so the old key "
@@ -509,7 +534,7 @@ def _require_key_in_use(
 
 
 def _promote_next_key(session: Session, home: Path) -> None:
-    """Make the next key the current one. Both keys are on disk at every moment."""
+    """Make the next key the current one. The old key is copied first, so a crash loses neither."""
     current = home / VALIDATOR_KEY
     retired = None
     if current.exists():

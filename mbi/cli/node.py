@@ -1,6 +1,10 @@
 """``mbi node``: run and inspect a single node.
 
 A node's *home* is the directory that holds its configuration, genesis file, keys and database.
+A *member file* lists the addresses and public keys of one organisation's nodes. The node connects
+to the nodes in the member files in its home.
+
+Several imports are inside functions, so that a command loads only the modules that it needs.
 """
 
 from __future__ import annotations
@@ -35,14 +39,16 @@ def start(_: Session, home: Path) -> None:
     home directory. Environment variables such as MBI_HTTP__PORT override them.
 
     The exit code is 1 after a failure that a restart may cure, and 2 after one that needs an
-    operator, such as a bad configuration, a corrupt database or an earlier halt.
+    operator, such as a bad configuration, a corrupt database, or an earlier halt because the node
+    detected a safety violation.
 
     \b
     Example:
       mbi node start --home localnet/nodes/gov-1
     """
     # Replace this process, so that signals reach the node and the shell sees its exit code.
-    # Without -P, a home called "node" in the working directory could hide the package.
+    # -P keeps the working directory off the import path. Without it, a home directory called "node"
+    # could be imported in place of the package `node`.
     os.execv(sys.executable, [sys.executable, "-P", "-m", "node", "--home", str(home)])
 
 
@@ -86,6 +92,7 @@ def _create_database(
     from node.home import init_home
     from node.members import read_members
 
+    # The member files are validated now, but are copied only once the database has been created.
     update = MemberUpdate(home, read_members(member_files))
     with install_genesis(home, genesis_file, chain_id) as (genesis, genesis_id):
         message = init_home(home, rejoin=rejoin)
@@ -117,8 +124,8 @@ def peers(
     r"""List a node's peers, or update them from member files.
 
     Each file replaces the earlier file of the same organisation. A running node applies the change
-    within seconds, and disconnects the nodes that were removed. The members of the validator set
-    may always connect.
+    within seconds, and disconnects the nodes that were removed. A current validator may always
+    connect, even if no file lists it.
 
     \b
     Examples:
@@ -160,6 +167,7 @@ def status(session: Session) -> None:
     client = session.client()
     document = client.get("/v1/status")
     session.output.document(document)
+    # The fields that end in "_ms" are timestamps. Show them as dates, without that suffix.
     fields = {
         name.removesuffix("_ms"): time_text(value) if name.endswith("_ms") and value else value
         for name, value in document.items()
@@ -184,7 +192,7 @@ def node_id(session: Session, home: Path) -> None:
 
 
 def node_key(home: Path) -> bytes:
-    """Return a node's 32-byte peer-to-peer public key."""
+    """Return a node's 32-byte peer-to-peer public key, which is also its node id."""
     from node.home import read_node_key
 
     return read_node_key(home).node_id

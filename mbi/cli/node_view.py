@@ -1,7 +1,12 @@
 """Reads facts about the network from a node, for commands that must also work offline.
 
 Building and signing must work on a machine without a network. There, the user supplies the chain
-id and the decimals of assets, and every other fact is reported as unknown.
+id and the decimals of assets, and every other fact is reported as unknown. Values that the user
+supplies are called *stated*.
+
+The ledger counts amounts in whole *minor units*. An asset's *decimals* say where the decimal point
+goes: with two decimals, 1250 minor units are 12.50. A *title* is an asset for one unique item, such
+as a plot of land. Its id starts with the id of its *register*, the asset that lists such items.
 """
 
 from __future__ import annotations
@@ -88,7 +93,9 @@ class NodeView:
     def _clock_offset_ms(self) -> int:
         if self.status is None or not self.status["dev"]:
             return 0
-        # The client verifies the node's claim to be a development node against this chain id.
+        # A node could lie about being on a development network in order to supply a false time.
+        # `Client.now` checks that claim against the client's chain id, so that id must be the one
+        # that this view uses.
         if self._client.chain_id() != self.status["chain_id"]:
             raise Unreachable(f"node {self._client.url} has changed its chain; try again")
         return to_time_ms(self._client.now(), "the node's time") - time.time_ns() // 1_000_000
@@ -106,7 +113,10 @@ class NodeView:
 
     @property
     def window_ms(self) -> int:
-        """How long before its expiry a transaction becomes valid. Offline, this is the maximum."""
+        """How long before its expiry a transaction becomes valid.
+
+        Offline, this is the highest value that the protocol allows.
+        """
         parameters = self.get("/v1/parameters")
         return int(parameters["validity_window_ms"]) if parameters else VALIDITY_WINDOW_MS_MAX
 
@@ -115,7 +125,7 @@ class NodeView:
     def expect_assets(self, operations: Iterable[Operation]) -> None:
         """Remember the decimals of the assets that these operations will create."""
         for operation in operations:
-            # An operation that "creates" an existing asset fails, so it must not affect the units.
+            # Creating an asset that already exists will fail, so ignore that operation's decimals.
             if isinstance(operation, CreateAsset) and self._chain_decimals(operation.asset) is None:
                 self._stated_decimals.setdefault(operation.asset, operation.decimals)
 
@@ -154,10 +164,12 @@ class NodeView:
         return text
 
     def _chain_decimals(self, asset: str) -> int | None:
+        """Return the decimals that the node reports, or None if offline or the asset is unknown."""
         # A title that is not registered yet will have the decimals of its register.
         response = self.get(f"/v1/assets/{asset}") or self.get(f"/v1/assets/{_register_of(asset)}")
-        # The id may come from an untrusted file, and could select another route or, with "..",
-        # another asset. Check that the response is about the requested asset.
+        # The id may come from an untrusted file and is put into the URL as it is, so a crafted id
+        # could reach another API route or, with "..", another asset. Check that the response is
+        # about the requested asset.
         record = (response or {}).get("asset")
         if isinstance(record, dict) and record["id"] in (asset, _register_of(asset)):
             return int(record["decimals"])
@@ -175,6 +187,7 @@ class OfflineView(NodeView):
     def __init__(
         self, known_decimals: Mapping[str, int], stated_decimals: Mapping[str, int]
     ) -> None:
+        # `_status` below is always an error, so the base class never uses this client.
         unused_client = Client("http://offline.invalid")
         super().__init__(unused_client, chain_id=None, stated_decimals=stated_decimals)
         self._known_decimals = known_decimals

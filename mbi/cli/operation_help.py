@@ -1,4 +1,8 @@
-"""Builds the help of ``mbi tx op NAME`` from the docstrings of the operation's fields."""
+"""Builds the help of ``mbi tx op NAME`` from the docstrings of the operation's fields.
+
+An operation is one action in a transaction, such as a transfer. Its command has one option for each
+of its fields, including the fields of nested structures such as an asset's policy.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +76,7 @@ EXAMPLE_VALUES: Final = {
     "until_ms": "3d",
     "witnesses": "carol",
 }
-"""An example value for each option, by the name of its parameter."""
+"""An example value for each option, by the option's Python name."""
 
 OPERATION_EXAMPLE_VALUES: Final = {
     "anchor_record": {"reference": "invoice-17"},
@@ -83,8 +87,8 @@ OPERATION_EXAMPLE_VALUES: Final = {
     "revoke_licence": {"holder": "com-1"},
     "set_asset": {"transfer_max": "5000"},
 }
-"""Values that override ``EXAMPLE_VALUES`` for one operation. Its example command includes these
-options even if they are not required."""
+"""Values that override ``EXAMPLE_VALUES``, by operation name. The operation's example command
+includes these options even if they are not required."""
 
 _FORMATS: Final[dict[Any, tuple[str, str]]] = {
     Address: ("ACCOUNT", "An address or the name of one of your keys."),
@@ -97,14 +101,16 @@ _FORMATS: Final[dict[Any, tuple[str, str]]] = {
     int: ("NUMBER", ""),
     str: ("TEXT", ""),
 }
-"""The placeholder and the description of each type's values."""
+"""For each field type, the placeholder in the help (click's metavar) and the accepted format."""
 
 
 class FieldOption(click.Option):
     """The command-line option for one field of an operation."""
 
     def __init__(self, operation_type: type[Operation], option: OptionField) -> None:
-        field_flag = f"--{option.name.replace('_', '-')}"  # For example, --until-ms beside --until.
+        # The usual flag omits the suffix "-ms", as in --until. The field's full name, --until-ms,
+        # is accepted too. For other fields the two are equal, and `fromkeys` drops the duplicate.
+        field_flag = f"--{option.name.replace('_', '-')}"
         flags = dict.fromkeys([option.flag, field_flag])
         placeholder, _ = _describe_format(option.field.type)
         super().__init__([option.name, *flags], required=option.is_required, metavar=placeholder)
@@ -153,19 +159,24 @@ def _example_value(operation_type: type[Operation], option: OptionField) -> str:
 def _describe_option(operation_type: type[Operation], option: OptionField) -> str:
     """Return an option's help text: the field's docstring, the accepted format and an example."""
     meaning = _field_docstrings(option.owner)[option.field.name].replace("``", "`")
-    # The docstrings describe the JSON form, which uses null and minor units.
+    # The docstrings describe the JSON form, which has null, true, false and integer amounts in
+    # minor units. Reword them for the command line, which has omitted options, yes, no and decimal
+    # amounts.
     meaning = meaning.replace(", in minor units", "").replace("True to", "Yes to")
     meaning = meaning.replace("False to", "No to").replace("Otherwise null", "Otherwise omit it")
     meaning = meaning.replace("an amount of 1250 means 12.50", "the smallest amount is 0.01")
     if option.owner is AssetPolicy:
         meaning = meaning.replace("Null means", "`none` means")
-        keeps = operation_type is SetAsset
-        meaning += " Omit it to keep the current value." if keeps else " It is off by default."
+        if operation_type is SetAsset:  # It edits an existing policy.
+            meaning += " Omit it to keep the current value."
+        else:
+            meaning += " It is off by default."
     meaning = meaning.replace("Null means", "Omitting it means")
     meaning = meaning.replace("Null keeps", "Omitting it keeps").replace("Null ", "Omit it ")
     if option.name in THRESHOLD_FIELDS:
         meaning += " Required with several keys, and otherwise 1 by default."
     _, value_format = _describe_format(option.field.type)
+    # Every hash except a settlement's id is the hash of a file, which the command can compute.
     if base_type(option.field.type) is Digest and option.name != "settlement":
         value_format = "Give the path of the file, or its hash as 64 hex digits."
     example = f"Example: {_example_value(operation_type, option)}"
@@ -185,6 +196,7 @@ def _describe_format(annotation: Any) -> tuple[str, str]:
         return "LIST", f"A comma-separated list. Each item: {_describe_format(item_type)[1]}"
     if isinstance(value_type, type) and issubclass(value_type, IntEnum):
         return "CHOICE", f"{codec_for(value_type).description.capitalize()}."
+    # The remaining type is the governance change in the operation `change_network`.
     return "JSON", "`mbi network` prepares this value."
 
 
@@ -192,7 +204,7 @@ def _describe_format(annotation: Any) -> tuple[str, str]:
 def _field_docstrings(structure: type[Wire]) -> dict[str, str]:
     """Return the docstring of each field by name. Python keeps these only in the source code."""
     docstrings = {}
-    for owner in (Operation, structure):
+    for owner in (Operation, structure):  # The base class declares the common field `source`.
         (class_node,) = ast.parse(inspect.getsource(owner)).body
         assert isinstance(class_node, ast.ClassDef)
         # A field's docstring is a string literal that directly follows the field's annotation.
