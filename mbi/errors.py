@@ -1,11 +1,12 @@
 """Client-side errors, and the exit code of the ``mbi`` command for each error.
 
-::
+An error without a number has the exit code of its parent::
 
     MbiError                    an expected failure; the command prints it without a traceback
     ├── UsageError           2  the arguments or the configuration are invalid
     ├── Declined             1  the user did not confirm the action
     ├── Unreachable          3  the node did not respond, or is not ready
+    │   └── NotReady            the node responded that it cannot serve the request now
     ├── OutcomeUnknown       4  the request timed out or its response was lost
     ├── IntegrityViolation   5  a node's data fails verification
     └── OperationFailed      1  the node rejected the request, or the transaction failed
@@ -15,6 +16,9 @@
         │   ├── TransactionFailed      the transaction is in a final block, but broke a rule
         │   └── IdempotencyConflict    the idempotency key belongs to a different request
         └── ProcessFailed       a node process exited or could not be started
+
+An *idempotency key* is a name, such as an invoice number, that the sender gives to a request so
+that the request takes effect at most once.
 
 An error message says what went wrong, with the offending value, and what to do next. Use
 :func:`command_line` to suggest a command that the user can paste into a shell.
@@ -98,8 +102,8 @@ class OutcomeUnknown(MbiError):
         self.transaction_ids = tuple(transaction_ids)
         """The transactions that may have taken effect, or may still do so."""
         self.results = tuple(results)
-        """The result of each request of the call, in order. It is None for a request whose outcome
-        is unknown, and for a request that was not sent."""
+        """The results in the order of the requests, for a call such as ``send_many``. An item is
+        None if the request's outcome is unknown, or if the request was not sent."""
 
 
 class IntegrityViolation(MbiError):
@@ -150,7 +154,7 @@ class TransactionError(OperationFailed):
 
 
 class TransactionRejected(TransactionError):
-    """The node did not accept the transaction, or the transaction expired outside a block."""
+    """The node did not accept the transaction, or it expired before it got into a block."""
 
     code = "transaction_rejected"
 
@@ -162,7 +166,7 @@ class TransactionFailed(TransactionError):
 
 
 class IdempotencyConflict(TransactionError):
-    """The key was used for a different request, whose transaction is ``transaction_id``."""
+    """The idempotency key was used for a different request, in transaction ``transaction_id``."""
 
     code = "idempotency_conflict"
 

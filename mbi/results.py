@@ -12,18 +12,22 @@ Json = dict[str, Any]
 
 @dataclass(frozen=True, kw_only=True)
 class Event:
-    """An effect of a final transaction, or another message of the event stream."""
+    """An effect of a final transaction, or another message of the event stream.
+
+    The other messages report a new block, the outcome of a transaction, or the state of consensus.
+    """
 
     cursor: str | None
-    """The value to pass as ``after`` to resume a stream after this event, on any node. It is None
-    for the events of a receipt, and for the message ``consensus``."""
+    """The position of this event. Pass it as ``after`` to ``Client.events`` to resume the stream,
+    on any node. It is None for the events of a receipt, and for the type ``consensus``."""
     type: str
     """The type of a ledger event, such as ``transferred``, or else ``block``, ``transaction`` or
     ``consensus``."""
     transaction_id: str | None
-    """The id of the transaction, or None for the messages ``block`` and ``consensus``."""
+    """The id of the transaction, or None for the types ``block`` and ``consensus``."""
     data: Json
-    """The fields as the HTTP API gives them. Amounts are strings of minor units."""
+    """The fields as the HTTP API gives them. Amounts are strings that count the asset's smallest
+    unit, such as ``"1250"`` for 12.50."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,15 +35,16 @@ class Receipt:
     """The record of a request that has taken effect and is final."""
 
     id: str | None
-    """The transaction id in hex. It is None only for a replay whose transaction the node does not
-    have, because its block was pruned or the idempotency key came with the genesis."""
+    """The transaction id in hex. It is None only if ``replayed`` is true and the node does not have
+    the earlier transaction: either the node has deleted that old block, or the idempotency key was
+    already recorded in the network's initial state."""
     height: int | None
     """The height of the transaction's block. It is None if ``id`` is None."""
     replayed: bool = False
     """Whether an earlier request with the same idempotency key had already taken effect. The other
     fields then describe that earlier transaction."""
     events: tuple[Event, ...] = ()
-    """The effects of the operations, in order. They are missing if ``id`` is None."""
+    """The effects of the operations, in order. The tuple is empty if ``id`` is None."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -47,12 +52,13 @@ class Deposit:
     """An amount that an account received by a transfer, a mint or a settlement."""
 
     cursor: str
-    """The unique position of this deposit. Store it with the booking, and pass it as ``after``."""
+    """The unique position of this deposit. Store it together with your own record of the deposit,
+    and pass it as ``after`` to ``Client.deposits`` to resume with the next one."""
     transaction_id: str
     """The transaction id in hex. One transaction can make several deposits."""
     asset: str
     amount: Decimal
-    """The amount in whole units, such as ``Decimal("12.50")``."""
+    """The amount as a decimal number, such as ``Decimal("12.50")``."""
     sender: str | None
     """The address of the account that gave the amount, or None if it was minted."""
     memo: str

@@ -1,17 +1,20 @@
 """Derives command-line options from the fields of a ledger operation, and parses their values.
 
-Every field becomes one option. A field that is a structure, such as an asset's policy, becomes one
-option for each of its own fields. Values have these forms:
+An operation is one action of a transaction, such as a transfer. Each of its fields becomes one
+option. A field that is a structure, such as an asset's policy, becomes one option for each of its
+own fields. Values have these forms:
 
 * An amount is a decimal number in the units of its asset, such as ``100.50``.
 * A time has one of the forms in :mod:`mbi.cli.units`.
 * An address or a public key can be the name of one of the user's keys.
-* A hash can be the path of a file to hash, and a secret the path of a file that contains it.
+* A hash can be the path of a file, which is then hashed.
+* The secret that unlocks a settlement can be the path of a file that contains the secret.
 * A list is comma-separated. If its items are structures, spaces separate the values in an item.
 * The word ``none`` leaves an optional value empty.
 
-Any other value has its JSON form. JSON is not accepted for structures with amounts, because amounts
-in JSON count minor units.
+Any other value is written as in the HTTP API's JSON. Lists and structures can be written as JSON
+too, unless they contain amounts: JSON counts *minor units* (10050 for 100.50), so the same digits
+would mean different amounts in the two forms.
 """
 
 from __future__ import annotations
@@ -69,7 +72,7 @@ default of 1 would let each key take over the account."""
 _BOOLEAN_WORDS: Final = {"yes": "true", "no": "false"}
 _HEX_32_BYTES: Final = re.compile(r"[0-9a-fA-F]{64}")
 _PREIMAGE_BYTES: Final = 32
-"""Length of the secret that opens a hash lock."""
+"""Length of the secret of a hash lock, which delays a settlement until the secret is revealed."""
 
 Structure = TypeVar("Structure", bound=Wire)
 
@@ -86,7 +89,7 @@ class OptionField(NamedTuple):
 
     @property
     def flag(self) -> str:
-        """The option as the user types it, without ``-ms``, because it also accepts dates."""
+        """The option as the user types it. A time also accepts dates, so ``_ms`` is dropped."""
         return "--" + self.name.removesuffix("_ms").replace("_", "-")
 
 
@@ -98,11 +101,15 @@ def option_fields(operation_type: type[Operation]) -> Iterator[OptionField]:
         else:
             may_be_omitted = _is_optional(field.type) or field.name in OPTION_DEFAULTS
             is_required = field.required and not may_be_omitted
-            yield OptionField(field.name, operation_type, field, is_required)
+            yield OptionField(field.name, operation_type, field, is_required=is_required)
 
 
 def _nested_options(field: FieldInfo) -> list[OptionField]:
-    """Return the options of a nested structure, prefixed with its name if it is optional."""
+    """Return the options for a field that is a structure.
+
+    If the whole structure is optional, the field's name becomes a prefix of these options. Click
+    never requires them; :func:`_parse_nested` reports the ones that are missing.
+    """
     structure = base_type(field.type)
     prefix = f"{field.name}_" if _is_optional(field.type) else ""
     return [
@@ -138,8 +145,10 @@ def parse_operation(
     parser = _ValueParser(session, asset)
     for field in structs.fields(operation_type):
         if is_structure(base_type(field.type)):
-            if operation_type is CreateAsset:  # The asset does not exist yet.
-                parser = _ValueParser(session, asset, values["decimals"])
+            if operation_type is CreateAsset:
+                # The asset does not exist yet, so its decimals cannot be looked up. They come from
+                # the field `decimals`, which is declared before the policy.
+                parser = _ValueParser(session, asset, decimals=values["decimals"])
             values[field.name] = _parse_nested(parser, operation_type, field, texts)
         elif (text := texts[field.name]) is None:
             # `keys` is declared before the thresholds, so it has already been parsed.
@@ -147,10 +156,11 @@ def parse_operation(
                 raise UsageError(
                     "with several keys, specify both --transfer-threshold and --admin-threshold"
                 )
-            if field.required:  # The structure has no default, so use the CLI's default or None.
+            if field.required:  # The ledger declares no default, so use the CLI's default or None.
                 values[field.name] = OPTION_DEFAULTS.get(field.name)
         elif (operation_type, field.name, text) == (FreezeAccount, "until_ms", "0"):
-            values[field.name] = 0  # This time lifts the freeze.
+            # Other times must be in the future, but an end time of 0 lifts the account's freeze.
+            values[field.name] = 0
         else:
             flag = OptionField(field.name, operation_type, field, is_required=False).flag
             values[field.name] = parser.parse(text, field.type, flag)
@@ -169,20 +179,21 @@ def _parse_nested(
     """Build a structure inside an operation from the options of its fields."""
     structure: type[Wire] = base_type(field.type)
     options = _nested_options(field)
-    given = {option.field.name: texts[option.name] for option in options}
+    field_texts = {option.field.name: texts[option.name] for option in options}
     omitted = [option for option in options if texts[option.name] is None]
     if _is_optional(field.type) and omitted == options:
         return None
     if missing := [option.flag for option in omitted if option.field.required]:
         raise UsageError(f"a {field.name} also needs {' and '.join(missing)}")
-    parser = parser.inside(structure, given)
+    parser = parser.inside(structure, field_texts)
     values = {
         option.field.name: parser.parse(text, option.field.type, option.flag)
         for option in options
-        if (text := given[option.field.name]) is not None
+        if (text := field_texts[option.field.name]) is not None
     }
     if operation_type is SetAsset and omitted:
         # The operation replaces the whole policy, so a default would silently lift a restriction.
+        # An omitted option therefore keeps the value that the asset has now.
         return structs.replace(_current_policy(parser, omitted), **values)
     return structure(**values)
 
@@ -225,16 +236,19 @@ class _ValueParser(NamedTuple):
             item_type = get_args(value_type)[0]
             items = tuple(self.parse(item.strip(), item_type, option) for item in text.split(","))
             codec = codec_for(annotation)
-            return codec.read(codec.write(items), option)  # This checks the number of items.
+            # Converting the list to JSON and back checks the limits on the number of items.
+            return codec.read(codec.write(items), option)
         if is_structure(value_type) and not text.startswith("{"):
             return self._parse_words(text, value_type, option)
         if value_type is Amount:
             return self._parse_amount(text, option)
         if value_type is TimeMs:
             return self._parse_future_time(text, option)
-        return _parse_json(_expand_shorthand(self.session, text, value_type), annotation, option)
+        expanded = _expand_shorthand(self.session, text, value_type)
+        return _parse_json(expanded, annotation, option)
 
     def _parse_words(self, text: str, structure: type[Structure], option: str) -> Structure:
+        """Parse a structure from the values of its fields, in order and separated by spaces."""
         types = field_types(structure)
         words = _split_fields(text, tuple(types))
         if len(words) != len(types):
@@ -276,12 +290,15 @@ def _parse_json(text: str, annotation: Any, option: str) -> Any:
     try:
         json_value = json.loads(_BOOLEAN_WORDS.get(text, text))
     except (ValueError, RecursionError):
-        json_value = text
+        json_value = text  # It is not JSON. Read it as a string again, to raise the codec's error.
     return codec.read(json_value, option)
 
 
 def _split_fields(text: str, names: tuple[str, ...]) -> list[str]:
-    """Split a structure's text at spaces, except for the spaces inside the id of a title."""
+    """Split a structure's text at spaces, except for the spaces inside the id of a title.
+
+    A title is a unique asset, such as a plot of land. Its id, ``REGISTER:NAME``, may have spaces.
+    """
     words = text.split()
     # If there are more words than fields, the surplus words may belong to a title id in `asset`.
     surplus = len(words) - len(names)
@@ -296,7 +313,7 @@ def _split_fields(text: str, names: tuple[str, ...]) -> list[str]:
 def _expand_shorthand(session: Session, text: str, value_type: Any) -> str:
     """Replace a key name or a file path by the value that it stands for.
 
-    Text that is already such a value is never replaced, even if a file has the same name.
+    Text that is already an address or a hex value is kept, even if a file has the same name.
     """
     if value_type is Address:
         return session.resolve_address(text)

@@ -26,6 +26,7 @@ They are escaped before printing, because a node or the author of a file could u
 text or to forge a line of output.
 """
 ERASE_LINE: Final = "\r\x1b[K"
+"""The terminal sequence that moves the cursor to the start of the line and clears the line."""
 
 
 class Output:
@@ -124,7 +125,8 @@ def print_line(text: str, *, err: bool = False) -> bool:
     still completes its work, so its exit code reports the real outcome.
 
     Returns:
-        False if this line revealed that the pipe is closed.
+        False for the first line that is discarded. Later lines go to the null device, and so
+        return True like a line that was printed.
     """
     try:
         click.echo(text, err=err, color=False if "NO_COLOR" in os.environ else None)
@@ -144,6 +146,7 @@ def print_stream_line(text: str) -> None:
 
 def json_text(value: Any, indent: int | None = 2) -> str:
     """Encode a value as JSON that is safe to print on a terminal."""
+    # Each line is escaped separately, so that the line breaks of the indentation remain.
     lines = json.dumps(value, indent=indent, ensure_ascii=False).split("\n")
     return "\n".join(map(escape_controls, lines))
 
@@ -169,7 +172,7 @@ def _styled(text: str, style: str) -> str:
     if not words:
         return text
     color = next((word for word in words if word not in ("bold", "dim")), None)
-    return click.style(text, color, bold="bold" in words, dim="dim" in words)
+    return click.style(text, fg=color, bold="bold" in words, dim="dim" in words)
 
 
 def _format_value(value: Any) -> str:

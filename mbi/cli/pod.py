@@ -1,4 +1,13 @@
-"""``mbi pod``: the commands that the Helm chart runs in its pods (ADR 0047)."""
+"""``mbi pod``: the commands that the Helm chart runs in its pods (ADR 0047).
+
+A *release* is one installation of the chart. A node's *home* is the directory with its keys,
+configuration and database. A *source* is a running node from which a snapshot can be downloaded.
+
+A validator with a new database may have voted before it lost its old one. It therefore starts in
+*quarantine*: it does not vote until the other validators have reported how far consensus has
+advanced. A *founder*, one of the first validators of a new network, skips the quarantine on its
+first start (see :mod:`mbi.pods.founding`).
+"""
 
 from __future__ import annotations
 
@@ -44,8 +53,8 @@ def prepare(session: Session, name: str, home: Path, mounts: Path) -> None:
     """Assemble the home of the pod NAME, and create its database if the volume is empty.
 
     The database is restored from a snapshot, or is created empty so that the node fetches the whole
-    chain. In both cases a validator starts in quarantine. Only a founder starts without one, and
-    only once.
+    chain. In both cases a validator starts in quarantine, so it does not vote at once. Only the
+    founders of a new network skip the quarantine, and only on their first start.
     """
     own_pod = Pod(name, mounts)
     genesis_file = own_pod.network / "genesis.json"
@@ -60,25 +69,29 @@ def prepare(session: Session, name: str, home: Path, mounts: Path) -> None:
 def _create_database(
     session: Session, own_pod: Pod, home: Path, *, chain_id: str, node_id: str
 ) -> None:
+    """Found the network, restore a snapshot, or create a database that has only the genesis."""
     settings = own_pod.plan.restore
     sources = _find_sources(session, settings, chain_id)
     founding = own_pod.plan.founding if own_pod.is_validator else None
-    # A founder is recorded even if the network is already running, because it will vote later.
+    # Claim the first start even if the network is already running. The validator will vote in
+    # either case, so it must not count as a founder if it loses its volume afterwards.
     is_first_start = founding is not None and claim_founding(founding, f"{chain_id}.{node_id}")
     is_network_running = any(status["height"] > 0 for status in sources.values())
     if is_first_start and not is_network_running:
-        session.output.result({"database": "founded"}, init_home(home, rejoin=False))
+        message = init_home(home, rejoin=False)
+        session.output.result({"database": "founded"}, message)
     elif any(_needs_snapshot(status, settings) for status in sources.values()):
         _restore_from_any(session, home, list(sources), settings)
     elif settings.url is not None and not sources:
         raise Unreachable("the node at restore.url did not respond; correct or remove that value")
     else:
         session.output.note("the node will fetch the whole chain from its peers")
-        session.output.result({"database": "rejoined"}, init_home(home, rejoin=True))
+        message = init_home(home, rejoin=True)  # `rejoin` starts the quarantine.
+        session.output.result({"database": "rejoined"}, message)
 
 
 def _find_sources(session: Session, settings: Restore, chain_id: str) -> dict[str, Json]:
-    """Return the status of each source that responds, by URL, with the release's own first."""
+    """Return the status of each source that responds, by URL. This release's nodes come first."""
     urls = settings.own_urls if settings.url is None else (*settings.own_urls, settings.url)
     sources = {}
     for url in urls:
@@ -105,7 +118,10 @@ def _needs_snapshot(status: Json, settings: Restore) -> bool:
 
 
 def _restore_from_any(session: Session, home: Path, urls: list[str], settings: Restore) -> None:
-    """Try each source in turn. If all fail, Kubernetes runs the whole command again later."""
+    """Run ``mbi node restore`` for each source in turn, until one succeeds.
+
+    If all fail, the last error is raised, and Kubernetes runs ``mbi pod prepare`` again later.
+    """
     for url in urls:
         try:
             click.get_current_context().invoke(
@@ -159,7 +175,7 @@ def should_keep_running(consensus: Json) -> bool:
         item["name"] == consensus["validator"] and item["voting"] and not item["can_stop"]
         for item in validators
     )
-    is_network_finalizing = consensus["reason"] is None
+    is_network_finalizing = consensus["reason"] is None  # `reason` describes any problem.
     is_another_absent = not all(item["voting"] for item in validators)
     return is_needed and is_network_finalizing and is_another_absent
 
@@ -168,7 +184,8 @@ def _host_exists(host: str) -> bool:
     try:
         socket.getaddrinfo(host, None)
     except socket.gaierror as error:
-        return error.errno != socket.EAI_NONAME  # Other errors mean that DNS has failed.
+        # Any other error means that DNS has failed, so the host is assumed to exist still.
+        return error.errno != socket.EAI_NONAME
     return True
 
 

@@ -1,7 +1,8 @@
 """Read-only commands that show blocks, validators and ledger records.
 
-The ``list`` and ``show`` commands for records are generic: they print the fields that the HTTP API
-returns. To add them for a new kind of record, add an entry to ``mbi.cli.catalog.RECORD_COMMANDS``.
+A *record* is one value in the ledger's state, such as an account or an asset. The ``list`` and
+``show`` commands for records are generic: they print the fields that the HTTP API returns. To add
+them for a new kind of record, add an entry to ``mbi.cli.catalog.RECORD_COMMANDS``.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ LIMIT_DEFAULT: Final = 20
 
 
 def _limit_option(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options ``--limit`` and ``--all``. The command receives ``limit``, or None."""
+    """Add ``--limit`` and ``--all``. The command gets only ``limit``, which is None for all."""
 
     @click.option(
         "--limit",
@@ -74,7 +75,9 @@ def _limit_option(command: Callable[..., None]) -> Callable[..., None]:
     def with_limit(*args: Any, limit: int | None, shows_all: bool, **kwargs: Any) -> None:
         if shows_all and limit is not None:
             raise UsageError("specify either --limit or --all, not both")
-        command(*args, limit=None if shows_all else limit or LIMIT_DEFAULT, **kwargs)
+        if not shows_all and limit is None:
+            limit = LIMIT_DEFAULT
+        command(*args, limit=limit, **kwargs)
 
     return with_limit
 
@@ -182,6 +185,7 @@ def account_history(session: Session, address: str, limit: int | None) -> None:
 
 
 def _warn_if_pruned(session: Session) -> None:
+    """Warn if the node has deleted old blocks. An archive node keeps all, from height 0."""
     if first_height := session.view.require_node().get("first_height"):
         session.output.warn(
             f"this node has no history before block {first_height}; ask an archive node for that"
@@ -210,7 +214,8 @@ def make_record_group(kind: str) -> click.Group:
 
     def print_record(session: Session, record: Json) -> None:
         if not session.output.is_json:
-            fields = describe_fields(session.view, COLLECTIONS[collection.name], record)
+            record_type = COLLECTIONS[collection.name]
+            fields = describe_fields(session.view, record_type, record)
             if record.get("frozen_until_ms") == 0:
                 fields["frozen_until"] = "never frozen"
             session.output.fields(fields, kind.capitalize())
@@ -225,6 +230,7 @@ def make_record_group(kind: str) -> click.Group:
     @group.command(
         "show",
         params=[*KEY_OPTIONS] if is_account else [],
+        # Click does not rewrap a paragraph that starts with \b.
         help=f"{show_summary}\n\n\b\nExample:\n  mbi {kind} show {entry.example}",
     )
     @click.argument("identifier", metavar=entry.lookup_field.upper())
@@ -244,7 +250,7 @@ def make_record_group(kind: str) -> click.Group:
         # Some routes wrap the record, as in {"account": {...}, "balances": [...]}.
         record = response.get(collection.name.removesuffix("s"), response)
         if is_account:
-            complete_account(session, response)
+            complete_account(session, response)  # Adds the balances that did not fit the response.
         session.output.document(response)
         print_record(session, record)
         if is_account:
@@ -254,7 +260,10 @@ def make_record_group(kind: str) -> click.Group:
 
 
 def _resolve_id(session: Session, path: str, text: str) -> str:
-    """Return the full id for user input, which may be a key name or a shortened hash."""
+    """Return the full id for user input, which may be a key name or a shortened hash.
+
+    A shortened hash is one that was copied from a table, together with its ellipsis.
+    """
     if path == "/v1/accounts":
         return session.resolve_address(text)
     if path == "/v1/assets":

@@ -1,4 +1,15 @@
-"""``mbi node restore``: create a node's database from a snapshot."""
+"""``mbi node restore``: create a node's database from a snapshot.
+
+A snapshot is a stream of frames with the ledger's state and the recent blocks. The first frame is a
+proof of the *head*, the snapshot's last block, and the other frames are checked against the head.
+
+The proof follows the validator set from the genesis through each *epoch*, a part of the chain with
+fixed validators. Former validators could use their old keys to forge such a proof. If the set has
+changed, the operator therefore supplies a *checkpoint*: the trusted hash of the block that opened
+an epoch, no earlier than the last change.
+
+The database is built in a *staging directory*, which is renamed when it is complete.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +41,15 @@ if TYPE_CHECKING:
 
 SNAPSHOT_PATH: Final = "/v1/snapshot"
 READ_TIMEOUT_S: Final = 60.0
-"""Longest silence of the node. It may wait 20 s for a certified header before it responds."""
+"""Timeout of each read from the node. Before it sends anything, the node may wait up to 20 s for a
+final block that certifies its state."""
 BUSY_TIMEOUT_S: Final = 600.0
 """Default time for which the command retries while the node cannot send a snapshot."""
 RETRY_INTERVAL_S: Final = 5.0
 TEMPORARY_STATUSES: Final = (429, 503)
+"""The HTTP statuses after which the request is retried."""
 PROBLEM_BYTES_MAX: Final = 16 * 1024
+"""Limit on the size of an error response (an RFC 9457 problem document)."""
 PROGRESS_INTERVAL_S: Final = 2.0
 
 CLEANER_PROGRAM: Final = """
@@ -45,8 +59,10 @@ sys.stdin.read()
 fcntl.flock(os.open(os.path.dirname(staging), os.O_RDONLY), fcntl.LOCK_EX)
 shutil.rmtree(staging, ignore_errors=True)
 """
-"""Deletes a staging directory when the parent's death closes its standard input. It takes the lock
-of :mod:`storage.staging`, so that it cannot delete the directory of another restore."""
+"""The program of a child process that deletes the staging directory if this process is killed. The
+child blocks on its standard input, a pipe that closes when this process dies. It then takes the
+lock that a running restore holds (:mod:`storage.staging`), so that it cannot delete the directory
+of a restore that has started since."""
 
 
 class CheckpointRequired(UsageError):
@@ -117,18 +133,21 @@ def restore(
 
     trusted_hashes = parse_checkpoints(checkpoints)
     require_no_database(home / DATA)
-    peers = MemberUpdate(home, read_members(member_files))
+    # The member files, which list the node's peers, are validated now and written only on success.
+    member_update = MemberUpdate(home, read_members(member_files))
     with _interrupt_on_signals(), install_genesis(home, genesis_file, chain_id) as (genesis, _):
         # Hashing a large genesis takes long, so it is done before the download starts.
-        start = GenesisBlock(genesis)
+        genesis_block = GenesisBlock(genesis)
         with _clean_up_if_killed(home / DATA), _read_snapshot(session, source) as reader:
             head = _verify_head(reader, genesis, trusted_hashes)
-            if head.last_set_change > max(trusted_hashes, default=0):
+            latest_trusted_epoch = max(trusted_hashes, default=0)
+            if head.last_set_change > latest_trusted_epoch:
                 _report_missing_checkpoint(session, head.last_set_change, trust_validator_changes)
             session.output.note(f"restoring the state at height {head.header.height:,}")
-            first_height = restore_home(home, start, head, reader, _Progress(session.output))
-    peers.apply()
-    _print_result(session, home, start.chain_id, head, first_height)
+            progress = _Progress(session.output)
+            first_height = restore_home(home, genesis_block, head, reader, progress)
+    member_update.apply()
+    _print_result(session, home, genesis_block.chain_id, head, first_height)
 
 
 @contextmanager
@@ -227,7 +246,8 @@ def _clean_up_if_killed(database: Path) -> Iterator[None]:
     """Keep a child process ready to delete the unfinished database after a SIGKILL."""
     from storage.staging import staging_path
 
-    # Its own session protects the child from signals that are sent to this process group.
+    # The child gets a new POSIX session, so that signals to this process group do not reach it.
+    # With -I and -S, Python ignores the environment and the installed packages.
     with subprocess.Popen(
         [sys.executable, "-I", "-S", "-c", CLEANER_PROGRAM, staging_path(database)],
         stdin=subprocess.PIPE,
@@ -236,7 +256,7 @@ def _clean_up_if_killed(database: Path) -> Iterator[None]:
         try:
             yield
         finally:
-            cleaner.kill()  # This process is alive, so it has cleaned up by itself.
+            cleaner.kill()  # The restore was not killed, so it has cleaned up by itself.
 
 
 @contextmanager
@@ -299,7 +319,9 @@ def _request_until_available(
 def _read_problem(error: urllib.error.HTTPError) -> ApiProblem:
     try:
         document = json.loads(error.read(PROBLEM_BYTES_MAX))
-        return ApiProblem(error.code, str(document["code"]), str(document["detail"]))
+        return ApiProblem(
+            status=error.code, problem_code=str(document["code"]), detail=str(document["detail"])
+        )
     except (OSError, http.client.HTTPException, ValueError, LookupError, TypeError):
         # A reverse proxy responds with its own error page.
         return ApiProblem(error.code, "http_error", f"the server responded with {error.code}")

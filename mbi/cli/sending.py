@@ -2,8 +2,12 @@
 
 A transaction is valid during a *window* that ends at its expiry and has a length set by the
 network, at most ten minutes. By default the current time is in the middle of the window, so a node
-accepts the transaction even if its clock is ahead or behind. With ``--at``, the window opens at the
-given time.
+accepts the transaction even if the node's clock is ahead or behind. With ``--at``, the window opens
+at the given time.
+
+A *draft* has only the operations, the memo and the sender of a transaction. A *simulation* asks a
+node what a transaction would do, without any effect. ``session.view`` reads the node's status and
+the ledger's records, and caches them for the duration of the command.
 """
 
 from __future__ import annotations
@@ -56,6 +60,7 @@ POLL_FIRST_S: Final = 0.05
 """First interval between two requests for a transaction's status. It doubles each time."""
 POLL_S_MAX: Final = 1.0
 FINAL_STATUSES: Final = frozenset({"finalized", "failed", "rejected", "expired"})
+"""The statuses that end a wait. A ``failed`` transaction is in a block, but broke a rule."""
 AT_MS_MAX: Final = 366 * DAY_MS
 """How far ahead ``--at`` may be. A later time is almost certainly a typing error."""
 WINDOW_MARGIN_MS: Final = 500
@@ -128,7 +133,7 @@ def prepare(
         at: The value of ``--at``, or None.
 
     Returns:
-        The transaction, which has its final id.
+        The transaction with blank signatures. Signing it does not change its id.
 
     Raises:
         UsageError: ``at`` is malformed, has passed, or is too far ahead.
@@ -145,6 +150,7 @@ def prepare(
         if until_ms <= now_ms or opens_ms > now_ms + AT_MS_MAX:
             when = relative_time_text(opens_ms, now_ms)
             raise UsageError(f"--at must be within the next 366 days, got {when}")
+    # With no `keys`, nothing is signed. Each of the `cosigners` gets a blank signature.
     wire = sign_transaction(
         chain_id,
         sender=draft.sender or address_of(signers[0]),
@@ -175,7 +181,11 @@ def signed_by(
 
 
 def missing_signers(decoded: DecodedTransaction) -> list[str]:
-    """Return the keys in hex that have not signed. An invalid signature is a ``UsageError``."""
+    """Return the public keys, in hex, of the signers that have not signed yet.
+
+    Raises:
+        UsageError: One of the existing signatures is invalid.
+    """
     states = signature_states(decoded)
     if invalid := [key for key, state in states.items() if state == "invalid signature"]:
         raise UsageError(
@@ -212,8 +222,8 @@ def send(
         dry_run: Whether to simulate the transaction instead of signing and submitting it.
         yes: Whether the user has confirmed in advance.
         must_confirm: Whether the user must see and confirm the whole effect, because the draft was
-            prepared elsewhere. Affirming a settlement always needs confirmation, because its terms
-            were written by the proposer.
+            prepared elsewhere. Affirming (agreeing to) a settlement always needs confirmation,
+            because the terms of the exchange were written by the account that proposed it.
         simulate_first: Whether to sign the transaction only if a simulation succeeds.
 
     Raises:
@@ -232,7 +242,7 @@ def send(
         sender=resolve_sender(session, sender) or draft.sender,
     )
     keys = [session.keys.open(name) for name in signers]
-    session.view.require_node()
+    session.view.require_node()  # Fail now if the node is unreachable or on another chain.
     unsigned = prepare(session, draft, [key.public_key for key in keys], at)
     if dry_run or simulate_first:
         _require_no_secret(unsigned)
@@ -263,7 +273,7 @@ def simulate_signed(session: Session, decoded: DecodedTransaction) -> None:
     """Print what a signed transaction would do now. Raise ``OperationFailed`` if it would fail."""
     missing = missing_signers(decoded)
     _require_no_secret(decoded)
-    # The node's preview checks neither signatures nor times, so they are checked here.
+    # The node's simulation checks neither signatures nor times, so they are checked here.
     simulation = request_simulation(session, decoded)
     until_ms = decoded.transaction.until_ms
     has_expired = until_ms < session.view.require_node()["now_ms"]
@@ -278,6 +288,10 @@ def simulate_signed(session: Session, decoded: DecodedTransaction) -> None:
 
 
 def _require_no_secret(decoded: DecodedTransaction) -> None:
+    """Reject the simulation of a transaction that contains the secret of a hash lock.
+
+    The secret unlocks a settlement. The node could use it although nothing was submitted.
+    """
     if reveals_secret(decoded):
         raise UsageError("a dry run would reveal the secret of the hash lock to the node")
 
@@ -350,7 +364,8 @@ def _post(session: Session, decoded: DecodedTransaction, *, wait: bool) -> Json:
             "again is safe"
         ) from error
     except ApiProblem as error:
-        # A script that took this for a failure would sign the payment again.
+        # `pruned` means that the transaction may be in an old block that the node has deleted. A
+        # script that took this for a failure would sign the payment again, and could pay twice.
         if error.problem_code == "pruned":
             raise OutcomeUnknown(str(error)) from error
         raise
@@ -406,6 +421,7 @@ def wait_for_outcome(session: Session, transaction_id: str, started: float) -> J
 
 
 def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait: bool) -> None:
+    """Return once the window has opened by the node's clock, or raise ``UsageError``."""
     opens_ms = decoded.transaction.until_ms - session.view.window_ms
     if session.view.require_node()["now_ms"] >= opens_ms:
         return
@@ -419,7 +435,8 @@ def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait:
             f"{opening}; submit it then, or add --wait; if it was signed without --at, check the "
             "clock of the machine that signed it"
         )
-    if opens_ms - now_ms > 1000 * session.wait_timeout_s(float("inf")):
+    timeout_s = session.wait_timeout_s(default_s=float("inf"))
+    if opens_ms - now_ms > 1000 * timeout_s:
         raise UsageError(f"{opening}, which is after --timeout, so it was not submitted")
     session.output.note(f"{opening}; waiting until then", "yellow")
     while (remaining_ms := opens_ms + WINDOW_MARGIN_MS - now_ms) > 0:
@@ -436,7 +453,7 @@ def print_outcome(session: Session, outcome: Json, created: Sequence[Json] = ())
 
     Args:
         session: The command's session.
-        outcome: The node's report.
+        outcome: The node's JSON document of the transaction.
         created: The ``kind`` and ``id`` of each account or settlement that the transaction creates.
     """
     summary = f"transaction {outcome['id']} {outcome['status']}"
@@ -456,16 +473,17 @@ def _explain_failure(session: Session, outcome: Json) -> str:
     code = outcome.get("code")
     explanation = f"{code}: see the receipt with: mbi tx status {outcome['id']}"
     with contextlib.suppress(MbiError):
-        final = look_up(session, outcome["id"])
-        if final["status"] != "failed":  # A proxy may have chosen a node that is behind.
+        receipt = look_up(session, outcome["id"])
+        if receipt["status"] != "failed":  # A proxy may have chosen a node that is behind.
             return explanation
-        explanation = f"{code}: {final['detail']}"
-        # A receipt contains only an error code. Simulating the same operations with a fresh nonce
-        # usually fails in the same way and also returns an explanation.
+        explanation = f"{code}: {receipt['detail']}"
+        # The chain stores only the error code and the failed operation, not the reason. Simulating
+        # the same operations with a fresh nonce usually fails in the same way, and gives a reason.
         chain_id = session.view.chain_id
-        transaction = decode_transaction(chain_id, bytes.fromhex(final["wire"])).transaction
+        transaction = decode_transaction(chain_id, bytes.fromhex(receipt["wire"])).transaction
         repetition = encode(replace(transaction, nonce=Nonce(secrets.randbits(64))))
         simulation = request_simulation(session, decode_transaction(chain_id, repetition))
-        if (simulation["code"], simulation["operation_index"]) == (code, final["operation_index"]):
-            explanation = f"{code}: {simulation['detail']}; {final['detail']}"
+        original_failure = (code, receipt["operation_index"])
+        if (simulation["code"], simulation["operation_index"]) == original_failure:
+            explanation = f"{code}: {simulation['detail']}; {receipt['detail']}"
     return explanation

@@ -1,7 +1,11 @@
 """The commands that report on holdings: statements, past balances and lists of holders.
 
-Each command reads every page of its list, and all pages refer to the same blocks. Heights, dates
-and times are passed to the node as they are, so they mean the same as in the HTTP API.
+A *holding* is one account's balance of one asset. Part of it can be *locked*, either for a pending
+exchange (a settlement) or by a court order. The rest is *available*.
+
+Each command reads every page of its list. All pages describe the same blocks, even if the chain
+grows in the meantime. Heights, dates and times are passed to the node unchanged, so they mean the
+same as in the HTTP API.
 """
 
 from __future__ import annotations
@@ -121,7 +125,7 @@ def account_balances(session: Session, address: str, **query: str | int | None) 
 
 
 def print_balances(session: Session, balances: list[dict[str, Any]]) -> None:
-    """Print a table of balances in asset units."""
+    """Print a table of balances, with decimal amounts such as 12.50."""
     rows = [
         [
             balance["asset"],
@@ -134,14 +138,18 @@ def print_balances(session: Session, balances: list[dict[str, Any]]) -> None:
 
 
 def complete_account(session: Session, account: dict[str, Any]) -> None:
-    """Add the balances and locked amounts that the node's response for an account has left out."""
+    """Complete the node's response for an account in place.
+
+    The response has only the first balances and locked amounts. If there are more, each list is
+    replaced by the whole list.
+    """
     path = f"/v1/accounts/{account['address']}"
     if account["has_more_balances"]:
         query = {"height": account["height"]}
         account["balances"] = read_list(session, f"{path}/balances", query)["items"]
         account["has_more_balances"] = False
     if account["has_more_locked"]:
-        account["locked"] = read_list(session, f"{path}/locked", {})["items"]
+        account["locked"] = read_list(session, f"{path}/locked", query={})["items"]
         account["has_more_locked"] = False
 
 
@@ -152,7 +160,8 @@ def complete_account(session: Session, account: dict[str, Any]) -> None:
 def asset_holders(session: Session, asset: str, **query: str | int | None) -> None:
     r"""List all holders of an asset or title as of one block. Their amounts add up to the supply.
 
-    An amount that is locked in a settlement or under a court order counts for its giver.
+    An amount that is locked in a settlement or under a court order counts for the account from
+    which it was taken.
 
     \b
     Example:
@@ -169,12 +178,12 @@ def asset_holders(session: Session, asset: str, **query: str | int | None) -> No
         )
     session.output.document(holders)
     session.output.text(f"Holders of {supply} {asset} {_describe_block(holders)}")
-    parts = ("amount", "available", "locked")
+    amount_fields = ("amount", "available", "locked")
     rows = []
     for holder in holders["items"]:
-        amounts = [units_text(int(holder[part]), decimals) for part in parts]
+        amounts = [units_text(int(holder[name]), decimals) for name in amount_fields]
         rows.append([holder["account"], holder["name"], holder["organisation"], *amounts])
-    session.output.table(("account", "name", "organisation", *parts), rows)
+    session.output.table(("account", "name", "organisation", *amount_fields), rows)
 
 
 def _describe_block(page: Mapping[str, Any]) -> str:
@@ -187,7 +196,7 @@ def read_list(session: Session, path: str, query: Mapping[str, str | int | None]
     Args:
         session: Provides the client, and the output for progress messages.
         path: The path of the list.
-        query: Its parameters. A value of None is left out.
+        query: The query parameters. Those whose value is None are left out.
 
     Returns:
         The fields of the first page, with the ``items`` of all pages.

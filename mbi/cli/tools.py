@@ -69,7 +69,7 @@ def wait(session: Session, ready: bool, height: int | None, can_stop: str | None
                 session.output.result({"height": current_height}, progress)
                 return
             last_error = OutcomeUnknown(f"{progress}, not {height}, after {timeout_s:g} s")
-        except Unreachable as error:
+        except Unreachable as error:  # This includes its subclass NotReady.
             last_error = error
         if time.monotonic() > deadline:
             raise last_error
@@ -84,8 +84,9 @@ def _require_can_stop(consensus: dict[str, Any], name: str) -> None:
     if validators[name]["can_stop"]:
         return
     absent = sorted(other for other, item in validators.items() if not item["voting"])
-    reason = consensus["reason"] or "the other validators that vote are not a quorum"
-    if absent and not consensus["reason"]:
+    node_problem = consensus["reason"]
+    reason = node_problem or "the other validators that vote are not a quorum"
+    if absent and not node_problem:
         reason += f"; not voting: {', '.join(absent)}"
     raise NotReady(f"do not stop {name}: {reason}")
 
@@ -147,17 +148,21 @@ def _check_signature_verification() -> CheckResult:
 
 def _check_disk_space() -> CheckResult:
     free_bytes = shutil.disk_usage(Path.cwd()).free
+    free_mib = free_bytes // 1024**2
+    minimum_mib = DISK_FREE_BYTES_MIN // 1024**2
     return CheckResult(
         "disk",
-        f"{free_bytes >> 20} MiB free in {Path.cwd()} (minimum: {DISK_FREE_BYTES_MIN >> 20} MiB)",
+        f"{free_mib} MiB free in {Path.cwd()} (minimum: {minimum_mib} MiB)",
         ok=free_bytes >= DISK_FREE_BYTES_MIN,
     )
 
 
 def _check_ports() -> CheckResult:
+    """Report which ports of the default local network are in use. This check never fails."""
     from mbi.localnet.network import PORT_DEFAULT, plan_nodes, taken_ports
 
-    taken = ", ".join(map(str, taken_ports(plan_nodes(validators=4, observers=1))))
+    default_nodes = plan_nodes(validators=4, observers=1)
+    taken = ", ".join(map(str, taken_ports(default_nodes)))
     if taken:
         return CheckResult(
             "ports", f"{taken} in use, probably by a running network; `mbi dev --port` uses others"

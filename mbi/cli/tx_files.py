@@ -33,8 +33,8 @@ class UnsignedTransaction(Wire, frozen=True):
     operations: Annotated[tuple[AnyOperation, ...], Meta(min_length=1, max_length=OPERATIONS_MAX)]
     memo: str | None = None
     sender: Address | None = None
-    """The sending account. If None, the address is derived from the first signing key, assuming
-    that it is the account's only key."""
+    """The sending account. If None, the sender is the account that was registered with the first
+    signing key as its only key."""
 
 
 def load_file(file: BinaryIO) -> UnsignedTransaction | bytes:
@@ -50,7 +50,7 @@ def load_file(file: BinaryIO) -> UnsignedTransaction | bytes:
 
 
 def load_signed_file(file: BinaryIO) -> bytes:
-    """Return the bytes of the signed transaction in a file. A draft is a :class:`UsageError`."""
+    """Return the bytes of a file's signed transaction. Raise :class:`UsageError` for a draft."""
     content = load_file(file)
     if isinstance(content, UnsignedTransaction):
         sign_command = command_line("tx", "sign", file.name, "--from", "KEY")
@@ -64,13 +64,14 @@ def encode_file(document: Json) -> bytes:
 
 
 def write_file(session: Session, document: Json, out: Path | None, summary: Json) -> None:
-    """Write a transaction file. The output is JSON even without ``--json``.
+    """Write a transaction to a new file or to stdout, as JSON even without ``--json``.
 
     Args:
         session: The command's session.
         document: The content of the file.
         out: The new file, or None for stdout.
-        summary: More fields for the command's JSON result, which exists only if ``out`` is given.
+        summary: More fields for the result that ``--json`` prints after writing to ``out``. They
+            are ignored without ``out``, because stdout then carries the document itself.
     """
     if out is not None:
         create_file(out, encode_file(document))

@@ -1,7 +1,10 @@
-"""Converts times and amounts between the forms that people use and the ledger's numbers.
+"""Parses and formats times for the command line, and finds the asset of an amount.
 
 The ledger counts milliseconds since 1970 and *minor units*, the smallest units of an asset. People
 type and see ISO 8601 times, and decimal amounts such as ``12.50``.
+
+The number of decimals depends on the asset. The last three functions therefore inspect the
+ledger's *structures*, such as operations and records, to find the field that names the asset.
 """
 
 from __future__ import annotations
@@ -46,7 +49,8 @@ def parse_time(text: str, option: str, now_ms: int, *, is_start: bool = False) -
         UsageError: The text is malformed, has no time zone, or is not a plausible time.
     """
     if duration := _DURATION.fullmatch(text):
-        time_ms = now_ms + int(duration[1]) * _UNIT_MS[duration[2][0]]
+        count, unit = duration.groups()
+        time_ms = now_ms + int(count) * _UNIT_MS[unit[0]]  # "day" and "days" count as "d".
     elif _MILLISECONDS.fullmatch(text):
         time_ms = int(text)
     else:
@@ -63,7 +67,7 @@ def _parse_iso_time(text: str, option: str, *, is_start: bool) -> int:
     try:
         if _DATE.fullmatch(text) and not is_start:
             days = (date.fromisoformat(text) - UNIX_EPOCH.date()).days
-            return (days + 1) * DAY_MS - 1
+            return (days + 1) * DAY_MS - 1  # The last millisecond of that day in UTC.
         moment = datetime.fromisoformat(text)
     except ValueError as error:
         raise UsageError(f"{option}: {text[:80]!r} is not a time; use {TIME_FORMATS}") from error
@@ -80,6 +84,7 @@ def relative_time_text(time_ms: int, now_ms: int) -> str:
     """Format a time in UTC with its distance from now, such as ``2030-... (in 3 days)``."""
     distance_ms = abs(time_ms - now_ms)
     distance = f"{distance_ms // 1000} seconds"
+    # Use the largest unit that fits at least twice into the distance.
     for name, unit_ms in (("minutes", _UNIT_MS["m"]), ("hours", _UNIT_MS["h"]), ("days", DAY_MS)):
         if distance_ms >= 2 * unit_ms:
             distance = f"{round(distance_ms / unit_ms)} {name}"
@@ -101,11 +106,14 @@ def is_structure(value_type: Any) -> bool:
 def asset_of(structure: type[Wire], values: Mapping[str, Any]) -> str | None:
     """Return the asset in whose units a structure's amounts are counted, if it names one.
 
-    A structure that names no asset, such as a policy, uses the asset of the enclosing structure.
+    ``values`` has the structure's values by field name. If the result is None, as for an asset's
+    transfer policy, the caller should use the asset of the enclosing structure.
     """
-    types = {**dict(getattr(structure, "key_only_fields", ())), **field_types(structure)}
+    # Some records keep fields only in the key under which they are stored. The record of a balance
+    # keeps its asset there, declared as a plain `str`.
+    key_types = dict(getattr(structure, "key_only_fields", ()))
+    types = {**key_types, **field_types(structure)}
     for name, annotation in types.items():
-        # A holding's asset is a field of its state key, and is declared there as a plain `str`.
         if annotation == AssetField or (name, annotation) == ("asset", str):
             return values.get(name)
     return None

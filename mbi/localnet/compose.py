@@ -3,6 +3,9 @@
 The text of the compose file is in ``mbi/assets/docker-compose.template``. This module fills in the
 parts that depend on the nodes. The repository's ``docker-compose.yml`` is the result for the
 default network, so run ``mbi localnet compose`` after you change the template.
+
+A node is *published* if the host can reach its HTTP API. The observers (nodes that do not vote) are
+published. If there are none, the first validator is.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from mbi.versions import installed_version
 COMPOSE_FILE: Final = "docker-compose.yml"
 TARGETS_FILE: Final = "deploy/monitoring/targets.json"
 SOURCE_FILES: Final = ("Dockerfile", "deploy/monitoring/prometheus.yml")
-"""Files by which a clone of the project is recognized."""
+"""Files by which a git clone of this project is recognized."""
 
 _UNPUBLISHED_NODE: Final = """\
   {name}:
@@ -67,7 +70,8 @@ def compose_file(nodes: Sequence[NodeEntry], port: int, seed: str | None, source
 
     Args:
         nodes: The nodes, from :func:`mbi.localnet.network.plan_nodes` for containers.
-        port: The first node that is reachable from the host publishes its API on the next port.
+        port: The base of the host's ports. The first published node gets ``port + 1``, and each
+            further one ``PORT_STEP`` more.
         seed: Text from which all keys are derived, or None for random keys.
         source: Path of the project's clone, relative to the compose file's directory.
 
@@ -77,21 +81,25 @@ def compose_file(nodes: Sequence[NodeEntry], port: int, seed: str | None, source
     validators = [node for node in nodes if node.role == "validator"]
     observers = [node for node in nodes if node.role == "observer"]
     counts = {"--validators": len(validators), "--observers": len(observers)}
+    # By default, half of the validators, rounded up, are in the government chamber.
     government, commercial = chamber_sizes(nodes)
     is_default_split = government - commercial in (0, 1)
     if not is_default_split:
         counts["--government"] = government
 
+    # `init_options` are the items of a YAML list: the arguments with which a container creates the
+    # network. `command` appears in a comment, and tells the reader how the file was generated.
     init_options = [f'{option}, "{count}"' for option, count in counts.items()]
     command = ["mbi localnet compose", *(f"{option} {count}" for option, count in counts.items())]
     if port != PORT_DEFAULT:
         command.append(f"--port {port}")
     if seed is not None:
-        init_options.append(_scalar(f"--seed={seed}"))
+        init_options.append(_yaml_literal(f"--seed={seed}"))
         command.append("--seed ...")
 
-    # Compose takes a path without a leading dot for the name of a volume.
+    # The path must start with a dot, or Compose would mistake it for the name of a volume.
     context = source if source.partition("/")[0] in (".", "..") else f"./{source}"
+    published = observers or [entry_node(nodes)]
     template = (resources.files("mbi") / "assets" / "docker-compose.template").read_text("utf-8")
     return _Template(template).substitute(
         size=f"{_count(len(validators), 'validator')} and {_count(len(observers), 'observer')}",
@@ -99,12 +107,12 @@ def compose_file(nodes: Sequence[NodeEntry], port: int, seed: str | None, source
         version=installed_version("mbi-node"),
         http_port=port + 1,
         entry_url=entry_node(nodes).http,
-        context=_scalar(context),
+        context=_yaml_literal(context),
         init_options=", ".join(init_options),
         home_mounts="\n".join(f"      - {node.name}:/network/nodes/{node.name}" for node in nodes),
-        node_services=_node_services(nodes, observers or [entry_node(nodes)], port),
+        node_services=_node_services(nodes, published, port),
         bench_urls="\n".join(f"      - --url={node.http}" for node in validators),
-        prometheus_mount=_mount(context, "", "/etc/prometheus"),
+        prometheus_mount=_mount(context, subfolder="", target="/etc/prometheus"),
         provisioning_mount=_mount(context, "/grafana/provisioning", "/etc/grafana/provisioning"),
         boards_mount=_mount(context, "/grafana/boards", "/etc/grafana/boards"),
         home_volumes="\n".join(f"  {node.name}: {{}}" for node in nodes),
@@ -142,13 +150,14 @@ def _node_services(nodes: Sequence[NodeEntry], published: Sequence[NodeEntry], p
 
 def _mount(context: str, subfolder: str, target: str) -> str:
     """Return a read-only mount of a folder of the clone's monitoring configuration."""
-    return _scalar(f"{context}/deploy/monitoring{subfolder}:{target}:ro")
+    return _yaml_literal(f"{context}/deploy/monitoring{subfolder}:{target}:ro")
 
 
-def _scalar(text: str) -> str:
+def _yaml_literal(text: str) -> str:
     """Return text as a YAML value that Compose takes literally. A plain path is not quoted."""
     if re.fullmatch(r"\.[\w./:-]*", text, re.ASCII):
         return text
+    # A JSON string is valid YAML. Compose reads "$$" as a dollar sign instead of a variable.
     return json.dumps(text.replace("$", "$$"), ensure_ascii=False)
 
 

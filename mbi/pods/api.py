@@ -59,8 +59,9 @@ def request(method: str, path: str, body: Json | None = None) -> Json:
         method=method,
     )
     context = ssl.create_default_context(cafile=SERVICE_ACCOUNT / "ca.crt")
-    # Python 3.13 demands certificate extensions that the authorities of many clusters lack.
+    # From version 3.13, Python requires extensions that the CA certificates of many clusters lack.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    # The empty ProxyHandler ignores the environment's proxy settings.
     opener = urllib.request.build_opener(
         urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
     )
@@ -70,8 +71,8 @@ def request(method: str, path: str, body: Json | None = None) -> Json:
     except urllib.error.HTTPError as error:
         with error:
             detail = error.read(ERROR_BYTES_MAX).decode(errors="replace")
-        kind = Conflict if error.code == HTTPStatus.CONFLICT else OperationFailed
-        raise kind(f"the Kubernetes API rejected {method} {path}: {detail}") from error
+        error_type = Conflict if error.code == HTTPStatus.CONFLICT else OperationFailed
+        raise error_type(f"the Kubernetes API rejected {method} {path}: {detail}") from error
     except (OSError, HTTPException) as error:
         raise Unreachable(f"no response from the Kubernetes API at {address}: {error}") from error
     return document

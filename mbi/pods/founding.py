@@ -1,13 +1,14 @@
 """Decides whether a validator with an empty volume is a founder that has never voted.
 
-A founder must start without a quarantine, because a quarantine ends only when a quorum is running.
-A validator that has lost its volume must start in quarantine, or it could contradict its earlier
-votes. Both have an empty volume.
+A validator that has lost its Kubernetes volume could contradict its earlier votes. It must start in
+*quarantine*, in which it does not vote until the other validators have reported how far consensus
+has advanced. That needs a running quorum, so a *founder*, one of the first validators of a new
+network, must skip the quarantine. Both kinds of validator have an empty volume.
 
-A setting that permits founding cannot tell them apart, because the operator may forget to turn it
-off. Each validator therefore adds itself to the *founding record*, a ConfigMap, before it creates
-its database, and it can do so only once. The record could be lost with the whole cluster, so the
-permission also has a deadline.
+A setting that permits founding is not enough to tell them apart, because the operator may forget to
+turn it off. Each validator therefore adds itself to the *founding record*, a ConfigMap, before it
+creates its database. A validator that finds itself in the record already is not a founder. The
+record could be lost together with the whole cluster, so the permission also has a deadline.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from mbi.errors import UsageError
 from mbi.pods import api
 
 PERIOD_MAX: Final = timedelta(hours=24)
-"""Limit on the time until the deadline. A distant deadline would never expire in practice."""
+"""How far ahead the deadline may be. A distant deadline would give no protection."""
 
 
 class Founding(Struct, frozen=True, forbid_unknown_fields=True):
@@ -30,18 +31,18 @@ class Founding(Struct, frozen=True, forbid_unknown_fields=True):
     record: str
     """The name of the ConfigMap that lists the validators that have already created a database."""
     until: datetime | None = None
-    """The deadline. A trial has none, because it is a development network."""
+    """The deadline. It is None in the chart's trial mode, which creates a development network."""
 
 
 def claim_founding(founding: Founding, validator_id: str) -> bool:
     """Enter a validator in the founding record, unless the deadline has passed.
 
     Args:
-        founding: The permission from the chart.
+        founding: The permission from the Helm chart.
         validator_id: The entry's key, which identifies the chain and the validator.
 
     Returns:
-        Whether this call added the entry. For one entry, that is true at most once.
+        Whether this call added the entry, which happens at most once for each ``validator_id``.
 
     Raises:
         UsageError: The deadline is more than ``PERIOD_MAX`` away.
@@ -61,7 +62,8 @@ def claim_founding(founding: Founding, validator_id: str) -> bool:
         record = api.request("GET", path)
         if validator_id in record.get("data", {}):
             return False
-        # With the version in the patch, the API rejects it if the record has changed meanwhile.
+        # The patch names the version that was read, so Kubernetes rejects it if another pod has
+        # changed the record since. The loop then reads the record again.
         patch = {
             "metadata": {"resourceVersion": record["metadata"]["resourceVersion"]},
             "data": {validator_id: now.isoformat(timespec="seconds")},

@@ -7,10 +7,13 @@
     MOUNTS/seed/seed                            the secret from which the observers' keys derive
     MOUNTS/keys/INDEX/                          the Secret of each validator
 
-A *release* is one installation of the chart.
+A *release* is one installation of the chart. It runs validators, which vote on blocks, and
+observers, which only follow the chain. A *member file* describes one organisation of the network
+and lists its validators. A node's *node id* is the public key that authenticates its connections.
 
 A validator's keys are copied from its Secret to ``HOME/keys``, which is a volume in memory. The
-node cannot add keys there, so every key is also in the Secret and survives the loss of the pod.
+running node cannot write there, so it never creates a key that exists only in the pod. Every key
+is in the Secret, and survives the loss of the pod.
 """
 
 from __future__ import annotations
@@ -40,7 +43,8 @@ OWNER_FILE: Final = "node-id"
 NAMES_FILE: Final = "names.json"
 """An optional file beside the genesis, with display names by address."""
 SEED_CHARACTERS_MIN: Final = 32
-"""Minimum length of the seed. Anyone who guesses it can connect to the validators."""
+"""Minimum length of the seed. Anyone who guesses it can derive an observer's key, and use that key
+to connect to the validators."""
 
 
 class OwnValidator(Struct, frozen=True, forbid_unknown_fields=True):
@@ -56,14 +60,15 @@ class Restore(Struct, frozen=True, forbid_unknown_fields=True):
     """The settings for restoring an empty volume from another node's snapshot."""
 
     own_urls: tuple[str, ...]
-    """The URLs of the release's own Services. Their snapshots are trusted without a checkpoint."""
+    """The URLs of the release's own Services. Their snapshots need no ``checkpoint``."""
     min_height: int
     """The chain height from which a snapshot is used. Below it, the node replays all blocks if they
     are still available, and so gets the complete history."""
     url: str | None = None
     """A node outside the release, which is used if no node of the release is ready."""
     checkpoint: str | None = None
-    """A trusted ``EPOCH:HASH``. A snapshot from ``url`` needs it if the validators have changed."""
+    """A trusted block hash, as ``EPOCH:HASH``. If the validator set has changed, a snapshot from
+    ``url`` needs it, because former validators could have forged the snapshot."""
 
 
 class Plan(Struct, frozen=True, forbid_unknown_fields=True):
@@ -165,7 +170,10 @@ class Pod:
             replace_private_file(home / "keys" / file.name, file.read_bytes())
 
     def _claim_volume(self, home: Path, node_id: str) -> None:
-        """Reject another validator's volume, whose database lacks this validator's votes."""
+        """Mark a new volume with this node's id, or reject a volume that has another id.
+
+        With another validator's database, this validator could contradict its own earlier votes.
+        """
         path = home / OWNER_FILE
         if not path.exists():
             replace_file(path, node_id.encode())
@@ -187,14 +195,16 @@ class Pod:
         ]
         if not self.is_validator:
             return peers
-        del peers[self._index]
-        # All possible observers are listed in advance, so that scaling changes no validator.
+        del peers[self._index]  # A validator is not its own peer.
+        # All possible observers are listed in advance, so that adding one changes no validator's
+        # configuration. They have no address here, because they connect to the validators.
         for index in range(self.plan.observers_max):
             key = self._seed_keys.key(_observer_label(index))
             peers.append({"name": f"observer-{index}", "node_id": key.public_key.hex()})
         return peers
 
     def _config_text(self, home: Path, node_ids: dict[str, str]) -> str:
+        """Return ``config.toml``: the plan's settings, completed for this pod and validated."""
         sections = {name: dict(table) for name, table in self.plan.config.items()}
         name = self.plan.validators[self._index].name if self.is_validator else self.name
         sections["node"] = {"name": name}

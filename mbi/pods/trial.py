@@ -1,7 +1,11 @@
 """Creates the genesis, member files and keys of a trial network as Kubernetes objects.
 
+A *trial network* is a development network that runs entirely in one release (installation) of the
+Helm chart. The *genesis* is its initial state, and a *member file* describes one organisation and
+its validators.
+
 The objects have the same form as those that an operator creates for a real network, so the nodes
-and all procedures are the same in both modes of the chart.
+and all procedures are the same for a trial and for a real network.
 """
 
 from __future__ import annotations
@@ -36,14 +40,20 @@ class TrialFiles(NamedTuple):
 def trial_files(validator_count: int, keys: KeySource) -> TrialFiles:
     """Derive the files of a development network. The same arguments give the same files."""
     genesis = dev_genesis(plan_nodes(validator_count, observers=0, in_containers=True), keys)
-    names = {format_address(keys.address(item.label)): item.name for item in DEV_ACCOUNTS}
-    network = {"genesis.json": genesis_json(genesis).decode(), NAMES_FILE: json.dumps(names)}
+    # `keys` derives each key from a label, such as "account/alice".
+    display_names = {format_address(keys.address(item.label)): item.name for item in DEV_ACCOUNTS}
+    network = {
+        "genesis.json": genesis_json(genesis).decode(),
+        NAMES_FILE: json.dumps(display_names),
+    }
     accounts = {f"{item.name}.pem": _key_file(keys, item.label) for item in DEV_ACCOUNTS}
     accounts["faucet.seed"] = keys.seed(f"account/{FAUCET}").hex()
     validators = {}
     for validator in genesis.validators:
         organisation = validator.organisation
-        network[f"{organisation}.toml"] = _member(genesis, validator, keys).encode().decode()
+        # In a development network, each organisation runs exactly one validator.
+        member_file = _member(genesis, validator, keys).encode()
+        network[f"{organisation}.toml"] = member_file.decode()
         accounts[f"{organisation}-admin.pem"] = _key_file(keys, admin_label(organisation))
         validators[validator.name] = {
             "node.pem": _key_file(keys, f"node/{validator.name}"),
@@ -60,16 +70,17 @@ def store_trial_files(release: str, files: TrialFiles) -> None:
     Raises:
         MbiError: The Kubernetes API failed. The call can be repeated.
     """
-    # Helm does not know these objects. The founding record is made their owner, so that Kubernetes
-    # deletes them when `helm uninstall` deletes the record.
-    record = api.request("GET", f"configmaps/{release}-founding")["metadata"]
-    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": record["name"], "uid": record["uid"]}
+    # Helm did not create these objects, so `helm uninstall` would leave them behind. It does delete
+    # the chart's ConfigMap RELEASE-founding. That is made their owner, so that Kubernetes deletes
+    # them together with it.
+    parent = api.request("GET", f"configmaps/{release}-founding")["metadata"]
+    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": parent["name"], "uid": parent["uid"]}
     objects = [("configmaps", "network", {"data": files.network})]
     for name, content in {"accounts": files.accounts, **files.validators}.items():
         objects.append(("secrets", name, {"stringData": content}))
     for collection, name, fields in objects:
         metadata = {"name": f"{release}-{name}", "ownerReferences": [owner]}
-        with suppress(api.Conflict):
+        with suppress(api.Conflict):  # The object exists already.
             api.request("POST", collection, {"metadata": metadata, **fields})
 
 
@@ -78,7 +89,7 @@ def _key_file(keys: KeySource, label: str) -> str:
 
 
 def _member(genesis: Genesis, validator: Validator, keys: KeySource) -> Member:
-    """Describe a validator's organisation. The chart supplies the validator's address."""
+    """Describe a validator's organisation, without the validator's host, which the chart sets."""
     (record,) = (
         record
         for record in genesis.records.values()

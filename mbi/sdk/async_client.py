@@ -1,4 +1,9 @@
-"""The client for asyncio. :mod:`mbi.sdk.client` documents its methods."""
+"""The client for asyncio. :mod:`mbi.sdk.client` documents its methods.
+
+Both clients share their logic, which is written as generators that do no I/O. A generator yields
+*steps*, such as an HTTP request or a sleep (:mod:`mbi.sdk.steps`). This client performs each step
+with aiohttp or asyncio, and sends the result back into the generator.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +42,8 @@ from mbi.sdk.transactions import Transaction
 T = TypeVar("T")
 
 REQUESTS_MAX: Final = 32
-"""Limit on the requests in progress, besides open streams. A node allows a client 64 in total."""
+"""Limit on concurrent requests, not counting open event streams. A node allows each client 64
+including the streams."""
 KEEP_ALIVE_S: Final = 10.0
 """Time for which an unused connection is kept. A node closes it after 15 seconds."""
 
@@ -141,6 +147,7 @@ class AsyncClient:
         return await self._run(queries.download(self._pool, path, query))
 
     async def _run(self, steps: Steps[T]) -> T:
+        """Perform all steps of a generator, and return its return value."""
         with closing(steps):
             result = None
             while True:
@@ -152,6 +159,7 @@ class AsyncClient:
                 result = await self._perform(step)
 
     async def _iterate(self, steps: Steps[None]) -> AsyncGenerator[Any, None]:
+        """Perform the steps of a generator, and yield the item of each ``Emit`` step."""
         with closing(steps):
             result = None
             while True:
@@ -164,6 +172,7 @@ class AsyncClient:
                 result = await self._perform(step)
 
     async def _perform(self, step: Step) -> Any:
+        """Perform one step and return its result. ``Sleep`` and ``Emit`` have none."""
         match step:
             case Exchange():
                 return await self._connections.exchange(step)
@@ -234,6 +243,7 @@ class _Connections:
             self._session = None
 
     async def exchange(self, request: Exchange) -> Response | NoResponse:
+        """Send one request. A network error is returned instead of raised."""
         try:
             async with self._slots:
                 return await self._exchange(request)
@@ -248,12 +258,14 @@ class _Connections:
 
     async def _exchange(self, request: Exchange) -> Response:
         if self._session is None:  # A session can be created only in a running event loop.
+            # `limit=0` turns off aiohttp's own limit, and `ssl=True` selects its default checks.
             connector = aiohttp.TCPConnector(
                 limit=0, keepalive_timeout=KEEP_ALIVE_S, ssl=self._ssl_context or True
             )
             self._session = aiohttp.ClientSession(connector=connector)
         timeout_s = request.timeout_s
-        # This timeout also covers a node that does not read the request.
+        # aiohttp's timeouts cover connecting and reading, but not sending to a node that does not
+        # read the request. `wait_for` covers that case, and leaves time for both of the others.
         response = await asyncio.wait_for(
             self._session.request(
                 request.method,
@@ -279,6 +291,8 @@ class _Connections:
 
 
 class _Stream:
+    """The open body of an event stream. ``read`` returns no bytes once the connection is lost."""
+
     def __init__(self, response: aiohttp.ClientResponse) -> None:
         self._response = response
 

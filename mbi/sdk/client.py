@@ -1,4 +1,9 @@
-"""The synchronous client. :mod:`mbi.sdk.async_client` has the same methods for asyncio."""
+"""The synchronous client. :mod:`mbi.sdk.async_client` has the same methods for asyncio.
+
+Both clients share their logic, which is written as generators that do no I/O. A generator yields
+*steps*, such as an HTTP request or a sleep (:mod:`mbi.sdk.steps`). The client performs each step,
+and sends the result back into the generator.
+"""
 
 from __future__ import annotations
 
@@ -35,8 +40,8 @@ class Client:
     Args:
         *urls: The nodes, such as ``http://127.0.0.1:26101``. The client uses one until it fails,
             and then the next. A URL may use HTTPS, and may have a path and ``user:password@``.
-        chain_id: The expected chain id in hex. Pass it in production. Without it, the client
-            believes the first node that responds.
+        chain_id: The id of the expected network, in hex. Pass it in production. Without it, the
+            client adopts the chain id of the first node that responds.
         timeout: The seconds for which a call keeps trying without making progress.
         retry: If False, each request goes to each node at most once, whether or not the node is
             ready. Only a request that was rate limited is repeated. This suits interactive tools.
@@ -87,9 +92,9 @@ class Client:
         Args:
             signer: A :class:`mbi.Key`, or another key that implements :class:`mbi.Signer`.
             *more_signers: Further keys that sign every transaction. They belong to the same
-                account, or to the accounts that operations name as their ``source``.
+                account, or to another account that performs an operation as its ``source``.
             address: The sending account. The default is the account that was registered with
-                ``signer`` alone.
+                ``signer`` as its only key.
         """
         return Account(sending.Sender(self._pool, (signer, *more_signers), address), self._run)
 
@@ -97,8 +102,9 @@ class Client:
         """Submit a completely signed transaction, and wait until it is final.
 
         Submitting the same transaction again is always safe. The errors are those of
-        :meth:`Account.send`, and an expired transaction is rejected with the reason ``expired``.
-        After any other rejection, a copy that was submitted elsewhere can still take effect.
+        :meth:`Account.send`. A rejection with the reason ``expired`` means that the transaction
+        can never take effect. Any other rejection applies only to this attempt: if the same
+        transaction was also submitted elsewhere, it can still take effect.
         """
         return self._run(sending.submit(self._pool, transaction))
 
@@ -117,7 +123,9 @@ class Client:
         return self._run(queries.now(self._pool))
 
     def balance(self, address: str, asset: str) -> Decimal:
-        """Return an account's available balance in whole units, without any locked amounts.
+        """Return an account's available balance, such as ``Decimal("12.50")``.
+
+        It excludes amounts that are locked for a pending settlement or by a court order.
 
         Raises:
             ApiProblem: The account is not registered.
@@ -132,24 +140,24 @@ class Client:
 
         Raises:
             TransactionFailed: The transaction is in a final block, but had no effect.
-            OutcomeUnknown: The transaction may be in a block that the nodes have pruned.
+            OutcomeUnknown: The transaction may be in an old block that the nodes have deleted.
         """
         return self._run(queries.receipt(self._pool, transaction_id))
 
     def deposits(self, address: str, *, after: str | None) -> Generator[Deposit, None, None]:
         """Yield every amount that an account receives, once and in order, and wait for more.
 
-        Deposits are transfers, mints and the deliveries of settlements. The account's own funds are
-        left out, for example when a cancelled settlement returns them.
+        A deposit comes from a transfer, a mint or a settlement (an atomic exchange). The account's
+        own funds are left out, for example when a cancelled settlement returns them.
 
         Args:
             address: The receiving account.
-            after: The cursor of the last deposit that was processed, or None to start at the first
-                block.
+            after: The ``cursor`` field of the last deposit that was processed, or None to start at
+                the first block.
 
         Raises:
             UsageError: The address is malformed, or the cursor does not belong to this chain.
-            ApiProblem: All nodes have pruned the blocks after the cursor (``pruned``).
+            ApiProblem: All nodes have deleted the blocks that follow the cursor (code ``pruned``).
         """
         return self._iterate(streams.deposits(self._pool, address, after))
 
@@ -200,6 +208,7 @@ class Client:
     # --- Carrying out steps -----------------------------------------------------------------------
 
     def _run(self, steps: Steps[T]) -> T:
+        """Perform all steps of a generator, and return its return value."""
         with closing(steps):
             result = None
             while True:
@@ -211,6 +220,7 @@ class Client:
                 result = self._perform(step)
 
     def _iterate(self, steps: Steps[None]) -> Generator[Any, None, None]:
+        """Perform the steps of a generator, and yield the item of each ``Emit`` step."""
         with closing(steps):
             result = None
             while True:
@@ -223,6 +233,7 @@ class Client:
                 result = self._perform(step)
 
     def _perform(self, step: Step) -> Any:
+        """Perform one step and return its result. ``Sleep`` and ``Emit`` have none."""
         match step:
             case Exchange():
                 return self._connections.exchange(step)
@@ -256,11 +267,13 @@ class Account:
         Args:
             *operations: From 1 to 100 operations, or at most 99 with an idempotency key.
             memo: Public text of at most 256 bytes.
-            idempotency_key: A public name, such as an invoice number, with which this request takes
-                effect at most once, however often it is sent (see :class:`mbi.Request`).
+            idempotency_key: A public name for this request, such as an invoice number. With it, the
+                request takes effect at most once, even if it is sent again. The key is recorded by
+                one additional operation (see :class:`mbi.Request`).
 
         Returns:
-            The receipt. If the key was used for the same request before, it is the original one.
+            The receipt. If the same request with the same idempotency key has taken effect before,
+            this is the receipt of that earlier transaction.
 
         Raises:
             UsageError: An argument is invalid, so nothing was sent.
@@ -285,7 +298,8 @@ class Account:
 
         Args:
             to: The recipient's address, ``mbi1...``.
-            amount: Whole units as ``"12.50"`` or a ``Decimal``, or else ``MinorUnits(1250)``.
+            amount: A decimal number, as ``"12.50"`` or a ``Decimal``. To count the asset's smallest
+                unit instead, pass ``MinorUnits(1250)``.
             asset: The asset id, such as ``issuer/MYR``.
             memo: Public text of at most 256 bytes.
             idempotency_key: See :meth:`send`.
@@ -310,9 +324,9 @@ class Account:
             The receipt or the error of each request, in the order of the requests.
 
         Raises:
-            UsageError: A request is invalid or two have the same key, so nothing was sent.
+            UsageError: A request is invalid or two share an idempotency key, so nothing was sent.
             Unreachable: No node accepted any transaction in time.
-            OutcomeUnknown: Some requests have no result. The error's ``results`` has the others.
+            OutcomeUnknown: Some outcomes are unknown. The error's ``results`` has the known ones.
         """
         results: list[Receipt | TransactionError] = self._run(self._sender.send_many(requests))
         return results
