@@ -27,14 +27,15 @@ from mbi.sdk.keys import Key
 from mbi.sdk.requests import to_time_ms
 
 FIRST_PORTS: Final = range(12_000, 19_000, PORT_STEP)
-"""The choices for a network's first port. They are below 32768, where the ports that the operating
-system assigns to outgoing connections begin, and apart from those of ``mbi dev``."""
+"""The choices for a network's first port. They avoid the ports of ``mbi dev``, and the ports from
+32768 up, which the operating system assigns to outgoing connections."""
 PORT_CHOICES_MAX: Final = 100
 """Number of random port ranges that are probed before giving up."""
 START_ATTEMPTS: Final = 3
-"""A parallel test can take a port between the probe and the start of a node."""
+"""Number of attempts to start a network. An attempt can fail because a parallel test takes a port
+after it was found free, but before the node listens on it."""
 START_TIMEOUT_S: Final = 120.0
-"""One validator starts in about a second. The rest is room for a very busy machine."""
+"""Longest wait for the nodes. One starts in about a second, unless the machine is very busy."""
 
 
 class Devnet:
@@ -49,7 +50,7 @@ class Devnet:
     """
 
     client: Client
-    """A client of all nodes."""
+    """A client that knows all nodes, and moves to the next one if a node fails."""
     urls: list[str]
     """The URLs of the nodes."""
     network: LocalNetwork
@@ -67,7 +68,7 @@ class Devnet:
             except ProcessFailed:
                 continue
             return self
-        self._start()
+        self._start()  # The error of the last attempt is passed on.
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -78,15 +79,17 @@ class Devnet:
         nodes = _plan_on_free_ports(self._validators)
         with ExitStack() as cleanup:
             directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="mbi-devnet-"))
-            self.network = build_network(Path(directory), nodes, seed=None)
-            cleanup.enter_context(run_nodes(self.network.nodes, START_TIMEOUT_S, lambda _: None))
+            self.network = build_network(Path(directory), nodes, seed=None)  # Random keys.
+            cleanup.enter_context(
+                run_nodes(self.network.nodes, START_TIMEOUT_S, on_progress=lambda _: None)
+            )
             self.urls = [node.http for node in self.network.nodes]
             for url in self.urls:
                 with Client(url) as client:
                     if client.chain_id() != self.network.chain_id:
                         raise ProcessFailed(f"another network has taken the port of {url}")
             self.client = cleanup.enter_context(Client(*self.urls, chain_id=self.network.chain_id))
-            self._cleanup = cleanup.pop_all()
+            self._cleanup = cleanup.pop_all()  # The start succeeded, so clean up only on exit.
 
     def key(self, name: str) -> Key:
         """Return the key of one of the network's accounts, or raise :class:`mbi.UsageError`."""
@@ -123,7 +126,7 @@ class Devnet:
         step = timedelta(days=days, hours=hours, seconds=seconds)
         if step < timedelta(0):
             raise UsageError(f"the clock can only move forward, got {step.total_seconds():g} s")
-        target_ms = to_time_ms(self.now() + step, "the new time")
+        target_ms = to_time_ms(self.now() + step, name="the new time")
         self.client.post("/dev/clock", {"now_ms": target_ms}, repeatable=True)
         return self.now()
 

@@ -29,10 +29,11 @@ _ORIGIN: Final = re.compile(r"[a-z][a-z0-9+.-]*://[a-z0-9_.:\[\]-]+")
 _HOST_NAME: Final = re.compile(r"[a-z0-9_.-]+")
 
 RETENTION_S_MIN: Final = 24 * 3600
-"""Shortest retention. Clients and peers need the history to recover from an outage."""
+"""Shortest *retention*, which is the time for which a node keeps a block before it prunes it.
+Clients and peers need the recent blocks to recover from an outage."""
 DEV_RETENTION_S_MIN: Final = 15 * 60
 """Shortest retention on a development network. Every node needs the last 11 minutes of blocks to
-detect replays, so a much shorter retention could not be honoured."""
+detect repeated transactions, so a much shorter retention could not be honoured."""
 RETENTION_S_MAX: Final = 100 * 366 * 24 * 3600
 
 Port = Annotated[int, Meta(ge=0, le=PORT_MAX)]
@@ -52,7 +53,7 @@ class PeerEntry(Section, frozen=True):
     node_id: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
     """The peer's Ed25519 node key in hex, which identifies it. The name is only a label."""
     address: str | None = None
-    """The peer's ``host:port`` or ``[IPv6]:port``. Without it, this node waits for the peer."""
+    """The peer's ``host:port`` or ``[IPv6]:port``. Without it, only the peer can connect."""
 
     def __post_init__(self) -> None:
         """Reject a malformed address."""
@@ -74,8 +75,8 @@ class HttpConfig(Section, frozen=True):
     trusted_proxies: tuple[str, ...] = ()
     """The addresses or networks of reverse proxies whose ``X-Forwarded-For`` header is trusted."""
     trusted_clients: tuple[str, ...] = ()
-    """The addresses or networks of clients that are exempt from the CPU budgets, from
-    ``client_connections_max`` and from ``buffer_mib``."""
+    """The addresses or networks of clients that are exempt from ``cpu_percent``,
+    ``client_cpu_percent``, ``client_connections_max`` and ``buffer_mib``."""
     snapshot_clients: tuple[str, ...] = ()
     """The addresses or networks of clients that may download snapshots. A development network
     sends snapshots to every client."""
@@ -91,7 +92,7 @@ class HttpConfig(Section, frozen=True):
     """Limit on the memory for the requests and unsent responses of untrusted clients."""
 
     def __post_init__(self) -> None:
-        """Reject a malformed origin, host name, address or network."""
+        """Normalize ``host``, and reject a malformed origin, host name, address or network."""
         _remove_brackets(self)
         for text in self.allowed_origins:
             if not _ORIGIN.fullmatch(text) or text.endswith(_default_port(text)):
@@ -118,7 +119,7 @@ def _default_port(origin: str) -> str:
 
 
 def _remove_brackets(section: HttpConfig | P2pConfig) -> None:
-    """Accept ``[::1]`` as a listening host, because that is how it is written in an address."""
+    """Change a ``host`` such as ``[::1]`` to ``::1``. Users know the brackets from URLs."""
     if section.host.startswith("[") and section.host.endswith("]"):
         msgspec.structs.force_setattr(section, "host", section.host[1:-1])
 
@@ -142,7 +143,7 @@ class P2pConfig(Section, frozen=True):
     peers: Annotated[tuple[PeerEntry, ...], Meta(max_length=PEERS_MAX)] = ()
 
     def __post_init__(self) -> None:
-        """Reject two peers with the same node key."""
+        """Normalize ``host``, and reject two peers with the same node key."""
         _remove_brackets(self)
         names: dict[str, str] = {}
         for peer in self.peers:
@@ -162,7 +163,7 @@ class ConsensusConfig(Section, frozen=True):
 
 
 class StorageConfig(Section, frozen=True):
-    """The history that the node retains, and the memory with which it avoids database reads."""
+    """The size of the state cache, and the time for which blocks are kept."""
 
     state_cache_mib: Annotated[int, Meta(ge=1, le=1_000_000)] = ENCODED_CACHE_BYTES // 2**20
     """Memory for the cache of state records. An account with one holding takes about 600 bytes."""
@@ -170,7 +171,7 @@ class StorageConfig(Section, frozen=True):
     """The age at which blocks are pruned. Without this setting, the node never prunes."""
 
     def validate_retention(self, *, is_dev: bool) -> None:
-        """Raise ConfigError if the retention is allowed only on a development network."""
+        """Raise ConfigError if the retention is too short for a production network."""
         if not is_dev and self.retention_s is not None and self.retention_s < RETENTION_S_MIN:
             raise ConfigError(
                 f"storage.retention_s is {self.retention_s}, but must be at least "
@@ -190,9 +191,11 @@ class KeysConfig(Section, frozen=True):
     """The paths of files that contain secrets, relative to the home directory."""
 
     passphrase_file: Text | None = None
-    """The file with the passphrase of ``keys/validator.pem``. Optional on a development network."""
+    """The file with the passphrase of ``keys/validator.pem``. Only a development network allows
+    that key to be unencrypted."""
     faucet_seed_file: Text | None = None
-    """The file with the hex seed of the faucet account's key, on development networks only."""
+    """The file with the hex seed of the key of the faucet, which is the account that hands out test
+    money on a development network."""
 
 
 class DevConfig(Section, frozen=True):
@@ -235,7 +238,7 @@ def load_config(home: Path, environment: Mapping[str, str]) -> NodeConfig:
     """
     path = home / "config.toml"
     document = read_toml(path)
-    source = str(path)
+    source = str(path)  # An error message names the file and the variables that were applied.
     for variable, text in environment.items():
         section, separator, key = variable.removeprefix(ENVIRONMENT_PREFIX).lower().partition("__")
         if separator and variable.startswith(ENVIRONMENT_PREFIX):

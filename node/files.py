@@ -58,8 +58,9 @@ def _write(path: Path, content: bytes, mode: int | None, *, may_replace: bool) -
                 file.flush()
                 os.fsync(descriptor)
             if not may_replace:
-                # Claim the name first, because a rename overwrites. A hard link would do both in
-                # one step, but the file systems of USB drives have no hard links.
+                # A rename would overwrite an existing file, so first create an empty one, which
+                # fails if the name is taken. A hard link would check and publish in one step, but
+                # the file systems of USB drives have no hard links.
                 path.touch(exist_ok=False)
             temporary.replace(path)
         finally:

@@ -24,6 +24,7 @@ class Connections:
         self._idle: _IdleConnections = defaultdict(list)
         """The unused connections, by process id, scheme and host. The process id keeps a forked
         process from using the connections of its parent."""
+        # Close them when this object is garbage collected, in case `close` is never called.
         weakref.finalize(self, _close_all, self._idle)
 
     def close(self) -> None:
@@ -71,6 +72,8 @@ class Connections:
 
 
 class _Stream:
+    """An open event stream. It implements :class:`mbi.sdk.steps.Stream`."""
+
     def __init__(self, connection: HTTPConnection, response: HTTPResponse) -> None:
         self._connection = connection
         self._response = response
@@ -100,18 +103,20 @@ def _take_usable(idle: list[HTTPConnection]) -> HTTPConnection | None:
     """Remove and return a connection that the server has not closed, if there is one."""
     while True:
         try:
-            connection = idle.pop()
+            connection = idle.pop()  # Testing for an empty list first would race with threads.
         except IndexError:
             return None
         # An unused connection becomes readable only when the server closes it.
         poller = select.poll()
         poller.register(connection.sock, select.POLLIN)
-        if not poller.poll(0):
+        is_closed_by_server = bool(poller.poll(0))  # With a timeout of 0, this does not wait.
+        if not is_closed_by_server:
             return connection
         connection.close()
 
 
 def _close_all(idle: _IdleConnections) -> None:
     for connections in list(idle.values()):
+        # `_take_usable` itself closes the connections that it skips.
         while connection := _take_usable(connections):
             connection.close()

@@ -4,8 +4,8 @@ The classes in :mod:`mbi.ops` hold convenient values, such as decimal amounts an
 objects. They are converted to the protocol's JSON form, which the ledger's own codec then reads and
 validates. The SDK therefore accepts exactly the operations that a node accepts.
 
-Other modules import this one and :mod:`mbi.ops` only when they need them. Creating those classes
-takes 25 ms, and the ``mbi`` command does not use them.
+Importing :mod:`mbi.ops` takes 25 ms, and the ``mbi`` command does not need it. Other modules
+therefore import it, and this module, only inside the functions that use them.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def ledger_operations(request: Request, decimals: Mapping[str, int]) -> list[led
         decimals: The decimal places of assets, by asset id.
 
     Raises:
-        DecimalsUnknown: An amount needs the decimals of another asset.
+        DecimalsUnknown: An amount is of an asset that is missing from ``decimals``.
         UsageError: The request is invalid.
     """
     _validate_shape(request)
@@ -44,10 +44,12 @@ def ledger_operations(request: Request, decimals: Mapping[str, int]) -> list[led
     operations = []
     with as_usage_error():
         for operation in request.operations:
-            if isinstance(operation, ops.CreateAsset):
+            if isinstance(operation, ops.CreateAsset):  # Later operations may use the new asset.
                 known_decimals[operation.asset] = operation.decimals
             name = type(operation).__name__
-            document = _structure_to_json(operation, name, "", known_decimals)
+            document = _structure_to_json(
+                operation, path=name, outer_asset="", decimals=known_decimals
+            )
             operations.append(operation_from_json(document, name))
         if request.idempotency_key is not None:
             record = idempotency_record(request.idempotency_key, operations, request.memo)
@@ -71,8 +73,15 @@ def _validate_shape(request: Request) -> None:
 def _structure_to_json(
     structure: Any, path: str, outer_asset: str, decimals: Mapping[str, int]
 ) -> dict[str, Any]:
-    """Convert an instance of a class in :mod:`mbi.ops` to the protocol's JSON form."""
-    # An amount is in units of the structure's `asset`, or else of the enclosing structure's.
+    """Convert an instance of a class in :mod:`mbi.ops` to the protocol's JSON form.
+
+    Args:
+        structure: An operation, or a dataclass that is nested in one.
+        path: The structure's name for error messages, such as ``Transfer``.
+        outer_asset: The asset of the enclosing structure. Amounts are of this asset unless the
+            structure has a field ``asset`` of its own.
+        decimals: The decimal places of assets, by asset id.
+    """
     asset = str(getattr(structure, "asset", outer_asset))
     document: dict[str, Any] = {}
     if isinstance(structure, ops.Operation | ops.Change):
@@ -115,7 +124,7 @@ def _to_minor_units(amount: object, path: str, asset: str, decimals: Mapping[str
             f'{path}: expected an amount such as "12.50", Decimal("12.50") or MinorUnits(1250), '
             f"got the {type(amount).__name__} {amount!r}"
         )
-    if TITLE_SEPARATOR in asset:  # A title is owned in whole shares.
+    if TITLE_SEPARATOR in asset:  # A title, such as a plot of land, is owned in whole shares.
         return minor_units(amount, decimals=0)
     if asset not in decimals:
         raise DecimalsUnknown(asset)
@@ -125,12 +134,12 @@ def _to_minor_units(amount: object, path: str, asset: str, decimals: Mapping[str
 def _decimal_text(number: Decimal) -> str:
     """Format a number without the trailing zeros that arithmetic leaves, and without rounding."""
     if abs(number.adjusted()) > _EXPONENT_MAX:
-        return str(number)  # This has an exponent, so it will be rejected.
+        return str(number)  # The caller rejects this text as an amount.
     whole, _, fraction = f"{number:f}".partition(".")
     return f"{whole}.{fraction.rstrip('0')}".removesuffix(".")
 
 
 def _require_integer(value: object, path: str) -> int:
-    if type(value) is not int:
+    if type(value) is not int:  # `isinstance` would accept True and False.
         raise UsageError(f"{path}: expected an integer, got {value!r}")
     return value

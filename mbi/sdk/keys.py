@@ -71,7 +71,7 @@ class Key(SigningKey):
 
     @property
     def address(self) -> str:
-        """The address of the account that is registered with this key alone."""
+        """The address that an account gets if it is registered with this key as its only key."""
         return default_address(self)
 
     def __repr__(self) -> str:
@@ -79,5 +79,5 @@ class Key(SigningKey):
 
 
 def default_address(signer: Signer) -> str:
-    """Return the address of the account that is registered with one key alone."""
+    """Return the address that an account gets if it is registered with only the signer's key."""
     return format_address(address_of(PublicKey(signer.public_key)))

@@ -1,11 +1,15 @@
 """Chooses the node for each HTTP request, and repeats the request if that node fails.
 
 A client uses one node until it fails, and then the next one. Before it uses a node, and every few
-seconds afterwards, it checks that the node serves the right chain and is ready.
+seconds afterwards, it checks that the node serves the right chain and is *ready*: it is up to date,
+and its network can finalize transactions. A network is *paused* if too few validators are online.
 
 Nodes can be at different heights. Every request therefore names the greatest height that the client
 has seen as ``min_height``, and a node responds only when it has reached that height. A client thus
 reads its own writes, even behind a load balancer.
+
+Functions that return ``Steps`` do no I/O. Read their ``yield from`` as ``await``
+(:mod:`mbi.sdk.steps`).
 """
 
 from __future__ import annotations
@@ -32,7 +36,7 @@ TIMEOUT_S_MAX: Final = 30 * 24 * 3600
 RESPONSE_TIMEOUT_S: Final = 10.0
 """Longest wait for one node before the next is tried. A busy node responds within 8 seconds."""
 STATUS_TIMEOUT_S: Final = 2.0
-"""Longest wait for the first check of a node's status, if there are other nodes to try."""
+"""Longest wait for a node's status when a call first tries that node, if there are other nodes."""
 CHECK_INTERVAL_S: Final = 5.0
 """Time after which a node's status is checked again. A node that has lost its peers still serves
 requests, so only this check reveals that it is no longer ready."""
@@ -42,7 +46,7 @@ BACKOFF_S_MAX: Final = 2.0
 
 PROBLEM_JSON: Final = "application/problem+json"
 NODE_SPECIFIC_CODES: Final = frozenset({"pruned", "cursor_ahead", "forbidden_origin"})
-"""The errors that one node will always repeat, although another node may serve the request."""
+"""The errors for which a retry is pointless at the same node, but may succeed at another node."""
 RATE_LIMIT_CODES: Final = frozenset({"rate_limited", "too_many_connections"})
 """The errors with which a node asks a client to slow down, without processing its request."""
 
@@ -57,11 +61,11 @@ class Call(msgspec.Struct, kw_only=True):
     content_type: str = JSON
     accept: str = JSON
     wait_s: float = 0.0
-    """The time for which the node may delay its response on purpose."""
+    """The time for which the node may delay its response on purpose, as in long polling."""
     deadline: float | None = None
-    """The ``time.monotonic()`` at which to give up. The default follows from the timeout."""
+    """The ``time.monotonic()`` at which to give up. By default, the pool's timeout applies."""
     needs_ready_node: bool = False
-    """If False, a node that is up to date serves the request even while the network is paused."""
+    """Whether only a ready node may be used. If False, any node that is up to date will do."""
     is_repeatable: bool = True
     """Whether the request may be sent again if a node may already have processed it."""
     was_unanswered: bool = False
@@ -115,7 +119,9 @@ class NodePool:
         self.is_development_chain = False
         """Whether the genesis has been verified to describe a development network."""
         self._retry = retry
+        """If False, each node is tried only once, ready or not, unless it reports a rate limit."""
         self._checked_until: dict[NodeUrl, float] = {}
+        """The monotonic time until which each node is used without another check of its status."""
 
     def get(self, path: str, **query: str | int | None) -> Steps[Any]:
         """Return the JSON document at a path. Raises the same errors as :meth:`send`."""
@@ -133,13 +139,15 @@ class NodePool:
             UsageError: The nodes serve another chain.
         """
         deadline = call.deadline or time.monotonic() + self.timeout_s
+        # The nodes that are still worth trying, each with the earliest time of its next attempt.
         next_try = dict.fromkeys(self.nodes, 0.0)
         backoff_s = dict.fromkeys(self.nodes, BACKOFF_FIRST_S)
         errors: dict[NodeUrl, MbiError] = {}
         while next_try:
             node = min(next_try, key=next_try.__getitem__)
             now = time.monotonic()
-            if errors and max(now, next_try[node]) >= deadline:
+            is_too_late = max(now, next_try[node]) >= deadline
+            if is_too_late and errors:  # The first attempt is made even after the deadline.
                 break
             if next_try[node] > now:
                 yield Sleep(next_try[node] - now)
@@ -174,14 +182,16 @@ class NodePool:
 
     def _check(self, node: NodeUrl, call: Call, *, is_first_try: bool) -> Steps[None]:
         """Raise _NodeFailure unless the node serves the right chain and is fit for the call."""
+        # The check is of no use without retries, an expected chain id or another node to prefer.
         has_nothing_to_check = not self._retry and self.chain_id is None and len(self.nodes) == 1
         if has_nothing_to_check or time.monotonic() < self._checked_until.get(node, 0.0):
             return
         status_call = Call(path="/v1/status")
         timeout_s = self._response_timeout_s()
-        if is_first_try and len(self.nodes) > 1:
+        can_try_others_first = is_first_try and len(self.nodes) > 1
+        if can_try_others_first:
             timeout_s = min(timeout_s, STATUS_TIMEOUT_S)
-        result = yield _to_exchange(node, status_call, {}, timeout_s)
+        result = yield _to_exchange(node, status_call, extra_query={}, timeout_s=timeout_s)
         status = _decode(node, status_call, result)
         if not isinstance(status, dict) or "chain_id" not in status:
             raise _foreign_response(node, status_call, result)
@@ -194,15 +204,16 @@ class NodePool:
             return
         # The node is not ready. A call that does not need a ready node still prefers one, so it
         # tries the other nodes before it uses this one.
-        if call.needs_ready_node or (is_first_try and len(self.nodes) > 1):
+        if call.needs_ready_node or can_try_others_first:
             raise _NodeFailure(NotReady(f"node {node} is not ready: {status['reason']}"))
-        # This probe succeeds if the node's data is current, even while the network is paused.
+        # This raises _NodeFailure unless the node is up to date. The network may be paused.
         yield from self._exchange(node, Call(path="/readyz/reads"))
 
     def _exchange(self, node: NodeUrl, call: Call) -> Steps[Any]:
+        """Send a call to one node, with ``min_height`` added, and return the decoded response."""
         query: Query = {}
-        chooses_height = "min_height" in call.query or "min_height=" in call.path
-        if self.min_height and call.path.startswith("/v1/") and not chooses_height:
+        has_own_min_height = "min_height" in call.query or "min_height=" in call.path
+        if self.min_height and call.path.startswith("/v1/") and not has_own_min_height:
             query = {"min_height": self.min_height}
         result = yield _to_exchange(node, call, query, self._response_timeout_s() + call.wait_s)
         if isinstance(result, Response):
@@ -252,7 +263,10 @@ def _to_exchange(node: NodeUrl, call: Call, extra_query: Query, timeout_s: float
 
 
 def _decode(node: NodeUrl, call: Call, result: Response | NoResponse) -> Any:
-    """Return the content of a successful response, or raise ApiProblem or _NodeFailure."""
+    """Return the content of a successful response, or raise ApiProblem or _NodeFailure.
+
+    This also sets ``call.was_unanswered`` if the node may have processed a failed request.
+    """
     if isinstance(result, NoResponse):
         call.was_unanswered |= result.was_connected
         raise _connection_failure(node, call, result)
@@ -268,14 +282,17 @@ def _decode(node: NodeUrl, call: Call, result: Response | NoResponse) -> Any:
     if not is_success and _media_type(result) == PROBLEM_JSON:
         problem = _parse_json(result.body)
         if isinstance(problem, dict) and "code" in problem:
+            # An internal error may have occurred after the node had acted on the request.
             call.was_unanswered |= result.status == HTTPStatus.INTERNAL_SERVER_ERROR
             raise _problem_error(node, result, problem)
-    # A proxy responds with 502 or 504 when it has lost the node, perhaps after the node has acted.
+    # The response is not a node's. The node may still have acted: a proxy may have altered a
+    # successful response, or may report with 502 or 504 that it lost its connection to the node.
     call.was_unanswered |= is_success or result.status >= HTTPStatus.INTERNAL_SERVER_ERROR
     raise _foreign_response(node, call, result)
 
 
 def _problem_error(node: NodeUrl, response: Response, document: Json) -> ApiProblem | _NodeFailure:
+    """Return a _NodeFailure if another attempt may succeed, or else an error that ends the call."""
     problem = ApiProblem(
         status=response.status,
         problem_code=document["code"],

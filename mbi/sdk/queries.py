@@ -1,4 +1,8 @@
-"""Reading from the chain: the clock, amounts, receipts and lists."""
+"""Reads from the chain: the clock, amounts, receipts and lists.
+
+A *document* is a decoded JSON response of the HTTP API. Functions that return ``Steps`` do no I/O.
+Read their ``yield from`` as ``await`` (:mod:`mbi.sdk.steps`).
+"""
 
 from __future__ import annotations
 
@@ -30,13 +34,14 @@ from mbi.sdk.urls import Query
 PAGE_ITEMS_MAX: Final = 100
 """The largest page that a node returns."""
 PAGE_WORTH_ITEMS_MIN: Final = 20
-"""A full page costs a node less than one request per item if it has at least this many of the
-items that the client is looking for."""
+"""Number of wanted items that a full page must contain to be worth fetching. For fewer items,
+separate requests cost the node less."""
 PROOF_WAIT_S: Final = 30.0
-"""The longest time for which a node delays a proof until a later block makes it possible."""
+"""Longest time for which a node delays a proof, because the proof needs a block that is not
+final yet."""
 VALID_FOR_MS: Final = 300_000
-"""The lifetime of a new transaction. Half of the usual validity window leaves room for clocks that
-are wrong in either direction."""
+"""The lifetime of a new transaction. Nodes accept an expiry time only if it is within the *validity
+window*, usually the next ten minutes. The middle of it allows for a clock that is fast or slow."""
 CLOCK_TOLERANCE_MS: Final = 2_000
 """A development node's clock is believed without proof if it is this close to the local clock."""
 
@@ -62,13 +67,15 @@ def now_ms(pool: NodePool) -> Steps[int]:
 
     The result determines when new transactions expire. By reporting a false time, a malicious node
     could make the client sign a transaction that becomes valid years later. A node's claim to be on
-    a development network is therefore verified against the chain id.
+    a development network is therefore verified: its genesis must say so, and must hash to the
+    chain id.
     """
     status = yield from pool.get("/v1/status")
     local_ms = time.time_ns() // 1_000_000
     if not status["dev"]:
         return local_ms
-    if abs(status["now_ms"] - local_ms) > CLOCK_TOLERANCE_MS and not pool.is_development_chain:
+    do_clocks_differ = abs(status["now_ms"] - local_ms) > CLOCK_TOLERANCE_MS
+    if do_clocks_differ and not pool.is_development_chain:
         genesis = yield from pool.get("/v1/genesis")
         _verify_development_genesis(genesis, (yield from chain_id(pool)))
         pool.is_development_chain = True
@@ -158,7 +165,7 @@ def decimals(pool: NodePool, asset: str) -> Steps[int]:
 
 
 def to_decimal(pool: NodePool, minor_units: str, asset: str) -> Steps[Decimal]:
-    """Convert an amount of the HTTP API to whole units, exactly."""
+    """Convert minor units to an exact amount: with two decimals, ``"1250"`` is 12.50."""
     return Decimal(units_text(int(minor_units), (yield from decimals(pool, asset))))
 
 
@@ -166,8 +173,10 @@ def balance(pool: NodePool, address: str, asset: str) -> Steps[Decimal]:
     """Return the available balance of an account, which must be registered."""
     validate_address(address)
     account = yield from pool.get(f"/v1/accounts/{address}")
+    # The account's document includes at most one page of balances. If that page is full, there may
+    # be more, so the paginated list is read instead.
     page = {"items": account["balances"], "next_cursor": None}
-    if len(account["balances"]) >= PAGE_ITEMS_MAX:  # The account's document lists no more.
+    if len(account["balances"]) >= PAGE_ITEMS_MAX:
         page = yield from pool.get(f"/v1/accounts/{address}/balances", limit=PAGE_ITEMS_MAX)
     while True:
         amounts = {item["asset"]: item["amount"] for item in page["items"]}
@@ -192,7 +201,7 @@ def transaction(pool: NodePool, transaction_id: str) -> Steps[Json]:
     for _ in pool.nodes[1:]:
         if not may_be_pruned(document):
             break
-        pool.avoid(pool.nodes[0])
+        pool.avoid(pool.nodes[0])  # The first node in the order is the one that responded.
         document = yield from pool.get(path)
     return document
 
@@ -218,6 +227,7 @@ def latest_transactions(pool: NodePool, address: str, ids: set[str]) -> Steps[di
 
 def may_be_pruned(document: Json) -> bool:
     """Return whether an unknown transaction may be in a block that the node no longer has."""
+    # `first_height` is the node's oldest block. It is above 0 only if the node has pruned blocks.
     return document["status"] == "unknown" and bool(document.get("first_height"))
 
 
@@ -238,7 +248,10 @@ def receipt(pool: NodePool, transaction_id: str) -> Steps[Receipt | None]:
 
 
 def to_receipt(document: Json, *, replayed: bool = False) -> Receipt:
-    """Convert the document of a finalized transaction."""
+    """Convert the document of a finalized transaction.
+
+    ``replayed`` means that the transaction came from an earlier use of the same idempotency key.
+    """
     events = tuple(
         Event(cursor=None, type=event["type"], transaction_id=document["id"], data=event)
         for event in document["events"]

@@ -1,4 +1,7 @@
-"""Requests, and the conversion of single arguments such as amounts, times and addresses."""
+"""The class :class:`Request`, and the conversion of arguments such as amounts and times.
+
+A request here is not an HTTP request, but what an application wants one transaction to do.
+"""
 
 from __future__ import annotations
 
@@ -80,15 +83,16 @@ def minor_units(text: str, decimals: int) -> int:
         UsageError: The text is not a plain number, or has more decimals than the asset.
     """
     match = _DECIMAL_NUMBER.fullmatch(text)
-    if match is None or len(match[2] or "") > decimals:
+    whole, fraction = match.groups(default="") if match else ("", "")
+    if match is None or len(fraction) > decimals:
         raise UsageError(
             f"amount {text[:80]!r} must be a number with up to {decimals} digits after the point"
         )
-    return int(match[1] + (match[2] or "").ljust(decimals, "0"))
+    return int(whole + fraction.ljust(decimals, "0"))
 
 
 def to_time_ms(moment: object, name: str) -> int:
-    """Convert a time to milliseconds since the Unix epoch, or raise :class:`UsageError`."""
+    """Convert a time to Unix milliseconds. A :class:`UsageError` calls the argument ``name``."""
     if not isinstance(moment, datetime) or moment.utcoffset() is None:
         raise UsageError(f"{name}: expected a datetime with a time zone, got {moment!r}")
     return (moment - UNIX_EPOCH) // timedelta(milliseconds=1)

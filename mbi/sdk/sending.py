@@ -1,15 +1,18 @@
 """Sends transactions so that each request takes effect at most once, and reports the outcome.
 
-These rules make that safe (ADR 0042):
+A *request* here is what the application wants one transaction to do, not an HTTP request. These
+rules make retries safe (ADR 0042):
 
 1. A retry sends the same bytes, which the chain executes at most once.
-2. A request is signed again only after a node has reported that its transaction expired. A node
-   that has pruned the relevant blocks never reports that, so the outcome is then unknown.
-3. If a node may have accepted the transaction earlier, it can take effect until it expires. The
-   client then keeps trying after any other rejection, instead of reporting it.
+2. A request is signed again only after a node has reported that its transaction expired without
+   being executed. A node that has pruned the relevant blocks cannot tell, so the outcome is then
+   unknown.
+3. A transaction that any node may have accepted can take effect until it expires. If a later
+   attempt is rejected for a reason other than expiry, the client therefore keeps trying.
 4. A transaction's first operation records the request's idempotency key on the chain, and fails if
    the account has used that key before (``ledger.idempotency``). A request with a key is therefore
-   safe to repeat even after the application has crashed.
+   safe to repeat even after the application has crashed. The record is an *anchor*: a hash (its
+   ``document``) stored under a name (its ``reference``), here the request's hash under the key.
 
 Functions that return ``Steps`` do no I/O. Read their ``yield from`` as ``await``
 (:mod:`mbi.sdk.steps`).
@@ -67,8 +70,9 @@ class _Submission(msgspec.Struct, kw_only=True):
     key_record: AnchorRecord | None
     """The operation that records the idempotency key, if the request has one."""
     signers: Sequence[Signer] = ()
-    """The keys with which the request is signed. There are none if the caller has signed it."""
+    """The signing keys. There are none if the caller has passed in a signed transaction."""
     needs_signing: bool = False
+    """Whether a new transaction must be signed: at first, and after the previous one expired."""
     times_signed: int = 0
     is_accepted: bool = False
     """Whether the current node is believed to have the transaction, as pending or final."""
@@ -84,7 +88,7 @@ class _Submission(msgspec.Struct, kw_only=True):
 
 
 class Sender:
-    """An account and its keys. :class:`mbi.Account` documents the behaviour."""
+    """Sends requests for one account. :class:`mbi.Account` documents the behaviour."""
 
     def __init__(self, pool: NodePool, signers: Sequence[Signer], address: str | None) -> None:
         self.address = default_address(signers[0]) if address is None else address
@@ -140,7 +144,7 @@ class Sender:
                 return ledger_operations(request, self._pool.decimals)
             except DecimalsUnknown as error:
                 asset = error.asset
-            yield from queries.decimals(self._pool, asset)
+            yield from queries.decimals(self._pool, asset)  # This fills `self._pool.decimals`.
 
 
 def submit(pool: NodePool, transaction: Transaction) -> Steps[Receipt]:
@@ -168,6 +172,7 @@ def _key_record(transaction: Transaction) -> AnchorRecord | None:
     first, *others = transaction.decoded.transaction.operations
     if not isinstance(first, AnchorRecord):
         return None
+    # An anchor can have other purposes. It records a key only if it holds this request's hash.
     is_key_record = first == idempotency_record(first.reference, others, transaction.memo)
     return first if is_key_record else None
 
@@ -186,8 +191,9 @@ def _complete_all(pool: NodePool, submissions: Sequence[_Submission]) -> Steps[l
     except MbiError as error:
         unresolved = [item for item in submissions if item.result is None]
         ids = [item.transaction.id for item in unresolved if item.may_take_effect]
-        if not ids and len(unresolved) == len(submissions):
-            raise  # Nothing has happened, so the cause itself is the most useful error.
+        has_nothing_happened = not ids and len(unresolved) == len(submissions)
+        if has_nothing_happened:
+            raise  # The outcome is known, so the cause itself is the most useful error.
         if len(submissions) == 1:
             summary = f"the outcome of transaction {ids[0]} is unknown"
         else:
@@ -225,8 +231,9 @@ class _Batch:
         self._pool = pool
         self._submissions = submissions
         self._deadline = 0.0
-        self._obstacle = ""
-        """The latest reason that a node gave for a delay."""
+        """The monotonic time at which to give up. It is extended when a transaction is final."""
+        self._last_reason = ""
+        """The latest reason that a node gave for rejecting or delaying a transaction."""
 
     def complete(self) -> Steps[None]:
         """Give every submission its result, or raise an error if there is no progress."""
@@ -234,14 +241,14 @@ class _Batch:
         # Looking up the idempotency keys first avoids that.
         for submission in self._submissions:
             submission.result = yield from self._earlier_result(submission)
-        # A hardware key can be slow, so the first signatures do not count against the timeout.
+        # Signing in hardware can be slow, so the timeout starts only after the first signatures.
         yield from self._sign()
         self._extend_deadline()
         while unresolved := [item for item in self._submissions if item.result is None]:
             if time.monotonic() >= self._deadline:
-                reason = f" ({self._obstacle})" if self._obstacle else ""
+                reason = f" ({self._last_reason})" if self._last_reason else ""
                 raise Unreachable(f"no progress for {self._pool.timeout_s:g} s{reason}")
-            yield from self._sign()
+            yield from self._sign()  # This replaces the transactions that have expired.
             pause_s = yield from self._submit([item for item in unresolved if not item.is_accepted])
             accepted = [item for item in unresolved if item.is_accepted and item.result is None]
             if accepted:
@@ -291,6 +298,7 @@ class _Batch:
         try:
             outcomes = (yield from self._pool.send(call))["items"]
         finally:
+            # If the response to any attempt was lost, that node may have accepted the transactions.
             for submission in submissions:
                 submission.may_take_effect |= call.was_unanswered
         # Record all acceptances first, because handling another outcome can raise an error.
@@ -308,29 +316,34 @@ class _Batch:
     def _on_not_accepted(self, submission: _Submission, outcome: Json) -> Steps[None]:
         """Give the submission a result, mark it for signing, or leave it to be submitted again."""
         code = outcome["code"]
-        self._obstacle = f"{code}: {outcome['detail']}"
+        self._last_reason = f"{code}: {outcome['detail']}"
         if outcome["status"] == "unknown":
             # The transaction is so old that it could be in a block that the node has pruned.
             submission.result = yield from self._earlier_result(submission)
             if submission.result is None:
-                raise OutcomeUnknown(self._obstacle)
+                raise OutcomeUnknown(self._last_reason)
         elif code == Expired.code:
             # If the request was already signed again, and the new transaction expired before any
             # node accepted it, the local clock must be wrong. Signing once more would not help.
             is_clock_wrong = submission.times_signed > 1 and not submission.may_take_effect
-            submission.may_take_effect = False
+            submission.may_take_effect = False  # An expired transaction can never be executed.
             if submission.signers and not is_clock_wrong:
                 submission.needs_signing = True
             else:
                 submission.result = self._rejection(submission, code)
         elif outcome["retry_after_s"] is None and not submission.may_take_effect:
+            # The rejection is permanent, and no earlier attempt can still succeed (rule 3).
             submission.result = self._rejection(submission, code)
 
     def _rejection(self, submission: _Submission, code: str) -> TransactionRejected:
-        return TransactionRejected(self._obstacle, code, submission.transaction.id)
+        return TransactionRejected(self._last_reason, code, submission.transaction.id)
 
     def _collect(self, accepted: Sequence[_Submission]) -> Steps[None]:
-        """Wait a short time for the last transaction, and if it is final, read all results."""
+        """Wait briefly for the last accepted transaction, and then read the results of all.
+
+        The last one was submitted last, so the others are probably final when it is. While it is
+        still pending, nothing is read.
+        """
         if not (yield from self._has_stopped_pending(accepted[-1])):
             return
         ids = [item.transaction.id for item in accepted]
@@ -350,7 +363,7 @@ class _Batch:
     def _has_stopped_pending(self, submission: _Submission) -> Steps[bool]:
         """Wait for up to ``LONG_POLL_S``, and return whether a transaction is no longer pending."""
         wait_s = max(0.01, min(LONG_POLL_S, self._remaining_s()))
-        # A node waits for an outcome only in a request that submits the transaction.
+        # The API offers this wait only as part of a submission, so the same bytes are sent again.
         call = Call(
             path="/v1/transactions",
             query={"wait": "finalized", "timeout": f"{wait_s:.2f}"},
@@ -363,18 +376,19 @@ class _Batch:
         try:
             outcome = yield from self._pool.send(call)
         except ApiProblem:
-            # The node no longer has the transaction. The next batch will report the reason.
+            # The node no longer has the transaction. Submitting it again will reveal the reason.
             yield Sleep(min(RESUBMIT_PAUSE_S, self._remaining_s()))
             return True
-        self._obstacle = outcome["detail"] or ""
+        self._last_reason = outcome["detail"] or ""
         return bool(outcome["status"] != "pending")
 
     def _final_result(self, submission: _Submission, document: Json) -> Steps[Result]:
+        """Return the result of an executed transaction, given the API's JSON form of it."""
         if document["status"] == "finalized":
             return queries.to_receipt(document)
         earlier = None
         if document["code"] == AnchorExists.code:
-            # Another program may have used the same key at the same time.
+            # Another program may have used the idempotency key since this client looked it up.
             earlier = yield from self._earlier_result(submission)
         return earlier or queries.to_failure(document)
 
@@ -393,7 +407,7 @@ class _Batch:
         if anchor is None:
             return None
         original_id = anchor["transaction"]
-        is_same_request = anchor["document"] == record.document.hex()  # These are request hashes.
+        is_same_request = anchor["document"] == record.document.hex()  # Compare request hashes.
         if not is_same_request:
             where = f" in transaction {original_id}" if original_id else ""
             message = (
@@ -405,5 +419,6 @@ class _Batch:
             document = yield from queries.transaction(self._pool, original_id)
             if document["status"] == "finalized":
                 return queries.to_receipt(document, replayed=True)
-        # The request has taken effect, but its block was pruned or the key came with the genesis.
+        # The request has taken effect, but its transaction is not available. Either its block was
+        # pruned, or the genesis took the record over from an earlier chain.
         return Receipt(id=None, height=None, replayed=True)

@@ -1,7 +1,10 @@
 """The steps that the SDK's generators yield, and that a client carries out.
 
-A function of type ``Steps[T]`` reads like a coroutine with ``yield from`` in place of ``await``.
-It yields one step at a time, receives the result of that step, and finally returns a ``T``.
+The SDK's logic does no I/O itself. It yields a *step*, such as "send this HTTP request", and the
+client performs it. The blocking client and the asyncio client can therefore share that logic.
+
+A function that returns ``Steps[T]`` reads like a coroutine with ``yield from`` in place of
+``await``. It yields one step at a time, receives that step's result, and finally returns a ``T``.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ class Stream(Protocol):
     """The body of a response that is read piece by piece."""
 
     def read(self) -> Any:
-        """Return the next bytes, or an awaitable of them. They are empty if the stream is lost."""
+        """Return the next bytes, or empty bytes if the stream is lost. May be a coroutine."""
 
     def close(self) -> None:
         """Close the connection."""
@@ -58,7 +61,7 @@ class Response(Struct, frozen=True, kw_only=True):
     """The headers, by lower-case name."""
     body: bytes = b""
     stream: Stream | None = None
-    """The open body, if an event stream was requested and the response is one."""
+    """The unread body, if the response is the requested event stream. ``body`` is then empty."""
 
 
 class NoResponse(Struct, frozen=True, kw_only=True):

@@ -1,7 +1,10 @@
 """Follows the event stream of the nodes, without losing or repeating an event.
 
-Each message of a stream has an id that is the same on every node. The reader remembers the last id,
-and when a connection ends, it continues from there at any node.
+The messages of a stream have ids that are the same on every node. The reader remembers the last id
+as its *cursor*, and when a connection ends, it continues from there at any node.
+
+Functions that return ``Steps`` do no I/O. Read their ``yield from`` as ``await``, and ``Emit`` as
+passing an item to the application (:mod:`mbi.sdk.steps`).
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from mbi.sdk.requests import validate_address
 from mbi.sdk.steps import EVENT_STREAM, RESPONSE_BYTES_MAX, Emit, Read, Sleep, Steps, Stream
 
 HEARTBEAT_INTERVAL_S: Final = 3.0
-"""The interval at which a node sends the message ``alive``."""
+"""The interval at which a node sends a heartbeat, which is a message of the type ``alive``."""
 STALL_S: Final = 10.0
 """Time without a new block after which the reader connects again. A node that has lost its peers
 keeps sending heartbeats, and connecting again finds a node that is ready."""
@@ -30,19 +33,22 @@ RECONNECT_PAUSE_S: Final = 0.1
 """Pause after a connection has ended, so that a failing node cannot cause a busy loop."""
 
 GIVER_FIELDS: Final = {"transferred": "source", "delivered": "giver", "minted": None}
-"""The types of event that credit the account ``to``, each with the field that names the giver."""
+"""The types of event that credit the account in their field ``to``. Each maps to the field that
+names the paying account, or to None if there is no such account."""
 
 
 def events(pool: NodePool, topics: Sequence[str], after: str | None) -> Steps[None]:
-    """Emit the events of the topics, forever."""
+    """Emit the events of the topics forever, from the cursor ``after`` or from the first block."""
     with closing(_Reader(pool, topics or ["events"], after)) as reader:
         while True:
             yield Emit((yield from reader.next_event()))
 
 
 def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
-    """Emit the deposits of an account, forever."""
+    """Emit an account's deposits forever, from the cursor ``after`` or from the first block."""
     validate_address(address)
+    # An event does not include the memo, so its transaction is fetched. The latest transaction is
+    # kept, because it may contain several deposits.
     transaction: Json = {"id": None}
     with closing(_Reader(pool, [f"account:{address}"], after)) as reader:
         while True:
@@ -57,7 +63,7 @@ def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
             assert event.transaction_id is not None
             if transaction["id"] != event.transaction_id:
                 transaction = yield from queries.transaction(pool, event.transaction_id)
-            if transaction["status"] != "finalized":
+            if transaction["status"] != "finalized":  # For example, its block has been pruned.
                 raise Unreachable(f"no node has the memo of transaction {event.transaction_id}")
             asset = event.data["asset"]
             deposit = Deposit(
@@ -93,11 +99,13 @@ class _Reader:
         self._topics = ",".join(topics)
         self._cursor = after
         self._from_first_block = from_first_block
+        """Where to start without a cursor: at the first block, or else after the latest block."""
         self._stream: Stream | None = None
         self._incomplete = b""
         """The start of a message whose end has not arrived yet."""
         self._messages: deque[bytes] = deque()
         self._last_progress = 0.0
+        """The monotonic time at which the cursor last moved or the connection was opened."""
 
     def close(self) -> None:
         """Close the connection. The next read opens another."""
@@ -110,10 +118,11 @@ class _Reader:
         """Return the next message that is meant for the application."""
         while True:
             message = yield from self.next_message()
+            # A node sends `lagged` before it disconnects a slow reader, which then connects again.
             if message["event"] in ("alive", "lagged"):
                 continue
             data = msgspec.json.decode(message["data"])
-            if "id" in message:
+            if "id" in message:  # Only the messages about the state of consensus have no id.
                 self._pool.observe_height(data["height"])
             id_field = "id" if message["event"] == "transaction" else "transaction"
             return Event(
@@ -127,14 +136,16 @@ class _Reader:
         """Return the fields of the next message, and move the cursor to it."""
         deadline = time.monotonic() + self._pool.timeout_s + HEARTBEAT_INTERVAL_S
         while not self._messages:
+            # A connection that fails is closed, and its node is moved to the end of `nodes`.
             if self._stream is None and time.monotonic() >= deadline:
                 raise Unreachable(
                     f"the event stream of {self._pool.nodes[-1]} delivers nothing; check that no "
                     "proxy buffers it"
                 )
             yield from self._read()
-        lines = (line.partition(": ") for line in self._messages.popleft().decode().split("\n"))
-        message = {name: value for name, _, value in lines}
+        lines = self._messages.popleft().decode().split("\n")
+        fields = (line.partition(": ") for line in lines)
+        message = {name: value for name, _, value in fields}
         if "id" in message and message["id"] != self._cursor:
             self._cursor = message["id"]
             self._last_progress = time.monotonic()
@@ -149,9 +160,10 @@ class _Reader:
         data = yield Read(self._stream)
         if not data or len(self._incomplete) > RESPONSE_BYTES_MAX:
             self.close()
-            self._pool.avoid(self._pool.nodes[0])
+            self._pool.avoid(self._pool.nodes[0])  # The first node is the one in use.
             yield Sleep(RECONNECT_PAUSE_S)
             return
+        # An empty line ends a message.
         *complete, self._incomplete = (self._incomplete + data).split(b"\n\n")
         self._messages.extend(message for message in complete if b"data: " in message)
 

@@ -30,7 +30,8 @@ from mbi.sdk.pool import parse_chain_id
 from mbi.sdk.requests import Request, as_usage_error, to_time_ms
 
 FILE_BYTES_MAX: Final = 4 * TRANSACTION_BYTES_MAX
-"""Maximum size of a transaction in JSON, which is larger than its binary encoding."""
+"""Maximum size of a transaction's JSON file. Hex doubles the size of the binary encoding, and the
+rest is a margin."""
 
 
 class Transaction:
@@ -67,8 +68,8 @@ class Transaction:
             chain_id: The chain id of the network, in hex.
             sender: The address of the sending account.
             signers: The public keys of all signers. None can be added or left out later.
-            until: The expiry time. Nodes accept the transaction only during the network's validity
-                window before this time, which is ten minutes by default.
+            until: The expiry time. Nodes accept the transaction only in the last ten minutes before
+                this time. The network's validity window can set another duration.
 
         Returns:
             The transaction, with a random nonce.
@@ -76,7 +77,7 @@ class Transaction:
         Raises:
             UsageError: An argument is invalid.
         """
-        from mbi.sdk.conversion import ledger_operations
+        from mbi.sdk.conversion import ledger_operations  # This import is slow.
 
         return cls.from_operations(
             ledger_operations(request, decimals={}),
@@ -103,6 +104,8 @@ class Transaction:
         if not all(isinstance(key, bytes) for key in public_keys):
             raise UsageError("expected the signers as public keys in bytes, such as key.public_key")
         with as_usage_error():
+            # Without private `keys`, this signs nothing. It lists the `cosigners` as the signers,
+            # and fills their signatures with zeros.
             wire = sign_transaction(
                 chain_id=Digest(parse_chain_id(chain_id)),
                 sender=parse_address(sender),
@@ -144,7 +147,8 @@ class Transaction:
             )
         signatures = list(body.signatures)
         index = body.signers.index(PublicKey(signer.public_key))
-        signatures[index] = Signature(signer.sign(self.decoded.preimage))
+        message_to_sign = self.decoded.preimage
+        signatures[index] = Signature(signer.sign(message_to_sign))
         wire = encode(replace(body, signatures=tuple(signatures)))
         return type(self)(wire, chain_id=self.chain_id)
 

@@ -1,7 +1,7 @@
 """Node URLs, and the credentials that a proxy in front of a node may require.
 
-Credentials are separated from a URL as soon as it is parsed. Every message and ``repr`` of the SDK
-then uses only the remaining part.
+Credentials are separated from a URL as soon as it is parsed. The SDK's error messages and
+``repr`` texts use only the rest of the URL, so they never reveal a password.
 """
 
 from __future__ import annotations
@@ -20,11 +20,12 @@ Query = Mapping[str, str | int | None]
 """The parameters of a query string. Those that are None are left out."""
 
 _HEADER_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
-_HEADER_VALUE: Final = re.compile(r"[ -~]*")
+_HEADER_VALUE: Final = re.compile(r"[ -~]*")  # Printable ASCII.
 _PATH: Final = re.compile(r"[A-Za-z0-9/._~%+-]*")
-"""The path of a node URL. It must not contain @. That happens if a password contains a slash, and
-the user name would then be mistaken for the host."""
+"""The path of a node URL. It excludes @ to catch a password with a slash: ``user:12/34@node``
+would otherwise be read as the host ``user``, the port 12 and the path ``/34@node``."""
 _HOST: Final = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*\.?|[0-9a-f:.]*:[0-9a-f:.]*")
+"""A host name or an IPv4 address, or else an IPv6 address."""
 
 
 class NodeUrl(Struct, frozen=True, eq=False):
@@ -72,6 +73,7 @@ def _split(url: str) -> SplitResult | None:
     """Return the parts of a usable URL, or None."""
     try:
         parts = urlsplit(url)
+        # Reading `port` raises ValueError if the port is not a number or is out of range.
         has_address = _HOST.fullmatch(parts.hostname or "") and parts.port != 0
     except ValueError:
         return None
@@ -83,14 +85,17 @@ def _split(url: str) -> SplitResult | None:
 
 def _redact(text: str) -> str:
     """Replace the credentials and the query string of a malformed URL by asterisks."""
-    text = re.sub(r"(?s)^(\w+://)?.*@", r"\1***@", text)
-    text = re.sub(r"(?s)\?.*", "?***", text)
+    text = re.sub(r"(?s)^(\w+://)?.*@", r"\1***@", text)  # From the scheme to the last @.
+    text = re.sub(r"(?s)\?.*", "?***", text)  # Everything after the first question mark.
     # A port that is not a number may be a password whose host was forgotten.
     return re.sub(r"(?s):(?!//|\d+(/|$)).*", ":***", text)
 
 
 def request_target(path: str, query: Query) -> str:
-    """Return the percent-encoded path and query string. The path may already have either."""
+    """Return the percent-encoded path, followed by the query string.
+
+    ``path`` may already be percent-encoded, and may already have query parameters of its own.
+    """
     if not path.startswith("/"):
         raise UsageError(f"expected a path such as /v1/status, got {_redact(path)!r}")
     target = quote(path, safe="/:%?=&,+")

@@ -1,20 +1,23 @@
 """Admission control decides which queued transaction is validated next, if any (ADR 0022).
 
-A *source* is the client or peer that sent a transaction. *Weight* is an estimate of the CPU time
-that a transaction needs (``ledger.weight``). The same rules apply to all sources:
+A transaction's *source* is the client or peer that delivered it, and its *sender* is the account
+that it names. A *batch* holds the transactions of one client request or one gossip message.
+*Weight* is an estimate of the CPU time that a transaction needs (``ledger.weight``). The same rules
+apply to all sources:
 
 - Sources take turns, so each gets an equal share of validation (``node.admission.queue``).
 - A transaction is validated only if the mempool has room for it. The mempool counts only verified
   transactions, so a forged transaction never uses up the mempool space of its alleged sender.
 - Validating a transaction that is then not admitted is *wasted* work. A source that causes too much
-  wasted work is paused.
-- Gossip whose nonce is already taken does not count as wasted work, and a flood of it is
-  dropped undecoded. An honest peer can be late, and cannot know that a sender gave another
-  transaction to this node.
+  wasted work is *paused*: its transactions are not validated for a while.
+- A nonce is *taken* if a pending or executed transaction of the same sender has it. An honest peer
+  can gossip a transaction with a taken nonce, because it is late or because the sender gave this
+  node a different transaction. Such gossip therefore does not count as wasted work, but a flood of
+  it is dropped undecoded.
 
-A client's request waits briefly when it cannot continue, and is then rejected. Gossiped
-transactions are dropped at once; the node fetches them later if a block contains them. In both
-cases the transactions are never decoded, so overload costs little CPU time.
+If there is no room or the source is paused, a client's request waits briefly and is then rejected.
+Gossiped transactions are dropped at once; the node fetches them later if a block contains them. In
+both cases the transactions are never decoded, so overload costs little CPU time.
 """
 
 from __future__ import annotations
@@ -37,15 +40,14 @@ from node.core.shared import Core
 from p2p.budget import TokenBucket
 
 TURN_WEIGHT: Final = 5_000
-"""Weight after which a batch's turn ends: about 32 payments. A *batch* holds the transactions of
-one client request or one gossip message."""
+"""Weight after which a batch's turn ends: about 32 payments."""
 
 WAIT_S: Final = 1.0
 """Time for which a new request waits for capacity before it is rejected."""
 WAIT_S_MAX: Final = 8.0
 """Longest wait for capacity. It applies to a request that keeps making progress, and to a request
-that is retried after its ``Retry-After``. Such a request outlasts the new requests ahead of it,
-which wait only for ``WAIT_S``. The value stays below the usual client timeout of 10 s."""
+that is retried after its ``Retry-After``. New requests give up after ``WAIT_S``, so a retry
+eventually becomes the oldest waiting request. The value is below the usual 10 s client timeout."""
 RETRY_AFTER_S: Final = 1
 """Delay after which a client should retry. Several blocks free capacity in that time."""
 RETRY_TIMES_MAX: Final = 100_000
@@ -53,8 +55,9 @@ RETRY_TIMES_MAX: Final = 100_000
 fixed size, and take 9 MB together."""
 
 WASTE_ALLOWANCE: Final = 100_000
-"""Wasted weight that all clients share, and likewise all peers: 2,400 expired payments, or 650
-forged ones. Once it is used up, the sources that have wasted more than an equal part are paused."""
+"""Weight that all clients together may waste: 2,400 expired payments, or 650 forged ones. The peers
+have a second allowance of this size. Once an allowance is used up, it is divided equally among the
+sources that have wasted work, and each source that has exceeded its part is paused."""
 WASTE_PARTS_MAX: Final = 100
 """Largest number of parts into which the allowance is divided, so that a few mistakes never pause
 an honest source."""
@@ -62,13 +65,13 @@ WASTE_PER_S: Final = 100_000
 """Weight that is subtracted per second from the recorded waste, in equal parts for all sources that
 have any. A unit of weight is about a microsecond, so this is a tenth of a core."""
 WASTE_INTERVAL_S: Final = 0.1
-"""Shortest interval between two subtractions of ``WASTE_PER_S``."""
+"""Shortest interval between two reductions of the recorded waste."""
 WASTE_SOURCES_MAX: Final = 4_096
 """Number of sources whose wasted weight is remembered. The oldest is evicted first."""
 
 TAKEN_NONCES_PER_S: Final = 25_000
-"""Weight per second of gossip that is decoded although its nonce is taken. Above this rate, nonces
-are checked before decoding. Such gossip is rare, so checking all the time would waste CPU time."""
+"""Rate of gossip with taken nonces, in weight per second, above which nonces are checked before
+decoding. Such gossip is normally rare, so the extra check would cost more than it saves."""
 
 QUEUE_FULL: Final = CapacityRejection(
     "mempool_full", "too many transactions are waiting for validation; retry later"
@@ -158,8 +161,8 @@ class AdmissionControl:
             The request that collects the results, and the batch with its transactions.
         """
         now_s = monotonic()
-        # Transactions are served in order, so a request that was rejected in part is recognized by
-        # its last transaction.
+        # A retry is recognized by its last transaction. Transactions are served in order, so the
+        # last one is among the rejected ones even if the earlier request was admitted in part.
         retry_s = self._retry_times_s.pop(hash(wires[-1]), None)
         is_due_retry = retry_s is not None and retry_s <= now_s
         request = ClientRequest(
@@ -177,9 +180,10 @@ class AdmissionControl:
         return request, batch
 
     def _schedule_request(self, request: ClientRequest, batch: Batch) -> None:
+        """Queue a client's batch, let it wait for room in the queue, or reject it."""
         # A batch is *reserved* once it counts against the queue's capacity.
-        # A small request is always queued, so that large requests from the same IP address cannot
-        # block it. The limit on connections bounds the number of small requests.
+        # A request that fits into one turn is always queued, so that large requests from the same
+        # IP address cannot block it. The limit on connections bounds the number of such requests.
         if not batch.is_reserved and (batch.weight <= TURN_WEIGHT or self.local.has_room(batch)):
             self.local.reserve(batch)
         if batch.is_reserved:
@@ -197,7 +201,8 @@ class AdmissionControl:
     def enqueue_gossip(self, peer: PeerId, wires: Sequence[bytes]) -> None:
         """Queue the transactions of a gossip message that are neither pending nor in flight.
 
-        Copies from several peers are all queued, because the first of these peers may be paused.
+        If several peers send the same transaction, every copy is queued. The first copy alone would
+        not be enough, because it is dropped if its peer is paused.
         """
         new = {wire_hash(wire): wire for wire in wires}
         for duplicate in {*self.in_flight.intersection(new), *self._core.mempool.find(new)}:
@@ -250,7 +255,9 @@ class AdmissionControl:
         queued = batch.queued
         mempool = self._core.mempool
         is_paused = self._peer_waste.is_paused(batch.source)
+        # If the whole turn certainly fits into the mempool, no transaction needs its own check.
         has_room = mempool.has_ample_room(batch.unverified_weight + TURN_WEIGHT)
+        # The token bucket demands a wait only while the rate exceeds TAKEN_NONCES_PER_S.
         checks_nonces = self._taken_nonces.wait_s(monotonic()) > 0
         served = 0
         while queued and served < TURN_WEIGHT:
@@ -292,7 +299,10 @@ class AdmissionControl:
             self._schedule_request(request, batch)
 
     def pop_gossip(self, wire_hashes: set[Digest]) -> list[Submission]:
-        """Remove and return the queued gossip with these wire hashes, regardless of any limit."""
+        """Remove and return the queued gossip with these wire hashes, regardless of any limit.
+
+        The caller validates these transactions at once, because a proposed block contains them.
+        """
         found = []
         for batch in self.gossip:
             queued = batch.queued
@@ -322,7 +332,7 @@ class AdmissionControl:
             is_new_request=batch.request is not None,
         )
         if rejection is not None and mempool.get(submission.wire_hash) is not None:
-            return None  # The transaction needs no room, and validation reports it as pending.
+            return None  # It is already in the mempool, and validation will report that.
         return rejection
 
     # ------------------------------------------------------------------ results
@@ -366,4 +376,5 @@ class AdmissionControl:
 
 
 def _size_weight(wires: Sequence[bytes]) -> int:
+    """Return the part of the transactions' weight that is known without decoding them."""
     return sum(map(size_weight, map(len, wires)))

@@ -7,10 +7,11 @@ clock.
 The nodes of a local development network add a shared offset to the system time, so that tests can
 move the chain's time forward (ADR 0043). The offset is in a file that they all map into memory.
 
-Elapsed time says little when several nodes share a machine, so the stage timers measure the CPU
-time of the thread. A stage that starts inside another stage suspends the outer one. The sum of all
-stages therefore never exceeds the CPU time of the process. The remainder is spent in the event
-loop, sockets, TLS, HTTP and the interpreter itself.
+A *stage* is one kind of work, such as verifying signatures or executing blocks. Elapsed time says
+little when several nodes share a machine, so the timers measure the CPU time of the thread. A stage
+that starts inside another stage suspends the outer one. The sum of all stages therefore never
+exceeds the CPU time of the process. The remainder is spent in the event loop, sockets, TLS, HTTP
+and the interpreter itself.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class _ClockFile:
         self._path = path
         with path.open("r+b") as file:
             self._memory = mmap.mmap(file.fileno(), CLOCK_FILE_BYTES)
-        self._numbers = memoryview(self._memory).cast("Q")
+        self._numbers = memoryview(self._memory).cast("Q")  # Unsigned 64-bit integers.
 
     @property
     def offset_ms(self) -> int:
@@ -49,7 +50,8 @@ class _ClockFile:
 
     def advance_to(self, time_ms: int) -> None:
         with self._path.open("rb") as file:
-            # Without the lock, two nodes that move the clock at once could move it back.
+            # Without the lock, two nodes that move the clock at once could move it back. Closing
+            # the file releases the lock.
             fcntl.flock(file, fcntl.LOCK_EX)
             offset_ms = time_ms - _system_time_ms()
             if offset_ms > self.offset_ms:
@@ -94,7 +96,10 @@ def advance_to(time_ms: int) -> None:
 
 
 def without_clock_moves(durations_s: list[float], end_ms: TimeMs) -> list[float]:
-    """Return those of the durations ending at ``end_ms`` during which the clock was not moved."""
+    """Filter out the durations that a move of the clock has inflated.
+
+    All durations end at ``end_ms``. Those that began before the latest move include the jump.
+    """
     if _clock_file is None:
         return durations_s
     since_move_s = (end_ms - _clock_file.moved_to_ms) / 1000

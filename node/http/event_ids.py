@@ -3,9 +3,9 @@
 An id such as ``1a2b3c4d:12-3-0:9f8e7d6c`` has three parts:
 
 1. The start of the chain id, which detects a cursor from another network.
-2. A position. ``12`` is the message of block 12, ``12-3`` is its transaction with index 3, and
-   ``12-3-0`` is the first event of that transaction. ``12-3-end`` lies after that transaction's
-   last event, and ``12-end`` after the whole block.
+2. The position of an *item*, which is a block, a transaction or an event. ``12`` is block 12,
+   ``12-3`` is its transaction with index 3, and ``12-3-0`` is the first event of that transaction.
+   ``12-3-end`` lies after that transaction's last event, and ``12-end`` after the whole block.
 3. The start of the block's hash. A development network keeps its chain id when it is reset, so only
    this part detects a cursor from before the reset.
 
@@ -27,6 +27,7 @@ NO_INDEX: Final = -1
 END_INDEX: Final = 2**31
 """The index of the position after a whole block or transaction. It sorts after all real indices."""
 HASH_PREFIX_BYTES: Final = 4
+"""The number of bytes of the chain id, and of the block's hash, that an id contains."""
 
 _EVENT_ID: Final = re.compile(
     r"(?P<chain>[0-9a-f]{8}):(?P<position>[0-9]{1,18}(-([0-9]{1,9}|end)){0,2}):[0-9a-f]{8}"
@@ -73,7 +74,8 @@ def format_event_id(chain_id: bytes, block_hash: bytes, position: Position) -> s
 def event_id_at(node: Node, position: Position) -> str:
     """Return the id of a position in an executed block."""
     if position.is_end_of_block and position.height + 1 == node.chain.first_height:
-        # The block is pruned, but a stream can start here, because it needs only later blocks.
+        # This is the end of the last pruned block. A stream can start here, because it needs only
+        # later blocks. The next block's header still has the pruned block's hash.
         block_hash = node.chain.require_executed(position.height + 1).header.parent_hash
     else:
         block_hash = node.chain.require_executed(position.height).block_hash
@@ -130,7 +132,9 @@ async def require_start_block(node: Node, height: Height) -> None:
         await wait_for_height(node, height)
     except HeightNotReached as error:
         health = node.readiness.assess()
-        if health.reason is not None or health.network_height > node.progress.height:
+        is_ready = health.reason is None
+        may_be_behind = not is_ready or health.network_height > node.progress.height
+        if may_be_behind:
             raise
         raise CursorAhead(
             f"the stream was to start at block {height}, but the latest block of the chain has "

@@ -1,4 +1,6 @@
-"""The resources by which the API reference groups the routes, and the routes' example responses.
+"""The grouping of the routes in the API reference, and their example responses.
+
+A *resource* is a group of related routes, such as "Accounts". It becomes a tag in OpenAPI.
 
 The examples in ``examples.json`` were recorded from a real node. After adding or changing a route,
 record them again with ``python -m tests.unit.node.http.record_examples``.
@@ -25,7 +27,8 @@ RESOURCES: Final = {
     "This API": ("openapi.json", "schema", "problems"),
     "This node": (),
 }
-"""The first path segments of each resource, not counting ``/v1``, in the order of the reference."""
+"""The resources in the order of the API reference. A route belongs to the resource that lists the
+first segment of its path after ``/v1``. All other routes belong to ``_DEFAULT_RESOURCE``."""
 _DEFAULT_RESOURCE: Final = "This node"
 
 
@@ -38,6 +41,6 @@ def resource_of(path: str) -> str:
 
 @cache
 def example_responses() -> dict[str, Any]:
-    """Return an example response by operation id. Routes that return binary files have none."""
+    """Return the example responses by route function name. Binary responses have no example."""
     examples: dict[str, Any] = json.loads(files(__package__).joinpath("examples.json").read_bytes())
     return examples

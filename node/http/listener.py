@@ -4,6 +4,7 @@ The kernel hands over new connections in order of arrival, so a health probe wou
 whole flood of them. Accepting a connection is much cheaper than *starting* it, which means creating
 its protocol objects and parsing its first request. The listener therefore keeps the kernel's queue
 short, and holds the accepted sockets in a queue of its own, in which clients take turns.
+Connections from the trusted clients in the node's configuration skip that queue.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ from node.http.connection import CONNECTION_COST_S
 LISTEN_BACKLOG: Final = 4096
 """Number of connections that the kernel holds until the node accepts them."""
 ACCEPTS_MAX: Final = 32
-"""Number of connections that are accepted in one iteration of the event loop."""
+"""Most connections that are accepted in one iteration of the event loop."""
 STARTS_MAX: Final = 4
-"""Number of untrusted connections that are started in one iteration of the event loop. Together
+"""Most untrusted connections that are started in one iteration of the event loop. Together
 with their first requests, they take about two milliseconds."""
 WAITING_MAX: Final = 1024
 """Limit on the accepted connections that have not been started. Each needs a file descriptor."""
@@ -52,19 +53,22 @@ class Listener:
         self._loop = asyncio.get_running_loop()
         self._listening_sockets = ExitStack()
         self._turns: FairQueue[Client] = FairQueue()
+        """The clients with waiting connections. The one with the lowest ``used_s``, which is the
+        event loop time charged to it, has the next turn."""
         self._waiting: dict[Client, deque[socket.socket]] = {}
         """The waiting connections of each client in ``_turns``, oldest first."""
         self._waiting_count = 0
         self._next_start: asyncio.Handle | None = None
+        """The scheduled call of ``_start_waiting``, if there is one."""
         self._starting: set[asyncio.Task[None]] = set()
-        """The tasks that start connections. The event loop itself refers to them only weakly."""
+        """The tasks that start connections, kept here so that they are not garbage collected."""
 
     def listen(self, host: str, port: int) -> None:
         """Accept connections on every address of a host. Raises OSError if one cannot be bound."""
         found = socket.getaddrinfo(
             host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
-        for family, _, _, _, address in dict.fromkeys(found):
+        for family, _, _, _, address in dict.fromkeys(found):  # This removes duplicates.
             listening = socket.create_server(address, family=family, backlog=LISTEN_BACKLOG)
             self._listening_sockets.enter_context(listening)
             self._listening_sockets.callback(self._loop.remove_reader, listening)
@@ -89,6 +93,7 @@ class Listener:
             except (BlockingIOError, ConnectionAbortedError):
                 break
             except OSError:
+                # The socket stays readable, so retrying without a pause would be a busy loop.
                 self._loop.remove_reader(listening)
                 self._loop.call_later(ACCEPT_RETRY_DELAY_S, self._resume_accepting, listening)
                 break
@@ -107,8 +112,8 @@ class Listener:
         self._waiting_count += 1
         self._turns.add(client)
         if self._waiting_count > WAITING_MAX:
-            # A client that was already waiting gives up one of its own connections. This avoids
-            # most of the slow searches for the client with the most connections.
+            # Ideally the client with the most waiting connections loses one, but finding it is
+            # slow. If this client already had a waiting connection, it loses its oldest instead.
             rejected = client if len(connections) > 1 else self._client_with_most_waiting()
             rejected.used_s += CONNECTION_COST_S
             self._take_oldest(rejected).close()
@@ -123,7 +128,9 @@ class Listener:
             client = self._turns.pop()
             self._turns.on_served(client)
             client.used_s += CONNECTION_COST_S
-            self._turns.add(client)  # `_take_oldest` undoes this if no connection remains.
+            # Queue the client for its next turn. `_take_oldest` undoes this if it has no other
+            # waiting connection.
+            self._turns.add(client)
             self._start(self._take_oldest(client))
         self._next_start = self._loop.call_soon(self._start_waiting) if self._waiting else None
 
