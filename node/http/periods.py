@@ -2,6 +2,10 @@
 
 A time is given in milliseconds since the Unix epoch, or in ISO 8601 with its offset. A date alone
 means a whole day in UTC, so `from=2027-01-01&to=2027-01-31` is all of January.
+
+``node.progress.height`` is the height of the latest stored block. A node may prune (delete) old
+blocks, and the blocks that it still has are *retained*. A request that needs a pruned block fails
+with HistoryPruned.
 """
 
 from __future__ import annotations
@@ -28,7 +32,8 @@ from storage.chain import HistoryPage
 from storage.schema import Location, Topic
 
 YEAR_2000_MS: Final = 946_684_800_000
-"""A smaller number is rejected as a time, because it is almost certainly in seconds."""
+"""The start of the year 2000. A smaller time other than 0 is rejected, because it is almost
+certainly in seconds."""
 
 _TIME_FORMATS: Final = (
     "milliseconds since the Unix epoch, an ISO 8601 time with its offset such as "
@@ -60,6 +65,7 @@ StartTime = Annotated[
         f"The earliest block time to include: {_TIME_FORMATS}.",
     ),
 ]
+# The end of a period is excluded. To include the whole day, a date stands for the next midnight.
 EndTime = Annotated[
     int,
     Parser(
@@ -67,6 +73,7 @@ EndTime = Annotated[
         f"The end of the period: {_TIME_FORMATS}. A time is excluded, and a date is included.",
     ),
 ]
+# A moment is included, so a date stands for the last millisecond of that day.
 Moment = Annotated[
     int,
     Parser(
@@ -94,7 +101,8 @@ def pin_block(
 ) -> tuple[AsOf, bytes | None]:
     """Choose the block whose state all pages of a list show.
 
-    The first page chooses the block. Each cursor starts with its height, so later pages use it too.
+    The first page chooses the block. The caller starts each cursor's position with that block's
+    height, so that later pages show the same block.
 
     Args:
         node: The running node.
@@ -103,7 +111,8 @@ def pin_block(
         at_ms: The requested time, if any. Without either, the latest block is chosen.
 
     Returns:
-        The block, and the rest of the cursor's position, which is None on the first page.
+        The block, and the part of the cursor's position that follows the height. That part
+        identifies the last item of the previous page, and is None on the first page.
 
     Raises:
         Problem: The arguments conflict, or the block does not exist yet.
@@ -140,12 +149,14 @@ def is_in_future(node: Node, time_ms: int) -> bool:
 
 
 def _height_at(node: Node, time_ms: int) -> int:
-    """Return the height of the last block at or before a time that has passed."""
+    """Return the height of the last block at or before a time. Reject a time in the future."""
     if time_ms > node.chain.head().header.time_ms:
         if time_ms > now_ms():
             raise InvalidParameter(
                 f"at: {time_text(time_ms)} has not passed yet; omit it to get the latest block"
             )
+        # The time lies between this node's latest block and now. That block is the right answer
+        # only if the node is not missing any later blocks.
         _require_current(node)
     height = _first_height_from(node, time_ms + 1) - 1
     if height < 0:
@@ -188,7 +199,7 @@ def period_heights(
     from_height: int | None,
     to_height: int | None,
 ) -> range:
-    """Return the heights of the stored blocks in a period. None means that there is no such bound.
+    """Return the heights of the stored blocks in a period. Any of its bounds may be None.
 
     Args:
         node: The running node.
@@ -202,12 +213,12 @@ def period_heights(
         HistoryPruned: A bound is before the first retained block.
     """
     _validate_bounds(from_ms, to_ms, from_height, to_height)
-    # A period cannot start in the future, because its opening balance would be unknown. It can
-    # start at the next block, so that a client can poll for new lines.
+    # A period cannot start in the future, because an account statement shows the balance at the
+    # start. It can start at the next block, so that a client can poll for new statement lines.
     if from_ms is not None and is_in_future(node, from_ms):
         raise InvalidParameter(f"from: {time_text(from_ms)} has not passed yet")
     if from_height is not None and from_height > node.progress.height + 1:
-        require_reached(node, from_height)
+        require_reached(node, from_height)  # This always raises NotFound here.
     chain = node.chain
     earliest_bound_ms = to_ms if from_ms is None else from_ms
     if earliest_bound_ms is not None and earliest_bound_ms < chain.first_time_ms:
@@ -220,7 +231,8 @@ def period_heights(
         start = from_height
     stop = node.progress.height + 1
     if to_ms is not None:
-        if chain.head().header.time_ms < to_ms <= now_ms():
+        ends_between_head_and_now = chain.head().header.time_ms < to_ms <= now_ms()
+        if ends_between_head_and_now:
             _require_current(node)
         stop = _first_height_from(node, to_ms)
     if to_height is not None:
@@ -246,11 +258,13 @@ def _validate_bounds(
 def history_in_period(
     node: Node, topic: Topic, heights: range, after: Location | None, page: PageRequest
 ) -> HistoryPage:
-    """Return the locations of the next transactions that involve a topic within a period.
+    """Return a page of the transactions that involve a topic within a period.
+
+    Each transaction is given by its location: the block's height and the index in that block.
 
     Args:
         node: The running node.
-        topic: The account or holding.
+        topic: The key of the history index: an account, or one account's balance of one asset.
         heights: The period.
         after: The last location of the previous page, or None for the first page.
         page: Gives the order and the maximum number of locations.
@@ -258,13 +272,15 @@ def history_in_period(
     Raises:
         HistoryPruned: Blocks that the page would list have been pruned since the previous page.
     """
+    # Only a list in ascending order leaves old blocks behind. Once it has passed them, they may be
+    # pruned without harm.
     lowest_needed = heights.start if after is None or page.newest_first else after.height
     node.chain.require_retained(lowest_needed)
     # The first page starts from a location just outside the period.
     if after is None and page.newest_first:
         after = Location(Height(heights.stop), index=0)
     elif after is None and heights.start > 0:
-        after = Location(Height(heights.start - 1), BLOCK_TRANSACTIONS_MAX - 1)
+        after = Location(Height(heights.start - 1), index=BLOCK_TRANSACTIONS_MAX - 1)
     # Reading one extra location shows whether another page follows.
     found = node.chain.history(topic, after, page.limit + 1, newest_first=page.newest_first)
     locations = [item for item in found.locations if heights.start <= item.height < heights.stop]

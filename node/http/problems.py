@@ -74,7 +74,8 @@ class Problem(Exception):
         Args:
             detail: An explanation of the error and, if possible, of how to correct it.
             code: The code of the error, which determines the status and title. Pass it to report an
-                error from the ledger or from admission. The default is the code of this class.
+                error from the ledger, or the reason why a submitted transaction was rejected. The
+                default is the code of this class.
             retry_after_s: The value of the ``Retry-After`` header, if a retry can succeed.
             **extra: Additional fields for the problem document.
         """
@@ -86,6 +87,7 @@ class Problem(Exception):
     def response(self, **headers: str) -> web.Response:
         """Build the HTTP response, with a new request id and any additional headers."""
         kinds = problem_kinds()
+        # A code that no class defines gets the status and the title of a bad request.
         kind = kinds.get(self.code) or kinds["bad_request"]
         document = ProblemDocument(
             type=f"/problems/{self.code}",
@@ -112,11 +114,13 @@ class Problem(Exception):
 def problem_kinds() -> dict[str, ProblemKind]:
     """Return the explanation of every error code, sorted by code.
 
-    The table is built on first use, when all modules that define errors have been imported.
+    The errors are found as subclasses, which exist only once their modules have been imported. The
+    table is therefore built on first use, and not when this module is imported.
     """
     kinds = {}
     for error in _all_subclasses(LedgerError):
-        has_own_code = "code" in vars(error)  # Base classes that only group errors have none.
+        # A base class that only groups other errors has no code of its own.
+        has_own_code = "code" in vars(error)
         if has_own_code:
             kinds[error.code] = _describe_ledger_error(error)
     for problem in Problem.__subclasses__():
@@ -127,6 +131,7 @@ def problem_kinds() -> dict[str, ProblemKind]:
 
 
 def _describe_ledger_error(error: type[LedgerError]) -> ProblemKind:
+    """Explain a ledger error. The advice depends only on whether the error is permanent."""
     title, _ = _title_and_advice(error)
     is_malformed = issubclass(error, EncodingError | InvalidValueError)
     if error.permanent:
@@ -249,7 +254,7 @@ class Pruned(Problem):
 
     Ask an archive, which is a node that keeps the complete history. The fields first_height and
     first_time_ms show where this node's history begins. If you submitted a transaction, it may have
-    been executed before that point, so do not sign it again.
+    been executed before that point. Do not sign a replacement, because both could take effect.
     """
 
     status = 410
@@ -258,8 +263,8 @@ class Pruned(Problem):
 class CursorAhead(Problem):
     """The cursor is ahead of the chain.
 
-    This node is ready and knows of no block at that height. If the other nodes say the same, the
-    network has been reset or the cursor is wrong.
+    This node is up to date, but has no block at the height where the event stream was to start. If
+    the other nodes say the same, the network has been reset or the cursor is wrong.
     """
 
     status = 409

@@ -1,7 +1,8 @@
 """Validates topics, the names by which clients select events and histories.
 
-A misspelled topic would select nothing, which a client could not tell from a quiet chain. A topic
-is therefore rejected unless it can match. The object that it names does not have to exist yet.
+The topics here have the form ``KIND:ID``, such as ``asset:issuer/MYR``. A misspelled topic would
+select nothing, and to the client that would look like a chain without activity. A topic is
+therefore rejected unless its id is well formed. The object that it names need not exist yet.
 """
 
 from __future__ import annotations
@@ -23,9 +24,12 @@ from ledger.values import (
 
 
 def validate_asset_id(text: str) -> None:
-    """Raise InvalidName unless the text is the well-formed id of an asset or a title."""
+    """Raise InvalidName unless the text is the well-formed id of an asset or a title.
+
+    A title is a unique item, such as a plot of land. Its id is ``ASSET_ID:REFERENCE``.
+    """
     asset, separator, reference = text.partition(TITLE_SEPARATOR)
-    organisation_of_asset(asset)
+    organisation_of_asset(asset)  # Called only because it raises for a malformed asset id.
     if separator:
         validate_title_reference(reference)
 
@@ -37,7 +41,7 @@ def _validate_address(text: str) -> None:
 
 
 def _validate_hash(text: str) -> None:
-    parse_hex(text, "the id", DIGEST_BYTES)
+    parse_hex(text, "the id", DIGEST_BYTES)  # Called only because it raises for malformed text.
 
 
 def _validate_event_type(text: str) -> None:

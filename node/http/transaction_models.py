@@ -74,11 +74,12 @@ class Outcome(ResponseModel):
     """The number of seconds to wait before submitting the same transaction again. It is set only
     for a temporary rejection."""
     first_height: Height | None = None
-    """The first height that this node retains, if the status is `unknown`. If it is above 0, the
-    transaction may have been executed in an earlier block."""
+    """The height of the first block that this node retains, if the status is `unknown`. If it is
+    above 0, the transaction may have been executed in an earlier block, which the node lacks."""
     first_time_ms: TimeMs | None = None
     """The time of the block at `first_height`, if the status is `unknown`. No block contains a
-    transaction more than 10 minutes before its `until_ms`."""
+    transaction more than 10 minutes before the transaction's `until_ms`. If `until_ms` is more than
+    10 minutes after this time, the transaction therefore cannot be in an earlier block."""
 
 
 class BalanceChange(ResponseModel):
@@ -94,11 +95,12 @@ class Party(ResponseModel):
     """Display information about an account."""
 
     organisation: str
-    """The id of the organisation that sponsors the account."""
+    """The id of the organisation that the account belongs to, which is called its sponsor."""
     organisation_name: str
     name: str | None
     """The display name that this node's operator has given the account (`http.names`). If there is
-    none, the name is the organisation's name for its admin account, and null for other accounts."""
+    none, the admin account of an organisation has that organisation's name, and any other account
+    has null."""
 
 
 class Transaction(Outcome):
@@ -141,7 +143,7 @@ def find_outcome(node: Node, transaction_id: Digest) -> Outcome:
     if node.mempool.get_by_id(transaction_id) is not None:
         return Outcome(id=transaction_id, status="pending", detail=node.readiness.reason)
     dropped = node.mempool.drop_reason(transaction_id)
-    if dropped is not None:
+    if dropped is not None:  # It was pending once, and its `stage` is "rejected" or "expired".
         return Outcome(
             id=transaction_id, status=dropped.stage, code=dropped.code, detail=dropped.detail
         )
@@ -172,11 +174,17 @@ def failed_operation_index(receipt: Receipt) -> int | None:
 
 
 def _failure_detail(decoded: DecodedTransaction, receipt: Receipt) -> str:
-    """Name the operation that failed and its accounts. The receipt stores no error message."""
+    """Describe a failure by naming the operation that failed and its accounts.
+
+    The original error message is not available, because a receipt stores only the error code.
+    """
     sender = decoded.transaction.sender
     operations = decoded.transaction.operations
     index = failed_operation_index(receipt)
+    # An operation acts for its `source` account, or for the sender if it has no source.
     if index is None:
+        # The transaction failed before its first operation, when the acting accounts were checked.
+        # The receipt does not say which of them failed the check, so name them all.
         actors = dict.fromkeys([sender, *(operation.source or sender for operation in operations)])
         return f"an acting account could not act: {' or '.join(map(format_address, actors))}"
     operation = operations[index]
@@ -232,7 +240,7 @@ def content_fields(
     addresses = [body.sender, *_field_values(body.operations, Address)]
     for event in events:
         addresses += event_accounts(event)
-    assets = _field_values([*body.operations, *events], AssetField)
+    asset_ids = _field_values([*body.operations, *events], AssetField)
     return {
         "sender": body.sender,
         "memo": body.memo or None,
@@ -242,7 +250,7 @@ def content_fields(
         "events": tuple(events),
         "changes": _balance_changes(events),
         "parties": describe_parties(node, addresses),
-        "decimals": asset_decimals(node, assets),
+        "decimals": asset_decimals(node, asset_ids),
     }
 
 
@@ -257,6 +265,7 @@ def _field_values(structs: Iterable[Struct], field_type: Any) -> Iterator[Any]:
 
 @cache
 def _fields_of_type(struct_type: type[Struct], field_type: Any) -> list[str]:
+    """Return the names of the fields that have a type, or a union that includes that type."""
     return [
         name
         for name, annotation in field_types(struct_type).items()

@@ -29,6 +29,8 @@ _SCALAR_KINDS: Final[dict[Any, str]] = {
     int: "integer",
     str: "text",
 }
+"""The kind of each simple type. A decimal is an integer that the JSON form writes as a string,
+because it can be too large for a JSON number."""
 _NO_LIMITS: Final = Meta()
 
 
@@ -39,8 +41,9 @@ class WireField(ResponseModel):
     """The name of the field in the JSON form."""
     type: dict[str, Any]
     """The type of the field. Its `kind` is `address`, `bytes`, `decimal`, `integer`, `text`,
-    `boolean`, `choice`, `list`, `record` or `union`. A choice is an enum, whose `names` map to
-    numbers. A list has an `item` type. A record here is any nested struct, and has `fields`. A
+    `boolean`, `choice`, `list`, `record` or `union`. A decimal is an integer that the JSON form
+    writes as a string. A choice is an enum, whose `names` map to numbers. A list has an `item`
+    type. The kind `record` means any nested struct, not only a state record, and has `fields`. A
     union has `members`, each of which is encoded as its `tag` followed by its `fields`. If
     `optional` is true, the value can be nil. A field with a `default` can be omitted from the JSON
     form. Numbers have a `minimum` and a `maximum`, which are strings for a decimal. Bytes, text and
@@ -69,18 +72,19 @@ class WireSchema(ResponseModel):
 def wire_schema() -> WireSchema:
     """Return the schema of everything that the ledger defines."""
     return WireSchema(
-        operations={name: _struct(_tag(cls), cls) for name, cls in OPERATIONS.items()},
-        events={name: _struct(_tag(cls), cls) for cls, name in EVENT_NAMES.items()},
-        records={name_of(cls): _struct(prefix, cls) for prefix, cls in RECORDS.items()},
+        operations={name: _describe_struct(_tag(cls), cls) for name, cls in OPERATIONS.items()},
+        events={name: _describe_struct(_tag(cls), cls) for cls, name in EVENT_NAMES.items()},
+        records={name_of(cls): _describe_struct(prefix, cls) for prefix, cls in RECORDS.items()},
     )
 
 
 def _tag(struct_type: type[Struct]) -> int:
+    """Return the number that identifies a struct within a union, or 0 if the struct has none."""
     return int(struct_type.__struct_config__.tag or 0)
 
 
 @cache
-def _struct(tag: int, struct_type: type[Struct]) -> WireStruct:
+def _describe_struct(tag: int, struct_type: type[Struct]) -> WireStruct:
     wire_fields = tuple(
         WireField(name=name, type=field_type, description=field_description(struct_type, name))
         for name, field_type in _describe_fields(struct_type).items()
@@ -93,9 +97,11 @@ def _describe_fields(struct_type: type[Struct]) -> dict[str, dict[str, Any]]:
     annotations = field_types(struct_type)
     described = {name: _describe_type(annotation) for name, annotation in annotations.items()}
     for field in fields(struct_type):
+        # A default is declared either as a value or as a factory. NODEFAULT marks the absent ones.
         default = field.default if field.default_factory is NODEFAULT else field.default_factory()
         if default is not NODEFAULT:
-            described[field.name]["default"] = codec_for(annotations[field.name]).write(default)
+            json_default = codec_for(annotations[field.name]).write(default)
+            described[field.name]["default"] = json_default
     return described
 
 
@@ -118,7 +124,7 @@ def _describe_type(annotation: Any, limits: Meta = _NO_LIMITS) -> dict[str, Any]
         kind = _SCALAR_KINDS[annotation]
         return {"kind": kind, **_describe_limits(kind, limits)}
     if origin is Annotated:
-        return _describe_type(*get_args(annotation))
+        return _describe_type(*get_args(annotation))  # The arguments are the type and its limits.
     if isinstance(annotation, NewType):
         return _describe_type(annotation.__supertype__, limits)
     members = union_members(annotation)  # None is left out, so one member means `X | None`.

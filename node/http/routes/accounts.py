@@ -1,4 +1,15 @@
-"""Routes for accounts: their keys, their current and past balances, and their transactions."""
+"""Routes for accounts: their keys, their current and past balances, and their transactions.
+
+A *holding* is the state record of one account's balance of one asset. A *title* is an asset that
+represents a unique item, such as a plot of land. Its id is ``REGISTER:REFERENCE``, where the
+register is the asset that lists such items. A *settlement* is an atomic exchange, and each of its
+*legs* moves one amount from a giver to a receiver. The amount is locked until the settlement ends.
+A court order that locks an amount is stored as a settlement too.
+
+A *position* is the part of a page's cursor that says where the next page starts.
+
+The loops call ``asyncio.sleep(0)`` to let other tasks run between reads of the database.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +64,8 @@ from storage.schema import Topic
 from storage.totals import total_at
 
 SCAN_HOLDINGS_MAX: Final = 200
-"""Maximum number of holdings examined for one page of balances, including those of another type."""
+"""Maximum number of holdings examined for one page of balances. The holdings that the filter by
+asset type skips count too."""
 
 AssetType = Literal["fungible", "title"]
 
@@ -138,18 +150,20 @@ def require_asset(node: Node, asset_id: str) -> Asset:
 
 @get("/v1/accounts/{address}")
 async def account(node: Node, address: Address) -> AccountDetail:
-    """Get an account with its keys and its first balances."""
+    """Get an account with its keys and up to 100 of its balances."""
     await _wait_durable(node)
     record = require_account(node, address)
     height = node.progress.height
     first_page = PageRequest(limit=PAGE_ITEMS_MAX)
     locked = _read_locked_amounts(node, address, first_page)
-    asset_ids, position = await _find_held_assets(node, address, None, first_page)
-    if position is not None:
-        # Other accounts can send titles to this one. They must not push its money off the list.
-        fungible_ids, _ = await _find_held_assets(node, address, "fungible", first_page)
-        asset_ids = list(dict.fromkeys(fungible_ids + asset_ids))
-    asset_ids.sort(key=lambda asset_id: TITLE_SEPARATOR in asset_id)
+    asset_ids, next_position = await _find_held_assets(node, address, first_page, asset_type=None)
+    has_more_balances = next_position is not None
+    if has_more_balances:
+        # Other accounts can send so many titles to this one that they fill the first page. Search
+        # for the fungible assets separately, so that the account's money is still listed.
+        fungible_ids, _ = await _find_held_assets(node, address, first_page, asset_type="fungible")
+        asset_ids = list(dict.fromkeys(fungible_ids + asset_ids))  # This removes duplicates.
+    asset_ids.sort(key=lambda asset_id: TITLE_SEPARATOR in asset_id)  # Titles go last.
     balances = await _read_balances(node, address, asset_ids[:PAGE_ITEMS_MAX], height)
     return AccountDetail(
         address=address,
@@ -159,14 +173,17 @@ async def account(node: Node, address: Address) -> AccountDetail:
         account=record,
         is_frozen=record.is_frozen(now_ms()),
         balances=tuple(balances),
-        has_more_balances=position is not None,
+        has_more_balances=has_more_balances,
         locked=tuple(locked.items),
         has_more_locked=locked.last_position is not None,
     )
 
 
 async def _wait_durable(node: Node) -> None:
-    """Wait until the block that produced the current state is stored, so that the indexes agree."""
+    """Wait until the block that produced the current state is stored.
+
+    Only then do the indexes in the database agree with the state.
+    """
     # `state.height` is the latest executed block, and `progress.height` is the latest stored one.
     while node.state.height > node.progress.height:
         await node.progress.wait_above(node.progress.height)
@@ -198,20 +215,26 @@ async def account_balances(
     require_account(node, address)
     as_of, after = pin_block(node, page, height, at)
     if asset is None:
-        asset_ids, last = await _find_held_assets(node, address, type, page._replace(after=after))
+        asset_page = page._replace(after=after)  # The same page, without the height in its cursor.
+        asset_ids, last_id = await _find_held_assets(node, address, asset_page, asset_type=type)
     elif type is None:
         asset_ids = [require_asset(node, asset).id]
-        last = None
+        last_id = None
     else:
         raise InvalidParameter("give either asset or type, but not both")
     balances = await _read_balances(node, address, asset_ids, as_of.height)
-    return Page(balances, None if last is None else encode_position(as_of.height) + last, as_of)
+    position = None if last_id is None else encode_position(as_of.height) + last_id
+    return Page(balances, last_position=position, summary=as_of)
 
 
 async def _find_held_assets(
-    node: Node, address: Address, asset_type: AssetType | None, page: PageRequest
+    node: Node, address: Address, page: PageRequest, *, asset_type: AssetType | None
 ) -> tuple[list[str], bytes | None]:
-    """Return a page of the ids of an account's holdings, and the position for the next page."""
+    """Return a page of the ids of the assets that an account holds or has held.
+
+    An ``asset_type`` of None selects both types. The second result is the position for the next
+    page, or None if the list has ended.
+    """
     prefix = Holding.prefix + address
     asset_ids: list[str] = []
     after = page.after
@@ -228,9 +251,10 @@ async def _find_held_assets(
         if is_wanted:
             asset_ids.append(asset_id)
         elif separator:
-            # The titles of a register are adjacent, so one step skips all of them.
-            first_title = (register + separator).encode()
-            after = first_title if page.descending else first_title + b"\xff"
+            # The titles of a register are adjacent, so one step skips all of them. Their common
+            # prefix sorts before them all, and the prefix followed by 0xff sorts after them all.
+            title_prefix = (register + separator).encode()
+            after = title_prefix if page.descending else title_prefix + b"\xff"
         await asyncio.sleep(0)
     return asset_ids, after
 
@@ -300,23 +324,30 @@ def _read_locked_amounts(node: Node, address: Address, page: PageRequest) -> Pag
 def _locked_amounts(
     node: Node, address: Address, page: PageRequest
 ) -> Iterator[tuple[bytes, LockedAmount]]:
-    """Yield locked amounts with their positions: a settlement id and one byte for the leg."""
+    """Yield the amounts that an account has locked, starting after the page's cursor.
+
+    Each amount comes with its position: the settlement id, followed by one byte that numbers the
+    account's locked legs in that settlement.
+    """
     after = page.after
     if after is not None and len(after) != DIGEST_BYTES + 1:
         raise InvalidCursor(INVALID_CURSOR_DETAIL)
     last_id = None if after is None else after[:DIGEST_BYTES]
     topic = Topic.account(address)
     later_ids = related_ids(node.home.store, topic, last_id, descending=page.descending)
-    # The previous page may have ended between two legs of a settlement.
-    for settlement_id in later_ids if last_id is None else chain([last_id], later_ids):
+    # The previous page may have ended between two legs, so its last settlement is read again.
+    settlement_ids = later_ids if last_id is None else chain([last_id], later_ids)
+    for settlement_id in settlement_ids:
         settlement = node.state.record(Settlement.key(settlement_id))
         if not isinstance(settlement, Settlement):
             raise InvalidCursor(INVALID_CURSOR_DETAIL)
         legs = [leg for leg in settlement.locked_legs() if leg.giver == address]
         for number, leg in sorted(enumerate(legs), reverse=page.descending):
             position = settlement_id + bytes([number])
-            if after is not None and (position >= after if page.descending else position <= after):
-                continue
+            if after is not None:
+                was_listed = position >= after if page.descending else position <= after
+                if was_listed:
+                    continue
             locked = LockedAmount(
                 settlement=Digest(settlement_id),
                 is_order=settlement.is_order,
@@ -349,7 +380,7 @@ async def account_transactions(
     """
     topic = history_topic(node, address, asset)
     heights = period_heights(node, from_ms=from_, to_ms=to, from_height=None, to_height=None)
-    position = decode_position(page, count=2)
+    position = decode_position(page, count=2)  # The height and index of the last one listed.
     after = None if position is None else cursor_location(*position)
     history = history_in_period(node, topic, heights, after, page)
     items: list[Transaction] = []
@@ -363,7 +394,7 @@ async def account_transactions(
 
 
 def history_topic(node: Node, address: Address, asset_id: str | None) -> Topic:
-    """Return the index topic of an account's transactions.
+    """Return the topic (the key in the history index) that lists an account's transactions.
 
     Args:
         node: The running node.

@@ -1,4 +1,8 @@
-"""Routes that get an anchor, such as the record of an idempotency key, with its transaction."""
+"""Routes that look up an anchor and the transaction that recorded it.
+
+An *anchor* is a hash that an account has recorded under a *reference*, which is a name that the
+account chooses and can use only once. An idempotency key is stored as the reference of an anchor.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +58,10 @@ async def find_anchor(node: Node, address: Address, reference: Reference) -> Anc
     record = node.state.record(Anchor.key(address, reference))
     if not isinstance(record, Anchor):
         raise NotFound(f"{format_address(address)} has no anchor with the reference {reference}")
-    await wait_for_height(node, node.state.height)  # The anchor's block may not be stored yet.
+    # The state already includes blocks that are still being written, and the anchor's may be one.
+    await wait_for_height(node, node.state.height)
+    # The record holds only the time of its block. Find that block, and then the transaction in it
+    # that emitted the anchor's event.
     height = _height_at(node, record.time_ms)
     transaction = None
     if height is not None:

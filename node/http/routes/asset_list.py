@@ -1,7 +1,9 @@
 """The list of assets and titles.
 
-Titles are stored as assets, directly after their register, and one register can have millions of
-them. The list can therefore leave the titles out, or show those of one register.
+A *register* is an asset that lists unique items, such as plots of land, and a *title* is one such
+item. A title is stored as an asset with the id ``REGISTER:REFERENCE``, so the titles of a register
+are adjacent in the list of assets. One register can have millions of them. The list can therefore
+leave the titles out, or show those of one register.
 """
 
 from __future__ import annotations
@@ -62,6 +64,6 @@ def keys_without_titles(node: Node, page: PageRequest) -> Iterator[bytes]:
             yield key
             after = asset_id
         elif page.descending:
-            after = register + separator
+            after = register + separator  # This sorts before every title of the register.
         else:
             after = register + separator + _AFTER_ALL_REFERENCES

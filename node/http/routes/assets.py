@@ -1,4 +1,8 @@
-"""Routes for assets and their holders. A title is an asset too, and its holders are its owners."""
+"""Routes for assets and their holders.
+
+A *title* represents a unique item, such as a plot of land, and is owned in shares. It is stored as
+an asset, so these routes serve titles too. The holders of a title are its owners.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,8 @@ from storage.schema import Topic
 from storage.totals import total_at
 
 SCAN_HOLDINGS_MAX: Final = 1000
-"""Maximum number of holdings read for one page. Many of them may be empty, and are skipped."""
+"""Maximum number of accounts examined for one page. The index of holders lists every account that
+has ever held the asset, so many of them may hold nothing and be skipped."""
 
 
 class Holder(Party):
@@ -64,9 +69,9 @@ async def holders(
 ) -> Page[Holder]:
     """List the holders of an asset as of one block, ordered by the bytes of their addresses.
 
-    All pages refer to the same block, so they add up to the supply even while trading goes on. A
-    locked amount belongs to its giver until it is delivered. Former holders are skipped, so a page
-    can be short or empty even though more pages follow.
+    All pages refer to the same block, so they add up to the supply even while trading goes on. An
+    amount that is locked in a settlement counts for the paying account until it is delivered.
+    Former holders are skipped, so a page can be short or empty even though more pages follow.
 
     Args:
         id: The id of an asset or title.
@@ -76,21 +81,22 @@ async def holders(
     as_of, after = pin_block(node, page, height, at)
     supply = Amount(total_at(node.home.store, Topic.supply(id), as_of.height))
     summary = HolderSummary(**asdict(as_of), supply=supply, decimals=record.decimals)
-    topic = Topic.object(f"asset:{id}")
+    topic = Topic.object(f"asset:{id}")  # The index lists the holders' addresses under this key.
     items: list[Holder] = []
     for _ in range(SCAN_HOLDINGS_MAX):
-        found = next(related_ids(node.home.store, topic, after, descending=page.descending), None)
-        if found is None:
-            return Page(items, None, summary)
-        holder = _read_holder(node, Address(found), record, as_of.height)
+        address = next(related_ids(node.home.store, topic, after, descending=page.descending), None)
+        if address is None:
+            return Page(items, last_position=None, summary=summary)
+        holder = _read_holder(node, Address(address), record, as_of.height)
         if holder is not None:
             if len(items) == page.limit:
                 break
             items.append(holder)
-        after = found
-        await asyncio.sleep(0)
+        after = address
+        await asyncio.sleep(0)  # Let other tasks run.
+    # The page is full, or the scan has reached its limit. The next page continues from here.
     assert after is not None
-    return Page(items, encode_position(as_of.height) + after, summary)
+    return Page(items, last_position=encode_position(as_of.height) + after, summary=summary)
 
 
 def _read_holder(node: Node, address: Address, asset: Asset, height: Height) -> Holder | None:

@@ -1,4 +1,12 @@
-"""Routes for final blocks, their certificates, and the epochs whose validators signed them."""
+"""Routes for final blocks, their certificates, and the epochs whose validators signed them.
+
+A *certificate* holds the signatures of a quorum of validators on one block. It makes that block and
+all earlier blocks final, so some blocks have no certificate of their own. An *epoch* is a part of
+the chain with a fixed set of validators.
+
+A node may prune (delete) its old blocks. ``node.chain.first_height`` is the first block that it
+retains, and ``node.progress.height`` is the latest block that it has executed and stored.
+"""
 
 from __future__ import annotations
 
@@ -79,8 +87,8 @@ class Block(ResponseModel):
     """The view (one validator's turn to propose) in which the block was proposed. Views are counted
     within the epoch."""
     state_root: Digest
-    """The Merkle root of the state after this block. Blocks are executed after they become final,
-    so this root appears in the header of a later block."""
+    """The Merkle root of the state after this block. Blocks are executed only after they become
+    final, so this root is not in the block's own header. Only a later header can contain it."""
 
 
 class Signer(ResponseModel):
@@ -91,6 +99,7 @@ class Signer(ResponseModel):
     """The id of the organisation that operates the validator."""
     organisation_name: str
     chamber: Chamber
+    """The group that the validator belongs to. A quorum needs at least half of each chamber."""
     consensus_key: bytes
     """The public key with which the validator signs votes."""
     node_key: bytes
@@ -109,9 +118,9 @@ class Certificate(ResponseModel):
     """The hash of the signed block."""
     epoch: int
     view: int
-    """The view in which the validators voted."""
+    """The view (one validator's turn to propose) in which the validators voted."""
     parent_view: int
-    """The view of the signed block's parent. It is part of the signed message."""
+    """The view of the signed block's parent. The signatures cover it, so a verifier needs it."""
     validators: tuple[Signer, ...]
     """All validators of the epoch, in the order of the validator set."""
 
@@ -207,6 +216,7 @@ async def block(node: Node, block: BlockReference, request: web.Request) -> Bloc
             executed.state_root,
             executed.receipts_root,
         ]
+        # The return annotation describes only the JSON form, for the OpenAPI document.
         return msgpack_response(encode(values))  # type: ignore[return-value]
     return BlockDetail(
         **asdict(describe_block(node, executed)),
@@ -242,7 +252,7 @@ async def block_transactions(
         block: A block height, a block hash, or `latest`.
     """
     # The cursor holds the block's height and the number of transactions already listed. Without the
-    # height, the pages of `latest` would come from different blocks.
+    # height, the pages of `latest` would come from different blocks. The first page has no cursor.
     reference, listed = decode_position(page, count=2) or (block, 0)
     executed = _require_executed(node, reference)
     count = executed.header.transaction_count
@@ -283,10 +293,11 @@ async def block_ids(
     time_ms = executed.header.time_ms
     receipts = node.chain.receipt_summaries(height)
     ids = tuple(receipt.transaction_id for receipt in receipts)
-    codes = [(index, item.code) for index, item in enumerate(receipts) if item.code != OK_CODE]
+    failed = [(index, item.code) for index, item in enumerate(receipts) if item.code != OK_CODE]
     if request.headers.get("Accept") == MSGPACK_TYPE:
-        return msgpack_response(encode([height, time_ms, ids, codes]))  # type: ignore[return-value]
-    failures = tuple(BlockFailure(index=index, code=code) for index, code in codes)
+        values = [height, time_ms, ids, failed]
+        return msgpack_response(encode(values))  # type: ignore[return-value]
+    failures = tuple(BlockFailure(index=index, code=code) for index, code in failed)
     return BlockIds(height=height, time_ms=time_ms, ids=ids, failures=failures)
 
 
@@ -339,7 +350,7 @@ def _require_executed(node: Node, reference: int | Digest | None) -> ExecutedBlo
     height = reference if isinstance(reference, int) else node.chain.height_of(reference)
     executed = None if height is None else node.chain.executed(height)
     if executed is None and height is not None:
-        node.chain.require_retained(height)
+        node.chain.require_retained(height)  # Report a pruned block as pruned, not as unknown.
     # The database also maps the hashes of proposals that were never finalized to their heights. If
     # the reference is such a hash, the final block at that height has a different hash.
     if executed is None or (is_hash and executed.block_hash != reference):
@@ -351,7 +362,7 @@ def _require_executed(node: Node, reference: int | Digest | None) -> ExecutedBlo
 
 
 def _epoch_validators(node: Node, signed: Header | messages.Certificate) -> Sequence[Validator]:
-    """Return the validator set that the indices in a header or certificate refer to."""
+    """Return the validators of an epoch. Its headers and certificates refer to them by index."""
     record = node.state.epoch(signed.epoch)
     if record is None:
         raise InvariantViolation("state_epoch", f"the state has no epoch {signed.epoch}")
@@ -378,13 +389,13 @@ def _find_certificate(node: Node, height: Height) -> Certificate | None:
                 signature=None if vote is None else vote.signature.hex(),
             )
         )
-    value = certificate.value
-    assert value is not None, "a finalization always names a block"
+    signed_block = certificate.value
+    assert signed_block is not None, "a finalization always names a block"
     return Certificate(
         height=certified_height,
-        block_hash=value.block_hash,
+        block_hash=signed_block.block_hash,
         epoch=certificate.epoch,
         view=certificate.view,
-        parent_view=value.parent_view,
+        parent_view=signed_block.parent_view,
         validators=tuple(signers),
     )

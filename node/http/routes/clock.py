@@ -21,7 +21,8 @@ from node.http.routing import ResponseModel, post
 from node.node import Node
 
 CLOCK_MS_MAX: Final = 7_289_654_399_999
-"""The end of the year 2200. The clock cannot move back, so a mistyped time would be permanent."""
+"""The latest time that a client may set: the end of the year 2200. The limit catches a mistyped
+time, which would be permanent because the clock cannot move back."""
 BLOCK_WAIT_S: Final = 8.0
 """Longest wait for a block with the new time. It stays below the usual client timeout of 10 s."""
 
@@ -80,9 +81,12 @@ async def move_clock(node: Node, request: web.Request, body: ClockRequest) -> Cl
 async def _wait_for_empty_block(node: Node, request: web.Request) -> None:
     """Cause a block that changes no state, and wait until the next block is executed.
 
-    The faucet submits a transaction that expires at the time of the latest block, so no block can
-    include it. The leader then proposes an empty block to make the expiry final. A node without a
-    faucet has to wait for a block that has another cause.
+    An idle network rarely makes blocks. To cause one, this signs a transaction with the key of the
+    faucet, the account that hands out test money. The transaction expires at the time of the latest
+    block, so no later block can include it, and its operation does not matter. A transaction counts
+    as expired only once a later block is final, so the validators produce an empty one.
+
+    A node without the faucet's key has to wait for a block that has another cause.
     """
     head = node.chain.head()
     faucet_key = node.home.faucet_key()
@@ -96,5 +100,6 @@ async def _wait_for_empty_block(node: Node, request: web.Request) -> None:
             memo="",
             keys=[faucet_key],
         )
+        # The result is ignored. If no block follows, the caller's timeout ends the wait.
         await submit_for_client(node, request, [wire])
     await node.progress.wait_above(head.height)

@@ -1,4 +1,9 @@
-"""Routes that describe the network: consensus, validators, parameters and misconduct."""
+"""Routes that describe the network: consensus, validators, parameters and misconduct.
+
+Each validator belongs to one of two *chambers*, government and commercial. The code represents a
+group of validators as a *mask*: an integer in which bit ``i`` stands for the validator with index
+``i``. ``Voters.connected``, ``Voters.voting`` and ``Voters.missing`` are such masks.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +36,7 @@ class ValidatorStatus(ResponseModel):
     """Whether the validator is connected to this node, or is this node. An observer also counts
     the validators that it reaches through its peers."""
     voting: bool
-    """Whether the validator is connected, says that it is able to vote, and its votes arrive."""
+    """Whether the validator is connected, reports that it can vote, and is seen to vote."""
     can_stop: bool
     """Whether the network keeps finalizing without this validator, because the other voting
     validators form a quorum. It is false if this node cannot tell, or the network is stalled."""
@@ -66,11 +71,12 @@ class Consensus(ResponseModel):
     """The state of consensus, as this node sees it."""
 
     state: State
-    """The state of this node. It is ready in two states: `finalizing` (the network is producing
-    blocks) and `ready` (the network is idle). Otherwise the first of these that applies is given.
+    """The state of this node. Two states are healthy: `finalizing` (the network is producing
+    blocks) and `ready` (the network is idle). Otherwise the state is the first of the following
+    that applies.
     `halted`: the node has detected a safety violation and left the network. `disk_stalled`: a
     database write hangs. `starting`: the node has not reached a validator yet. `cut_off`: it no
-    longer reaches any. `needs_snapshot`: its peers have pruned the blocks that it lacks.
+    longer reaches any. `needs_snapshot`: its peers have deleted the old blocks that it lacks.
     `catching_up`: it is far behind. `key_missing`: it is a validator without its current consensus
     key. `quarantined`: it may have lost votes, and does not vote yet. `no_quorum`: too few
     validators vote. `clock_wrong`: its clock differs from the validators' clocks or is behind the
@@ -78,7 +84,8 @@ class Consensus(ResponseModel):
     reason: str | None
     """An explanation of all problems, or null if the state is `finalizing` or `ready`."""
     stalled: bool
-    """Whether this node finds that the network cannot finalize blocks, whatever its own state."""
+    """Whether this node finds that the network as a whole cannot finalize blocks. This can be true
+    even if `state` names another problem of this node."""
     epoch: int
     """The current epoch, starting at 0. A change of validators or parameters starts a new epoch."""
     view: int
@@ -122,7 +129,7 @@ class Equivocation(ResponseModel):
 @get("/v1/consensus")
 async def consensus(node: Node) -> Consensus:
     """Get the state of consensus, including the validators that vote and the quorum."""
-    engine = node.engine.status()
+    engine = node.engine.status()  # A summary of the consensus engine's current view.
     names = [validator.name for validator in node.validators]
     health = node.readiness.assess()
     voters = health.voters
@@ -192,7 +199,8 @@ async def evidence(node: Node) -> dict[str, list[Equivocation]]:
 
 def _validator_statuses(node: Node, health: Health) -> tuple[ValidatorStatus, ...]:
     voters = health.voters
-    is_finalizing = health.is_current and not health.is_network_stalled
+    # A node that is not current, such as one that is far behind, cannot judge the network.
+    is_network_healthy = health.is_current and not health.is_network_stalled
     participation = node.participation
     return tuple(
         ValidatorStatus(
@@ -205,7 +213,7 @@ def _validator_statuses(node: Node, health: Health) -> tuple[ValidatorStatus, ..
             node_key=member.node_key,
             connected=bool(voters.connected & (1 << index)),
             voting=voters.is_voting(index),
-            can_stop=is_finalizing and voters.has_quorum_without(index),
+            can_stop=is_network_healthy and voters.has_quorum_without(index),
             proposed=participation.proposed[member.name],
             signed=participation.signed[member.name],
             missed=participation.missed[member.name],
@@ -216,17 +224,17 @@ def _validator_statuses(node: Node, health: Health) -> tuple[ValidatorStatus, ..
 
 def _describe_quorum(voters: Voters) -> Quorum:
     members = voters.validators
-    # With an empty mask of voters, the votes that are still missing are a whole quorum.
-    sizes = members.missing_for_quorum(mask=0)
+    # The votes that are missing while no validator has voted are the votes that a quorum needs.
+    required = members.missing_for_quorum(mask=0)
 
-    def rule(group: int, needed: int) -> QuorumRule:
-        present = (group & voters.voting).bit_count()
-        return QuorumRule(present=present, total=group.bit_count(), needed=needed)
+    def rule(group_mask: int, needed: int) -> QuorumRule:
+        present = (group_mask & voters.voting).bit_count()
+        return QuorumRule(present=present, total=group_mask.bit_count(), needed=needed)
 
     government = members.chamber_mask(Chamber.GOVERNMENT)
     commercial = members.chamber_mask(Chamber.COMMERCIAL)
     return Quorum(
-        all=rule(government | commercial, sizes.members),
-        government=rule(government, sizes.government),
-        commercial=rule(commercial, sizes.commercial),
+        all=rule(government | commercial, needed=required.members),
+        government=rule(government, needed=required.government),
+        commercial=rule(commercial, needed=required.commercial),
     )

@@ -5,9 +5,17 @@ Each stream reads from the stored chain and remembers only its position. Nothing
 client, so a slow client occupies little memory, and a client that reconnects to any node can
 continue from its last position. Section 9.2 of the HTML standard defines Server-Sent Events (SSE).
 
-Blocks are encoded in *slices*, which are the messages of a few consecutive transactions. No lock is
-held between slices, and each slice is charged to the client's CPU budget. A stream that replays old
-blocks therefore does not delay the streams that follow the latest block.
+A stream's position says how far it has read. In place of an index, a position can have ``NO_INDEX``
+(the default), which sorts before all indices, or ``END_INDEX``, which sorts after them::
+
+    Position(12)                         the message of block 12, before its transactions
+    Position(12, 3)                      the message of its transaction 3, before the events
+    Position(12, 3, event=END_INDEX)     after the last event of that transaction
+    Position(12, transaction=END_INDEX)  after the whole block
+
+Blocks are encoded in *slices*, which are the messages of a few consecutive transactions. Other
+tasks can run between slices, and each slice counts against the limit on the client's CPU time. A
+stream that replays old blocks therefore does not delay the streams that follow the latest block.
 """
 
 from __future__ import annotations
@@ -75,6 +83,7 @@ TOPIC_PATTERNS: Final = (
     "settlement:ID",
     "event:TYPE",
 )
+"""The topics by which a client selects its messages. Upper-case words are placeholders."""
 
 FEED: Final = web.AppKey["Feed"]("feed")
 """The key under which the aiohttp application stores the feed that all streams share."""
@@ -170,7 +179,7 @@ async def events(
     else:
         height = node.progress.height if after_height is None else after_height
         await require_start_block(node, height)
-        start = Position(height, END_INDEX)
+        start = Position(height, transaction=END_INDEX)
     node.chain.require_retained(start.completed_height + 1)
     feed = request.app[FEED]
 
@@ -184,8 +193,9 @@ async def events(
     try:
         async for message in _stream_messages(node, feed, start, topics):
             await response.write(message)
-            # HttpConnection measures buffered output only when the buffer first fills. Wait until
-            # the buffer is empty, because further writes would use memory that is not counted.
+            # The server limits the memory of its connections, but it measures a send buffer only at
+            # the moment when the buffer fills. Further writes would use memory that is not counted,
+            # so wait until the buffer is empty.
             await request.writer.drain()
     except HistoryPruned:
         pass  # End the stream. The client gets the error when it reconnects.
@@ -205,8 +215,9 @@ async def _stream_messages(
 ) -> AsyncIterator[bytes]:
     """Yield the messages after a position. The stream ends only if the client lags too far.
 
-    ``after`` also advances past the items that do not match. A heartbeat carries this position, so
-    a client with a quiet filter does not have to scan those items again when it reconnects.
+    ``after`` also advances past the items that match no topic, and each ``alive`` message carries
+    it as its id. If a client whose topics rarely match reconnects with that id, the node does not
+    have to scan those items again.
     """
     index_topics = _index_topics(topics)
     has_caught_up = False
@@ -235,7 +246,8 @@ async def _stream_messages(
             yield _encode_message(cursor, "lagged", {"resume_from": cursor})
             return
         else:
-            # Streams that follow the latest block read all its slices, because they share them.
+            # A stream that is catching up uses the index to skip transactions. For the latest block
+            # it reads every slice instead, because all streams share these through the cache.
             if index_topics and blocks_behind > 1:
                 after = _skip_to_next_match(node, after, index_topics)
             if after.completed_height < node.progress.height:
@@ -245,7 +257,10 @@ async def _stream_messages(
 
 
 def _index_topics(topics: frozenset[str]) -> list[Topic]:
-    """Return the topics as keys of the history index, or no keys if any topic is not indexed."""
+    """Return the topics as keys of the history index, which lists the transactions of each topic.
+
+    The result is empty if any topic is not indexed. The stream cannot skip anything in that case.
+    """
     keys = []
     for topic in topics:
         kind, _, name = topic.partition(":")
@@ -266,20 +281,22 @@ def _skip_to_next_match(node: Node, after: Position, topics: list[Topic]) -> Pos
     The cost of catching up then depends on the number of matches, and not on the chain's length.
     """
     if after.is_end_of_block:
-        last_read = Location(Height(after.height), BLOCK_TRANSACTIONS_MAX - 1)
+        last_read = Location(Height(after.height), index=BLOCK_TRANSACTIONS_MAX - 1)
     elif after.event == END_INDEX:
-        last_read = Location(Height(after.height), after.transaction)
+        last_read = Location(Height(after.height), index=after.transaction)
     else:
-        return after  # The position is at a block's header, or inside a transaction.
-    candidates = (
+        # The position is at the start of a block or inside a transaction. The index can continue
+        # only from the end of a transaction.
+        return after
+    next_matches = (
         next(node.chain.locations(topic, last_read, newest_first=False), None) for topic in topics
     )
-    match = min(filter(None, candidates), default=None)
+    match = min(filter(None, next_matches), default=None)
     if match is None or match.height > node.progress.height:
-        return Position(node.progress.height, END_INDEX)
+        return Position(node.progress.height, transaction=END_INDEX)
     if match.index == 0:
         return Position(match.height)
-    return Position(match.height, match.index - 1, END_INDEX)
+    return Position(match.height, match.index - 1, event=END_INDEX)
 
 
 async def _wait_for_block(node: Node, timeout_s: float) -> None:
@@ -301,14 +318,14 @@ class Feed:
         self._cache: OrderedDict[Position, FeedSlice] = OrderedDict()
 
     def read(self, after: Position, topics: frozenset[str]) -> tuple[bytes, Position]:
-        """Select messages from the next block header or slice after a position.
+        """Read one step past a position: the message of the next block, or the next slice.
 
         Only the messages are returned, so a stream that waits for a slow client does not keep the
         whole slice in memory.
 
         Args:
-            after: Items up to and including this position are left out. It must lie before the end
-                of the latest block.
+            after: Items up to and including this position are left out. The position must lie
+                before the end of the latest block.
             topics: Items that have none of these topics are left out.
 
         Returns:
@@ -317,11 +334,14 @@ class Feed:
         if after.is_end_of_block:
             height = Height(after.height + 1)
             message = block_message(self._node, height) if "blocks" in topics else b""
+            # Skip to the end of the block if no topic can match its transactions or events.
             needs_transactions = not topics <= {"blocks", "consensus"}
             return message, Position(height, NO_INDEX if needs_transactions else END_INDEX)
 
-        # Within a transaction, start at that transaction, because it may have further events.
-        index = after.transaction + 1 if after.event == END_INDEX else max(after.transaction, 0)
+        # Read an unfinished transaction again, because it may have further events. At the start of
+        # a block, `after.transaction` is NO_INDEX, which is negative, so reading starts at 0.
+        is_transaction_finished = after.event == END_INDEX
+        index = after.transaction + 1 if is_transaction_finished else max(after.transaction, 0)
         start = Position(after.height, index)
         feed_slice = self._cache.get(start)
         if feed_slice is None:
@@ -348,14 +368,14 @@ class Feed:
                 items.append(item)
                 size_bytes += len(item.message)
             if size_bytes >= SLICE_BYTES and index != indices[-1]:
-                return FeedSlice(items=items, end=Position(height, index, END_INDEX))
-        return FeedSlice(items=items, end=Position(height, END_INDEX))
+                return FeedSlice(items=items, end=Position(height, index, event=END_INDEX))
+        return FeedSlice(items=items, end=Position(height, transaction=END_INDEX))
 
     def _add_to_cache(self, start: Position, feed_slice: FeedSlice) -> None:
         self._cache[start] = feed_slice
         self.cached_bytes += feed_slice.memory_bytes()
         while self.cached_bytes > CACHE_BYTES_MAX:
-            _, evicted = self._cache.popitem(last=False)
+            _, evicted = self._cache.popitem(last=False)  # The slice that was added first.
             self.cached_bytes -= evicted.memory_bytes()
 
 

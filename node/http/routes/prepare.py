@@ -1,4 +1,7 @@
-"""The route that encodes a transaction for clients that have only JSON and Ed25519."""
+"""The route that encodes a transaction for a client to sign.
+
+A client that uses it needs only JSON and Ed25519, and no code for the binary transaction format.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +30,8 @@ from node.http.routing import ResponseModel, post
 from node.node import Node
 
 VALID_FOR_MS: Final = 60_000
-"""Time after which a prepared transaction expires, unless half of the network's validity window is
-shorter."""
+"""Time after which a prepared transaction expires. It is reduced to half of the network's validity
+window if that is shorter. The window limits how far in the future a transaction may expire."""
 
 
 class PrepareRequest(Struct):
@@ -46,8 +49,9 @@ class PrepareRequest(Struct):
     idempotency_key: str | None = None
     """A public name for this request, such as an invoice number: a letter or digit, followed by up
     to 63 letters, digits and the characters `.`, `/` and `-`. Only one transaction of the sender
-    with this key can ever succeed, and later ones fail with `anchor_exists`. The key takes up one
-    of the transaction's 100 operations."""
+    with this key can ever succeed, and later ones fail with `anchor_exists`. The key is recorded
+    as an anchor (a hash stored under a name), which takes up one of the 100 operations that a
+    transaction can have."""
 
 
 class PreparedTransaction(ResponseModel):
@@ -86,11 +90,11 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
 
     **You sign bytes that the node built.** A compromised node or proxy can substitute any
     transaction that your key may authorize. Use this route only with your own node, over loopback
-    or TLS. To check the result offline, append 128 zeros to `prefix`, pass it as `{"tx": "..."}` to
-    `mbi tx decode --chain-id ID`, read the operations, and compare the printed id with the SHA-256
-    hash of `message`.
+    or TLS. To check the result offline, append 128 zeros (a blank signature in hex) to `prefix`,
+    and pass the result as `{"tx": "..."}` to `mbi tx decode --chain-id ID`. Read the operations,
+    and compare the printed id with the SHA-256 hash of `message`.
     """
-    _reject_seconds(body.operations)
+    _reject_times_in_seconds(body.operations)
     sender = body.sender or address_of(body.public_key)
     operations = body.operations
     request_hash = None
@@ -101,13 +105,14 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
                 "idempotency key takes up one more"
             )
         try:
-            record = idempotency_record(body.idempotency_key, operations, body.memo)
+            anchor_operation = idempotency_record(body.idempotency_key, operations, body.memo)
         except LedgerError as error:
             raise InvalidBody(f"$.idempotency_key: {error}") from error
-        operations = (record, *operations)
-        request_hash = record.document
+        operations = (anchor_operation, *operations)
+        request_hash = anchor_operation.document
 
-    # Half of the validity window leaves room for the slower clock of another node.
+    # A node rejects an expiry that is more than the validity window ahead of its own clock. Using
+    # only half of the window leaves a margin for nodes whose clocks are behind this one.
     valid_for_ms = min(VALID_FOR_MS, node.state.parameters.validity_window_ms // 2)
     until_ms = TimeMs(now_ms() + valid_for_ms)
     wire = encode(
@@ -122,8 +127,9 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
             signatures=(NO_SIGNATURE,),
         )
     )
-    # Validating the public keys in operations is too expensive for an unsigned request. Admission
-    # validates them after it has verified the signature.
+    # Decoding validates the transaction, and computes its id and the bytes to sign. Validating the
+    # public keys in operations is too expensive for an unsigned request. The node validates them
+    # when the transaction is submitted, after it has verified the signature.
     decoded = decode_transaction(node.chain_id, wire, validate_keys=False)
     return PreparedTransaction(
         id=decoded.id,
@@ -135,8 +141,11 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
     )
 
 
-def _reject_seconds(operations: tuple[AnyOperation, ...]) -> None:
-    """Reject a time before the year 2000. The exception is 0, which lifts a freeze."""
+def _reject_times_in_seconds(operations: tuple[AnyOperation, ...]) -> None:
+    """Reject an ``until_ms`` before the year 2000, which is almost certainly in seconds.
+
+    The value 0 is allowed, because it is how an operation lifts the freeze of an account.
+    """
     for index, operation in enumerate(operations):
         until_ms = getattr(operation, "until_ms", None)
         if until_ms and until_ms < YEAR_2000_MS:

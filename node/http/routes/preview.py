@@ -51,7 +51,7 @@ async def preview_transaction(node: Node, request: web.Request, body: bytes) -> 
     """Show what a transaction would change, without needing its signatures.
 
     The transaction is executed on the current state as if all its signers had signed, and its
-    effects are discarded. Its signatures, its validity window and any public keys in its operations
+    effects are discarded. Its signatures, its expiry time and any public keys in its operations
     are not checked. Replace each signature with 64 zero bytes, so that the node receives nothing
     that it could submit.
 
@@ -63,14 +63,17 @@ async def preview_transaction(node: Node, request: web.Request, body: bytes) -> 
     bytes_max = min(parameters.transaction_bytes_max, parameters.block_bytes_max)
     if len(body) > bytes_max:
         raise TooLarge(f"transaction: expected at most {bytes_max} bytes, got {len(body)}")
+    # Count the decoded transaction, and later the records, against the server's memory limit.
     request[CONNECTION].reserve(DECODED_SIZE_FACTOR * len(body))
     await asyncio.sleep(0)  # Let other tasks run between the expensive steps.
+    # A transaction whose id or nonce is already in use cannot be executed, and changes nothing.
     duplicate = duplicate_simulation(node, transaction)
     if duplicate is not None:
         return Preview(**asdict(duplicate), changes=[])
     receipt, detail, writes = simulate_changes(node.state, transaction, now_ms())
-    # Read the current records before yielding, so that they belong to the same block.
     simulation = to_simulation(node, transaction, receipt, detail)
+    # Read the current records before the next await. After it, a new block may have changed the
+    # state that the simulation started from.
     records = [(key, node.state.record(key), after) for key, after in writes.items()]
     request[CONNECTION].reserve(DECODED_SIZE_FACTOR * len(encode(records)))
     changes = []

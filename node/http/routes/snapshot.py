@@ -1,4 +1,11 @@
-"""The route from which ``mbi node restore`` downloads a snapshot (protocol section 11)."""
+"""The route from which ``mbi node restore`` downloads a snapshot (protocol section 11).
+
+A snapshot is a file with the state and the recent blocks, from which a new node can start. It can
+be verified only once a later final block header *certifies* that state by containing its root.
+
+The *export*, which reads and sends the file, runs on the same event loop as consensus. It therefore
+works in short slices, and pauses after each.
+"""
 
 from __future__ import annotations
 
@@ -23,15 +30,16 @@ CERTIFICATION_TIMEOUT_S: Final = 20.0
 Both normally take a fraction of a second."""
 RETRY_AFTER_S: Final = 5
 SLICE_S: Final = 0.001
-"""Time after which the export pauses. It limits how long votes and payments are delayed."""
+"""Length of one slice of work. It limits how long the export delays votes and payments."""
 PAUSE_FACTOR: Final = 3
 """Length of a pause as a multiple of the preceding work. The export thus takes at most a quarter of
-the event loop's time, even for a trusted client. A restore cannot read faster than that."""
+the event loop's time, even for a client that is exempt from the CPU limits. This does not slow a
+restore, which cannot read any faster."""
 LAG_FACTOR: Final = 8
 """A pause that ends late shows that the node or its machine is busy. The next pause is extended by
-this multiple of the delay, which leaves more time for payments."""
+this multiple of that lag, which leaves more time for payments."""
 TIMER_RESOLUTION_S: Final = 0.001
-"""The event loop's timers can be this late on an idle node, so this much of a delay is ignored."""
+"""The event loop's timers can be this late on an idle node, so this much lag is ignored."""
 EXTENSION_S_MAX: Final = 0.03
 """Limit on the extension of a pause, so that an overloaded node still completes the export."""
 READ_BYTES_PER_S_MIN: Final = 256 * 1024
@@ -72,13 +80,16 @@ async def snapshot(node: Node, request: web.Request) -> web.StreamResponse:
             await response.prepare(request)
             try:
                 await _send(request, response, parts)
-            except TimeoutError:
-                request.app[CONNECTION_TABLE].evict(request[CONNECTION], "write_stall")
+            except TimeoutError:  # The client reads too slowly, so close its connection.
+                request.app[CONNECTION_TABLE].evict(request[CONNECTION], reason="write_stall")
     return response
 
 
 async def _prepare_export(node: Node, cleanup: ExitStack) -> Iterator[bytes]:
-    """Capture the state, wait until a header certifies it, and return the parts of the file."""
+    """Capture the state, wait until a header certifies it, and return the parts of the file.
+
+    The parts are read lazily from a view of the database, which stays open until ``cleanup`` exits.
+    """
     try:
         async with asyncio.timeout(CERTIFICATION_TIMEOUT_S):
             while not can_export(node.core):
@@ -104,11 +115,13 @@ async def _send(request: web.Request, response: web.StreamResponse, parts: Itera
         TimeoutError: The client reads too slowly.
     """
     lag_s = 0.0
+    # The time for which the client may still keep the export waiting. Each slice adds the time that
+    # it takes to read at the lowest allowed rate, and each write subtracts the time that it took.
     allowed_wait_s = READ_GRACE_S
     while True:
         started_s = perf_counter()
         data = bytearray()
-        for part in parts:
+        for part in parts:  # This continues where the previous slice stopped.
             data += part
             if perf_counter() - started_s >= SLICE_S:
                 break

@@ -1,8 +1,9 @@
 """Routes for an account's statement, as pages of JSON and as a streamed CSV file.
 
 A statement has one line per *movement*, which is one debit or credit of an available balance
-(``ledger.movements``). The balance after each movement is stored with the receipt, so a line never
-depends on the lines before it (ADR 0041).
+(``ledger.movements``). The available balance excludes the amounts that are locked in a settlement
+(an atomic exchange) or under a court order. The balance after each movement is stored with the
+transaction's receipt, so a line can be read without adding up the lines before it (ADR 0041).
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ class StatementLine(ResponseModel):
     transaction_id: Digest
     kind: MovementKind
     """`lock` moves an amount into a settlement or under a court order. `delivery` pays a locked
-    amount to its receiver, and `release` returns it to its giver."""
+    amount to its receiver, and `release` returns it to the account that it came from."""
     asset: str
     decimals: int
     """The number of decimal places of the asset."""
@@ -114,16 +115,21 @@ class _Statement(NamedTuple):
 
     address: Address
     asset: str | None
+    """The asset id, or None for all assets."""
     topic: Topic
+    """The key under which the history index lists the transactions to read."""
     heights: range
     is_partial: bool
+    """Whether the requested period extends beyond ``heights``, because it had not ended yet."""
 
 
 class _Position(NamedTuple):
     """The last movement that a page has covered."""
 
     location: Location
+    """The height and the index of the movement's transaction."""
     line: int
+    """The movement's number within that transaction."""
 
 
 @get("/v1/accounts/{address}/statement", summary_type=StatementSummary)
@@ -153,14 +159,17 @@ async def account_statement(
     )
     is_partial = to is not None and is_in_future(node, to)
     after = None
-    numbers = decode_position(page, count=4)
-    if numbers is not None:
-        last_height, height, index, line = numbers
-        require_reached(node, last_height)
-        # All pages end where the first one did, even if the period has gained blocks since then.
-        is_partial |= to is not None and last_height + 1 < heights.stop
-        heights = range(heights.start, last_height + 1)
-        if height > last_height or index >= _transaction_count(node, height):
+    # A cursor holds the last height of the period, and the position of the last line listed.
+    cursor = decode_position(page, count=4)
+    if cursor is not None:
+        period_end_height, height, index, line = cursor
+        require_reached(node, period_end_height)
+        # All pages keep the period of the first page, even if the requested period has gained
+        # blocks since then. The statement leaves those blocks out, so it remains partial.
+        has_gained_blocks = period_end_height + 1 < heights.stop
+        is_partial |= to is not None and has_gained_blocks
+        heights = range(heights.start, period_end_height + 1)
+        if height > period_end_height or index >= _transaction_count(node, height):
             raise InvalidCursor(INVALID_CURSOR_DETAIL)
         after = _Position(Location(Height(height), index), line)
 
@@ -173,7 +182,7 @@ async def account_statement(
         position = encode_position(
             heights.stop - 1, end.location.height, end.location.index, end.line
         )
-    return Page(lines, position, _summarize(node, statement))
+    return Page(lines, last_position=position, summary=_summarize(node, statement))
 
 
 def _transaction_count(node: Node, height: int) -> int:
@@ -184,7 +193,10 @@ def _summarize(node: Node, statement: _Statement) -> StatementSummary:
     address, asset, _topic, heights, is_partial = statement
     opening = None
     closing = None
-    if asset is not None and heights.stop > 0:
+    ends_before_genesis = heights.stop <= 0
+    if asset is not None and not ends_before_genesis:
+        # The opening balance is the balance after the preceding block. No block precedes the
+        # genesis, so a period that starts at height 0 opens with the balance in the genesis.
         opening = Amount(node.chain.balance_at(address, asset, max(heights.start - 1, 0)))
         closing = Amount(node.chain.balance_at(address, asset, heights.stop - 1))
     return StatementSummary(
@@ -202,12 +214,13 @@ async def _read_lines(
 ) -> tuple[list[StatementLine], _Position | None]:
     """Return the lines of one page, and the position for the next page if there is one.
 
-    A page covers at most ``page.limit`` further transactions. It is short if some of them moved
-    nothing, which cannot happen in the statement of a single asset.
+    A page has at most ``page.limit`` lines, and also examines at most that many new transactions.
+    It can therefore be short even though more pages follow, if some of these transactions changed
+    none of the account's balances. That cannot happen in the statement of a single asset.
     """
     after_location = None if after is None else after.location
     history = history_in_period(node, statement.topic, statement.heights, after_location, page)
-    # The previous page may have ended in the middle of a transaction.
+    # The previous page may have ended in the middle of a transaction, so read that one again.
     locations = history.locations if after is None else [after.location, *history.locations]
     lines: list[StatementLine] = []
     end = after
@@ -219,15 +232,19 @@ async def _read_lines(
             lines.append(line)
             end = _Position(location, line.line)
         if end is None or end.location != location:
-            end = _Position(location, line=0)  # This transaction has no lines.
-        await asyncio.sleep(0)
+            # This transaction has no lines. The next page must nevertheless start after it.
+            end = _Position(location, line=0)
+        await asyncio.sleep(0)  # Let other tasks run.
     return lines, None if history.next_cursor is None else end
 
 
 def _transaction_lines(
     node: Node, statement: _Statement, location: Location, after_line: int | None, page: PageRequest
 ) -> Iterable[StatementLine]:
-    """Yield the lines of one transaction that follow ``after_line`` in the page's order."""
+    """Yield the statement's lines from one transaction, in the page's order.
+
+    They start after the line with the number ``after_line``, or at the beginning if that is None.
+    """
     block = node.chain.require_executed(location.height)
     wire, receipt, balances = node.chain.transaction(block, location.index)
     all_movements = movements(receipt.events)
@@ -239,7 +256,8 @@ def _transaction_lines(
     memo = decode_transaction(node.chain_id, wire, validate_keys=False).transaction.memo
     for number in numbers:
         movement = all_movements[number]
-        if movement.account != statement.address or statement.asset not in (None, movement.asset):
+        is_selected_asset = statement.asset is None or movement.asset == statement.asset
+        if movement.account != statement.address or not is_selected_asset:
             continue
         yield StatementLine(
             height=location.height,
@@ -281,7 +299,7 @@ async def account_statement_csv(
     to_height: Height | None = None,
     order: Literal["asc", "desc"] = "asc",
 ) -> web.StreamResponse:
-    """Download the whole statement of an account as a CSV file, with amounts in asset units.
+    """Download the whole statement of an account as a CSV file, with amounts such as 12.50.
 
     The file is UTF-8 with a byte order mark. Text that a spreadsheet would run as a formula gets an
     apostrophe in front. The last row has the kind `end`, and states the number of lines and the
@@ -302,6 +320,7 @@ async def account_statement_csv(
     statement = _Statement(
         address=address, asset=asset, topic=topic, heights=heights, is_partial=is_partial
     )
+    # The file is built one page at a time, so one page counts against the server's memory limit.
     request[CONNECTION].reserve(PAGE_MEMORY_BYTES)
     disposition = f'attachment; filename="statement-{format_address(address)}.csv"'
     response = web.StreamResponse(headers=COMMON_HEADERS | {"Content-Disposition": disposition})
@@ -314,7 +333,7 @@ async def account_statement_csv(
             # Wait for a slow reader, so that at most one piece is in memory.
             await request.writer.drain()
     except BaseException:
-        # The status has been sent, so only a broken connection can report the failure.
+        # The HTTP status has been sent, so only a broken connection can report the failure.
         request[CONNECTION].close()
         raise
     return response
@@ -323,6 +342,7 @@ async def account_statement_csv(
 async def _csv_pieces(node: Node, statement: _Statement, order: str) -> AsyncIterator[str]:
     """Yield the text of a CSV file: the heading, the lines page by page, and the last row."""
     summary = serializer_for(StatementSummary)(_summarize(node, statement))
+    # With this, the last row can say whether the node has pruned the blocks before the period.
     summary["first_height"] = node.chain.first_height
     yield statement_csv.HEADING
     page = PageRequest(limit=PAGE_ITEMS_MAX, order=order)

@@ -54,8 +54,8 @@ class Status(ResponseModel):
     state_root: Digest
     """The Merkle root of the state after the latest block."""
     first_height: Height
-    """The first height that this node retains. It is 0 unless the node prunes its history or was
-    restored from a snapshot."""
+    """The height of the first block that this node retains. It is 0 unless the node prunes
+    (deletes) its old blocks or was restored from a snapshot."""
     first_time_ms: TimeMs
     """The time of the block at `first_height`."""
     network_height: Height
@@ -126,7 +126,8 @@ def _read_chunk(path: Path, offset: int) -> bytes:
 async def health(node: Node) -> dict[str, str]:
     """Liveness probe. Returns 200 while the process is responsive.
 
-    It also succeeds on a halted node and without a quorum, because a restart would cure neither.
+    It also succeeds if the node has halted after a safety violation, or if too few validators are
+    online to form a quorum. A restart would fix neither problem.
     """
     return {"status": "alive"}
 
@@ -142,8 +143,8 @@ class ReadinessReport(ResponseModel):
 async def readiness(node: Node) -> ReadinessReport:
     """Readiness probe. Returns 200 if a transaction submitted now can become final.
 
-    A validator must also be able to vote. Otherwise the response has status 503, and its problem
-    document includes the `checks`.
+    If this node is a validator, it must also be able to vote. If any check fails, the response has
+    status 503, and its problem document includes the `checks`.
     """
     return _require_passed(node.readiness.assess().checks)
 
@@ -153,12 +154,14 @@ async def read_readiness(node: Node) -> ReadinessReport:
     """Readiness probe for queries. Returns 200 if this node's data is current.
 
     Unlike `/readyz`, it also succeeds while the network has no quorum. It fails with status 503
-    while the node is starting, far behind or halted, or has been cut off for more than a minute.
+    while the node is starting, far behind or halted, or has been cut off from the validators for
+    more than a minute.
     """
     return _require_passed(node.readiness.assess().read_checks)
 
 
 def _require_passed(checks: tuple[Check, ...]) -> ReadinessReport:
+    """Return the report if all checks passed. Otherwise raise NotReady with the same fields."""
     reason = failure_summary(checks)
     if reason is not None:
         raise NotReady(reason, retry_after_s=1, ready=False, checks=checks)
@@ -191,7 +194,7 @@ class Mempool(ResponseModel):
     oldest_age_ms: int | None
     """The age of the oldest pending transaction, or null if the mempool is empty."""
     by_organisation: dict[str, int]
-    """The number of pending transactions, by the organisation that sponsors the sender."""
+    """The number of pending transactions, by the organisation that the sender belongs to."""
     rejected: dict[str, int]
     """The number of transactions rejected or dropped since the node started, by error code."""
 
@@ -234,7 +237,8 @@ class Peer(ResponseModel):
     """Points that the peer has received for protocol violations. Too many lead to a ban."""
     banned_seconds: float
     """The remaining time of a ban, or 0 if the peer is not banned. A banned validator stays
-    connected, and only the transactions and evidence that it relays are ignored."""
+    connected, so that its votes still arrive. Only the transactions and the evidence of misconduct
+    that it relays are ignored."""
     bytes_in: int
     """The number of bytes received from the peer."""
     bytes_out: int
@@ -267,7 +271,8 @@ async def peers(node: Node) -> dict[str, list[Peer]]:
 # --- Recent throughput and latency ----------------------------------------------------------------
 
 _ELAPSED_MS_MIN: Final = 1000
-"""The shortest time over which a rate is computed. A shorter time would exaggerate the rate."""
+"""The shortest time over which a rate is computed. The current interval may have only just begun,
+and dividing by a few milliseconds would exaggerate its rate."""
 
 
 class StatisticsPoint(ResponseModel):
@@ -300,8 +305,10 @@ async def statistics(node: Node) -> Statistics:
     return Statistics(pending=len(node.mempool), points=points)
 
 
-def _statistics_point(sample: Sample, time_ms: TimeMs) -> StatisticsPoint:
-    elapsed_ms = min(SAMPLE_INTERVAL_MS, max(_ELAPSED_MS_MIN, time_ms - sample.time_ms))
+def _statistics_point(sample: Sample, current_time_ms: TimeMs) -> StatisticsPoint:
+    # A past interval counts in full, and the current one counts up to now.
+    since_start_ms = current_time_ms - sample.time_ms
+    elapsed_ms = min(SAMPLE_INTERVAL_MS, max(_ELAPSED_MS_MIN, since_start_ms))
     finality_ms = None
     if sample.latency_count:
         finality_ms = round(1000 * sample.latency_sum_s / sample.latency_count)

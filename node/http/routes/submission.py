@@ -1,4 +1,11 @@
-"""Routes that take signed transactions: submitting one, submitting a batch, and simulating one."""
+"""Routes that take signed transactions: submitting one, submitting a batch, and simulating one.
+
+A submitted transaction goes to *admission* (``node.admission``), which checks it and adds it to the
+mempool of pending transactions. The name ``wire`` stands for a transaction's encoded bytes.
+
+A node that has *pruned* (deleted) its old blocks cannot tell whether a very old transaction was
+executed. It then reports the code ``pruned``, and not a rejection.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +49,8 @@ WAIT_S: Final = 10.0
 """Default time for which a request waits for a block."""
 DECODED_SIZE_FACTOR: Final = 12
 """Estimated memory of a transaction or a record that a request holds, as a multiple of its encoded
-size. It covers the decoded form and the JSON form, and counts toward ``http.buffer_mib``."""
+size. It covers the decoded form and the JSON form. A request reserves this memory, which counts
+toward the server's limit, the setting ``http.buffer_mib``."""
 PRUNED_DETAIL: Final = (
     "the transaction is older than the history that this node retains, so it may have been "
     "executed; look up its id on a node that keeps the complete history before you sign it again"
@@ -121,7 +129,7 @@ async def submit_transaction(
     """Submit a signed transaction.
 
     The response has status 202 while the transaction is pending, and status 200 once its outcome is
-    known. HTTP status 200 does not imply success, so check the `status` field of the body.
+    known. A transaction that failed in a block also gets status 200, so check the body's `status`.
     Submitting the same transaction again is always safe, because it is executed at most once.
 
     Args:
@@ -164,7 +172,7 @@ async def submit_batch(
 
     # Serializing each outcome separately would be slow. Most outcomes are "pending" and differ only
     # in their id, so they are copied from one template. Under overload, most of the others are the
-    # same rejection, so those are cached.
+    # same rejection, so each distinct result is serialized only once.
     serialize = serializer_for(Outcome)
     pending = serialize(Outcome(id=None, status="pending"))
 
@@ -181,7 +189,7 @@ async def submit_batch(
 
     delays_s = [result.retry_after_s for result in results if result.retry_after_s is not None]
     headers = {"Retry-After": str(max(delays_s))} if delays_s else {}
-    return JsonResponse({"items": items}, 200, **headers)
+    return JsonResponse({"items": items}, status=200, **headers)
 
 
 async def wait_for_outcome(node: Node, transaction_id: Digest, timeout_s: float) -> Outcome:
@@ -198,7 +206,8 @@ async def submit_for_client(
 ) -> list[SubmitResult]:
     """Pass a client's transactions to admission.
 
-    The CPU time spent on transactions that are not admitted counts against the client's CPU budget.
+    Each client may use only a share of the node's CPU time. The time that admission spends on
+    transactions that it does not admit counts against that share.
 
     Args:
         node: The running node.
@@ -211,6 +220,7 @@ async def submit_for_client(
     connection = request[CONNECTION]
     # Admission shares its capacity equally among sources. A source is normally an IP address. A
     # trusted address may serve many users, so each of its connections counts as a separate source.
+    # `connection.job` is the object that accounts for the connection's CPU time, and identifies it.
     source = connection.job if connection.client.is_trusted else connection.client.name
     return await node.admission.submit(wires, source, on_wasted=connection.job.charge_later)
 
@@ -264,9 +274,9 @@ class Simulation(ResponseModel):
     weight: int
     """The transaction's weight, which measures the work that it can cause."""
     code: str
-    """`ok`, or the error code with which the transaction would fail. The codes
-    `already_final` and `already_pending` mean that this very transaction was submitted before, so
-    do not sign a replacement."""
+    """`ok`, or the error code with which the transaction would fail. The codes `already_final` and
+    `already_pending` mean that this very transaction was submitted before. Do not sign a
+    replacement then, because both could take effect."""
     detail: str | None
     """An explanation of the error."""
     operation_index: int | None = None
@@ -291,14 +301,17 @@ async def simulate_transaction(node: Node, request: web.Request, body: bytes) ->
     # signatures have shown that the transaction comes from a registered account.
     unverified = decode_transaction(node.chain_id, body, validate_keys=False)
     request[CONNECTION].reserve(DECODED_SIZE_FACTOR * len(body))
-    if impossible := duplicate_simulation(node, unverified) or _expired(node, unverified, time_ms):
-        return impossible
+    if duplicate := duplicate_simulation(node, unverified):
+        return duplicate
+    if expired := _expired_simulation(node, unverified, time_ms):
+        return expired
     head_time_ms = node.chain.head().header.time_ms
+    # Apply the cheap checks that a submission would get. A failed check raises a LedgerError.
     AdmissionRules(node.state, time_ms, head_time_ms).validate(unverified)
     await asyncio.sleep(0)  # Let other tasks run between the expensive steps.
-    # The signatures of one transaction are few enough to be verified on the event loop. The CPU
-    # time then counts against the client's budget, and no work stays queued in a thread if the
-    # client disconnects.
+    # One transaction has so few signatures that the verifier checks them on the event loop, and not
+    # in a worker thread. The CPU time thus counts against the client's share, and no work stays
+    # queued in a thread if the client disconnects.
     if not all(await node.verifier.verify(unverified.signature_items())):
         raise InvalidSignature(f"transaction {unverified.id.hex()}: a signature is not valid")
     await asyncio.sleep(0)
@@ -337,6 +350,9 @@ def to_simulation(
 def duplicate_simulation(node: Node, transaction: DecodedTransaction) -> Simulation | None:
     """Return the result for a transaction whose id or nonce is taken, or None if both are free.
 
+    A nonce is taken if a final or pending transaction of the same sender uses it. The pair of
+    sender and nonce is the transaction's ``nonce_key``.
+
     Raises:
         Pruned: The transaction is too old for this node to know whether it was executed.
     """
@@ -361,9 +377,11 @@ def duplicate_simulation(node: Node, transaction: DecodedTransaction) -> Simulat
     return _not_executable(node, transaction, code, detail)
 
 
-def _expired(node: Node, transaction: DecodedTransaction, time_ms: int) -> Simulation | None:
+def _expired_simulation(
+    node: Node, transaction: DecodedTransaction, time_ms: int
+) -> Simulation | None:
     """Return the result for an expired transaction, or None if it has not expired."""
-    # The time of the latest block does not decide this, because an idle network makes no blocks.
+    # Compare with the clock. On an idle network, the time of the latest block can be well behind.
     until_ms = transaction.transaction.until_ms
     if until_ms >= time_ms:
         return None
