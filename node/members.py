@@ -3,7 +3,11 @@
 An organisation writes its member file with ``mbi member`` and sends it to the other members. The
 genesis and later changes of the validator set are built from these files. A node keeps a copy of
 each in ``HOME/members/``, and accepts all nodes in them as its peers. A member file contains no
-secret and is not signed, so operators compare its fingerprint over a separate channel.
+secret and is not signed, so operators compare its fingerprint (a hash of its content) over a
+separate channel.
+
+The methods whose names start with ``ledger_`` convert parts of the file to the ledger's own types.
+They raise ``LedgerError`` if a value is invalid.
 """
 
 from __future__ import annotations
@@ -46,20 +50,22 @@ KeyText = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 
 
 class MemberOrganisation(Section, frozen=True):
-    """The table ``[organisation]``. The chain reads it only when the organisation is admitted."""
+    """The table ``[organisation]``. Editing it after the admission does not change the chain."""
 
     id: str
     name: str
     kind: str
+    """Either "government" or "commercial". It is also the chamber of the member's validators."""
     admin_key: KeyText
     """The only key of the account that acts for the organisation."""
+    # `_HEADER` explains the remaining fields.
     licences: tuple[str, ...] = ()
     powers: tuple[str, ...] = ()
     weight: int = 1
 
 
 class MemberNode(Section, frozen=True, kw_only=True):
-    """A table ``[[observers]]``."""
+    """A table ``[[observers]]``, whose fields a table ``[[validators]]`` has too."""
 
     name: Name
     address: str | None = None
@@ -165,14 +171,14 @@ def parse_member(document: dict[str, Any], source: str) -> Member:
     try:
         validate_text_fields(member.ledger_organisation())
         validate_organisation_id(member.organisation.id)
-        member.ledger_licences()
+        member.ledger_licences()  # Raises if a licence class is unknown.
         for validator in member.ledger_validators():
             validate_text_fields(validator)
         for key in member.public_keys():
             validate_public_key(PublicKey(bytes.fromhex(key)))
     except LedgerError as error:
         raise ConfigError(f"{source}: {error}") from error
-    validate_distinct({source: member})
+    validate_distinct({source: member})  # One file can repeat a node name or a key, too.
     return member
 
 
@@ -189,7 +195,7 @@ def read_members(paths: Iterable[Path]) -> list[Member]:
 
 def member_paths(home: Path) -> list[Path]:
     """Return the paths of the member files in a home directory."""
-    return sorted((home / MEMBERS).glob("[!.]*.toml"))
+    return sorted((home / MEMBERS).glob("[!.]*.toml"))  # The pattern skips hidden files.
 
 
 def load_peers(home: Path, config: NodeConfig) -> list[PeerEntry]:
@@ -214,21 +220,24 @@ def load_peers(home: Path, config: NodeConfig) -> list[PeerEntry]:
 
 
 def validate_distinct(members_by_source: dict[str, Member]) -> None:
-    """Raise ``ConfigError`` if an organisation, a node name or a key occurs twice."""
-    sources: dict[str, str] = {}
+    """Raise ``ConfigError`` if an organisation, a node name or a key occurs twice.
+
+    The keys of ``members_by_source`` name the files, for the error message.
+    """
+    first_used_in: dict[str, str] = {}
     for source, member in members_by_source.items():
-        claims = [
+        descriptions = [
             f"the organisation {member.organisation.id}",
             *(f"the node name {node.name}" for node in member.nodes),
             *(f"the key {key}" for key in member.public_keys()),
         ]
-        for claim in claims:
-            if claim in sources:
+        for description in descriptions:
+            if description in first_used_in:
                 raise ConfigError(
-                    f"{source}: {claim} is already used in {sources[claim]}; organisations, node "
-                    "names and keys must all be different"
+                    f"{source}: {description} is already used in {first_used_in[description]}; "
+                    "organisations, node names and keys must all be different"
                 )
-            sources[claim] = source
+            first_used_in[description] = source
 
 
 def _toml_table(header: str, table: Section) -> str:

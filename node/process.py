@@ -47,8 +47,9 @@ EXIT_FAILED: Final = 1
 EXIT_NEEDS_OPERATOR: Final = 2
 """The exit code after a failure that a restart cannot cure. A supervisor must not restart."""
 INCURABLE_CAUSES: Final = frozenset({"store_corrupt", "write_failed", "protocol_version"})
-"""The codes of the failures of a running node that need an operator. After a failed write, the
-operating system may still serve the lost data from its cache, so a restart could hide the loss."""
+"""The error codes for which a running node exits with :data:`EXIT_NEEDS_OPERATOR`. A failed write
+is among them because the operating system may still serve the unwritten data from its cache. A
+restarted node would then not notice that the data is missing from the disk."""
 
 log = logging.getLogger("process")
 
@@ -68,11 +69,12 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
             halted in an earlier run.
         StorageError: The database cannot be opened or read.
     """
-    # Loading a large state takes seconds, and the parent may exit during that time.
+    # Read the parent's id first. Loading a large state takes seconds, and if the parent exited in
+    # that time, `getppid` would return the process that has adopted this one.
     parent_id = os.getppid() if environment.get(EXIT_WITH_PARENT) == "1" else None
     config = load_config(home, environment)
     configure_logging(config.log, config.name)
-    # A core dump would contain the validator key.
+    # Disable core dumps, because they would contain the validator key.
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     self_test()  # Raises if an Ed25519 library gives a wrong result for a known signature.
     tune_process()
@@ -82,8 +84,9 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
             extra={"advice": "the native verifier is twice as fast; run `mbi doctor` for details"},
         )
     require_not_halted(home)
-    open_home = OpenHome(home, config)  # Rejects a clock file unless the genesis allows it.
+    open_home = OpenHome(home, config)
     if config.dev.clock_file is not None:
+        # `OpenHome` has already checked that the genesis allows a clock file.
         _share_clock(home / config.dev.clock_file)
     node = Node(open_home)
     try:
@@ -92,8 +95,9 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
     except (Exception, BaseExceptionGroup) as error:
         cause = _root_cause(error)
         code = _error_code(cause)
-        if not isinstance(cause, FatalError | StorageError) and code not in INCURABLE_CAUSES:
-            log.error("task_failed", exc_info=cause)
+        is_known_failure = isinstance(cause, FatalError | StorageError) or code in INCURABLE_CAUSES
+        if not is_known_failure:
+            log.error("task_failed", exc_info=cause)  # Probably a bug, so log the traceback.
         sys.stderr.write(f"node stopped: {code}: {cause}\n")
         return exit_code_for(cause)
     return 0
@@ -117,6 +121,7 @@ def _error_code(error: BaseException) -> str:
 
 
 def _share_clock(path: Path) -> None:
+    """Use the clock offset in a file, by which a development network moves all nodes' clocks."""
     try:
         use_clock_file(path)
     except (OSError, ValueError) as error:
@@ -177,9 +182,13 @@ def _reload_peers(node: Node, environment: Mapping[str, str]) -> None:
 
 
 async def _watch_members(node: Node, environment: Mapping[str, str]) -> None:
-    """Reload the peers whenever a member file changes, so that a revocation needs no signal."""
-    # Starting from no files also catches a change that was made while the node was starting.
-    loaded: dict[Path, tuple[int, int]] = {}
+    """Reload the peers whenever a member file changes, so that removing a peer needs no SIGHUP.
+
+    A file's version is its inode number and change time, so a replaced file counts as changed too.
+    """
+    # This is empty at first, so the first poll reloads the files. That catches any change that was
+    # made while the node was starting.
+    loaded_versions: dict[Path, tuple[int, int]] = {}
     while True:
         await asyncio.sleep(MEMBERS_POLL_S)
         try:
@@ -187,8 +196,8 @@ async def _watch_members(node: Node, environment: Mapping[str, str]) -> None:
         except OSError:
             continue  # A file is being replaced.
         versions = {path: (status.st_ino, status.st_ctime_ns) for path, status in statuses.items()}
-        if versions != loaded:
-            loaded = versions
+        if versions != loaded_versions:
+            loaded_versions = versions
             _reload_peers(node, environment)
 
 

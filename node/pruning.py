@@ -1,8 +1,8 @@
 """The background task that prunes a node's history to the configured retention (ADR 0045).
 
-Retention is measured in block time, back from the latest block. The task shares the event loop with
-consensus, so it works in short slices with pauses between them. ``storage.pruning`` describes the
-steps.
+The *retention* is the age up to which blocks are kept. A block's age is measured by the timestamps
+of the chain, not by the local clock. The task shares the event loop with consensus, so it works in
+short slices of time with pauses between them. ``storage.pruning`` describes the steps.
 """
 
 from __future__ import annotations
@@ -46,7 +46,11 @@ class Pruning:
         self._compactor = Worker(core.cpu_timers, stage="write")
 
     async def run(self) -> None:
-        """Prune at start-up, and then after every ``SPAN_HEIGHTS`` blocks, until cancelled."""
+        """Prune at start-up, and then after every ``SPAN_HEIGHTS`` blocks, until cancelled.
+
+        The first retained height is always a multiple of ``SPAN_HEIGHTS``, so it rises in steps of
+        that size.
+        """
         progress = self._core.progress
         while True:
             height = progress.height
@@ -55,7 +59,7 @@ class Pruning:
 
     async def prune(self) -> None:
         """Delete the blocks that are now older than the retention, and free their disk space."""
-        await self._raise_first_height()
+        await self._advance_first_height()
         while self._pruner.backlog:
             batch = self._store.batch()
             await self._run_with_pauses(self._pruner.delete_steps(batch))
@@ -67,12 +71,14 @@ class Pruning:
         """Wait for a running compaction. Call this before the database is closed."""
         self._compactor.close()
 
-    async def _raise_first_height(self) -> None:
+    async def _advance_first_height(self) -> None:
+        """Move the first retained height up. The blocks below it become the pruner's backlog."""
         if self._retention_s is None:
             return
         chain = self._core.chain
-        # The age is measured from the latest height that a header certifies, so that this node can
-        # always provide a snapshot of that height.
+        # The head's header contains the state root of a slightly earlier height, which is the
+        # latest height for which a snapshot can be proven. Ages are measured from that height, so
+        # that this node keeps all the blocks that such a snapshot needs.
         certified_height = chain.head().header.executed_height
         first_height = chain.first_required_height(certified_height, self._retention_s * 1000)
         if first_height > chain.first_height:

@@ -1,6 +1,6 @@
 """Reads settings from TOML files, for nodes and for the ``mbi`` command.
 
-Every command imports this module, so it imports nothing that is slow to load.
+Every command imports this module, so the module must not import anything that is slow to load.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The CSV form of a statement, which both the node and the ``mbi`` command write.
 
-The functions take the JSON form of the lines and pages of ``/v1/accounts/{address}/statement``. A
-file consists of :data:`HEADING`, the rows of all lines, and a last row that marks it as complete.
+A statement has one *line* for each debit or credit of an account. The API returns the lines in
+*pages* (``/v1/accounts/{address}/statement``), and the functions here take their JSON form. A file
+consists of :data:`HEADING`, one row per line, and a last row that marks the file as complete.
 """
 
 from __future__ import annotations
@@ -32,13 +33,13 @@ HEADING: Final = "\ufeff" + ",".join(COLUMNS) + "\r\n"
 """The first row. Without the byte order mark, Excel would read the file in a legacy encoding."""
 
 _FORMULA_START: Final = re.compile(r"""(^|;)(?=[\s"]*[=+\-@\uff1d\uff0b\uff0d\uff20])""")
-"""Matches the places at which a spreadsheet could see the start of a formula. They include the
-place after a semicolon, which separates the cells in many countries. The escapes are the full-width
-forms of the four signs."""
+"""Matches where a spreadsheet could see a cell that starts with =, +, - or @, and run it as a
+formula. A cell starts at the beginning of the text, and also after a semicolon, which is the CSV
+separator in many countries. The Unicode escapes are the full-width forms of the four characters."""
 
 
 def format_lines(lines: Iterable[Mapping[str, Any]]) -> str:
-    """Return one row per line, with times in UTC and amounts in asset units."""
+    """Return one row per line, with times in UTC and amounts as decimals, such as 12.50."""
     return _format_rows(
         {
             "time": time_text(line["time_ms"]),
@@ -64,11 +65,13 @@ def format_end(first_page: Mapping[str, Any], line_count: int) -> str:
 
 
 def describe_period(page: Mapping[str, Any]) -> str:
-    """Return sentences that state a statement's blocks, and its opening and closing balance."""
+    """Return sentences that give a statement's range of blocks and its balances at both ends."""
     text = "Period: no blocks."
     if page["from_height"] <= page["to_height"]:
         text = f"Period: blocks {page['from_height']} to {page['to_height']}."
-    if 0 < page["from_height"] <= page["first_height"]:
+    # `first_height` is the lowest block that the node has not pruned.
+    starts_at_pruning_limit = 0 < page["from_height"] <= page["first_height"]
+    if starts_at_pruning_limit:
         text += " The node does not retain earlier blocks."
     if page["is_partial"]:
         text += " The requested period has not ended yet, so more lines may follow."

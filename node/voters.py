@@ -1,12 +1,14 @@
 """Tracks which validators really vote, and passes that knowledge on to observers.
 
-An open connection does not prove that a validator votes: it may be catching up, quarantined or
-without its key. Every node therefore sends its peers a ``HealthReport``, and a validator counts as
-voting only if it says so itself and its votes do arrive. To detect missing votes, a node divides
-time into *voting periods*, and counts the periods in which a validator has sent no vote.
+An open connection does not prove that a validator votes: it may be catching up, lack its key, or be
+in quarantine after losing the record of its votes. Every node therefore sends its peers a
+``HealthReport``, and a validator counts as voting only if it says so itself and its votes do
+arrive. To detect missing votes, a node divides time into *voting periods*, and counts the periods
+in which a validator has sent no vote.
 
-An observer may be connected to few validators or none, so it cannot check this itself. It adopts a
-report from one of the peers that are closest to the validators (protocol section 9.7).
+An observer may be connected to few validators or none, so it cannot check this itself. It adopts
+the report of one of its *sources*, which are the peers with the fewest *hops* (network links) to a
+validator (protocol section 9.7).
 
 Reports are unverified. They affect only the health signals, and never consensus.
 """
@@ -38,7 +40,8 @@ VOTING_PERIOD_S_MIN: Final = 4.0
 on an idle chain it lasts until the next empty block."""
 MISSED_PERIODS_MAX: Final = 2
 """Number of voting periods in a row that a validator may miss and still count as voting. A distant
-validator misses single blocks, because they are final before it can vote."""
+validator misses a block now and then, because the others finalize it before that validator can
+vote."""
 
 
 class Voters(NamedTuple):
@@ -145,6 +148,7 @@ class VoterTracker:
         if monotonic() - self._period_start_s < VOTING_PERIOD_S_MIN:
             return
         validators = self._engine.config.validators
+        # A node does not receive its own votes, so it assumes that it has voted.
         voted_mask = _mask(validators, [*self._period_voters, self._network.node_id])
         if not validators.has_quorum(voted_mask):
             return
@@ -168,7 +172,8 @@ class VoterTracker:
             if report is None or report.hops is None:
                 continue
             is_validator = validators.index_of_node(peer.peer_id) is not None
-            # A peer outside the validator set is at least one hop from it, whatever it reports.
+            # The link to the peer is one hop. A peer that is not a validator needs at least one
+            # more hop to reach a validator, even if it reports 0.
             hops = 1 if is_validator else 1 + max(1, report.hops)
             if hops <= HOPS_MAX:
                 sources.append(Source(peer=peer, report=report, hops=hops))
@@ -192,6 +197,7 @@ class VoterTracker:
         if own_index is None:
             return _adopt_best_report(validators, sources)
         connected = mask_of(status.connected) | (1 << own_index)
+        # The engine calls a validator "silent" if it is known to be quarantined or halted.
         not_voting = mask_of(status.silent) | _mask(validators, self._peers_not_voting())
         if not can_vote:
             not_voting |= 1 << own_index
@@ -213,6 +219,8 @@ class VoterTracker:
 
 
 def _adopt_best_report(validators: ValidatorSet, sources: list[Source]) -> Voters:
+    """Adopt a report in which a quorum votes if possible, and then the one with the most voters."""
+
     def rank(source: Source) -> tuple[bool, int]:
         voting = _mask(validators, source.report.voting)
         return validators.has_quorum(voting), voting.bit_count()
@@ -242,6 +250,7 @@ def spare_validators(validators: ValidatorSet, voting: int) -> int:
     The result assumes the worst choice of validators. Zero means that one more failure can stop the
     chain. A negative number means that the voting validators do not form a quorum now.
     """
+    # A quorum needs enough validators in total, and enough in each chamber that has members.
     margins = [voting.bit_count() - quorum_size(validators.size)]
     for chamber in Chamber:
         chamber_mask = validators.chamber_mask(chamber)

@@ -17,6 +17,8 @@ _ADDRESS: Final = re.compile(
     """,
     re.ASCII | re.VERBOSE,
 )
+"""Matches a host and a port. The group ``ipv6`` may end in a zone such as ``%eth0``. The group
+``name`` is a DNS name or an IPv4 address."""
 
 
 def split_host_port(address: str) -> tuple[str, int]:

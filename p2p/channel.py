@@ -6,6 +6,13 @@ iteration of the event loop are written together. The buffers of asyncio and of 
 small, so a backlog builds up only in the send queue, where an urgent message, such as a vote, can
 still be sent ahead of gossiped transactions.
 
+A *frame* is one encoded message with its length in front. After the TLS handshake, each side sends
+a *Hello* message, and the connection is *established* once the peer's Hello has been accepted. A
+*Goodbye* message gives the reason for closing a connection.
+
+All peers share one event loop, so each has a budget of CPU time. A channel *charges* the time that
+it spends on received data to that budget, and pauses reading while the budget is used up.
+
 A channel makes no policy decisions. Its :class:`ChannelOwner` decides which nodes may connect, and
 handles their messages.
 """
@@ -138,7 +145,7 @@ class ChannelOwner(Protocol):
         """Run an event loop callback, and stop the network if it raises an exception."""
 
     def peers(self) -> list[Peer]:
-        """Return all listed peers."""
+        """Return all peers that may connect, whether or not they are connected."""
 
     def hello(self) -> Hello:
         """Return the Hello that this node sends."""
@@ -174,10 +181,10 @@ class Channel(asyncio.Protocol):
         dialed: The peer that this node dialed, or None for an inbound connection.
     """
 
-    # The first two attributes are set after the TLS handshake, and the others once the peer is
-    # authorized.
+    # Set after the TLS handshake:
     _transport: asyncio.Transport
     _tls: MeteredTls
+    # Set once the owner has authorized the peer:
     connection: Connection
     _traffic: Traffic
     _queue: SendQueue
@@ -222,13 +229,14 @@ class Channel(asyncio.Protocol):
         """Finish the channel after its socket has closed."""
         reason = "closed by the peer" if exc is None else type(exc).__name__
         if not self.is_inbound and not self._has_received:
-            # In TLS 1.3, a client finishes its handshake before the server checks its certificate.
+            # The peer has probably rejected this node's certificate. That causes no handshake error
+            # here, because in TLS 1.3 the client finishes before the server checks the certificate.
             reason = (
                 f"{self.address} closed the connection without a Hello; check that this node's id "
                 "is among that node's peers"
             )
         if self._is_reading_paused and not self.is_closed:
-            # No new bytes have arrived, but frames may still be buffered from before the pause.
+            # Frames may still be buffered from before the pause. Process them, with no new bytes.
             self._owner.run_callback(self._process_frames, b"", CLOSING_FRAMES_MAX)
         self._owner.run_callback(self._finish, ChannelError("connection_lost", reason))
         self._owner.channels.discard(self)
@@ -326,8 +334,9 @@ class Channel(asyncio.Protocol):
         """Charge the peer for decryption, and stop reading until its budget allows more.
 
         Raises:
-            ssl.SSLError: The channel is closed, but the other end keeps sending. Reading cannot be
-                paused during the TLS shutdown, so the shutdown is abandoned.
+            ssl.SSLError: The channel is closing, but the other end keeps sending, and is either
+                unidentified or over its budget. Reading cannot be paused during the TLS shutdown,
+                so this error aborts the connection instead.
         """
         is_within_budget = False
         if self.peer is not None:
@@ -335,7 +344,8 @@ class Channel(asyncio.Protocol):
             cpu_budget.charge(cpu_s, monotonic())
             wait_s = cpu_budget.wait_s(monotonic())
             is_within_budget = wait_s == 0
-            # Even a pause of zero helps, because uvloop reads one socket up to 32 times in a row.
+            # Pause even if `wait_s` is 0. That gives other sockets a turn, whereas uvloop would
+            # otherwise read this socket up to 32 times in a row.
             self._pause_reading(wait_s)
         if self.is_closed and not is_within_budget:
             raise ssl.SSLError(ssl.SSL_ERROR_SSL, "too much data arrived during the shutdown")
@@ -369,7 +379,9 @@ class Channel(asyncio.Protocol):
                     self.send(event, Priority.CONSENSUS)
                 case MessageError():
                     self._owner.on_error(self, event)
-                case ChannelError():  # Fatal, unlike a MessageError. Send any Goodbye, then close.
+                case ChannelError():
+                    # Unlike a MessageError, this is fatal. An earlier event may have queued a
+                    # Goodbye, so the queue is flushed before the channel is closed.
                     self._flush()
                     self._finish(event)
                 case Hello():

@@ -3,14 +3,15 @@
 A node's identity is an Ed25519 key, and the public key is its node id. TLS needs certificates, so
 each node signs one for its own key whenever it starts. That certificate never expires.
 
-Python's ``ssl`` module has no callback for verifying a certificate. Each allowed node id is
-therefore loaded as a *trust anchor*: a certificate that contains the peer's public key, under the
-name that the peer's own certificate gives as its issuer. OpenSSL does not check the signature on a
-trust anchor, so a node can build the anchor from the public key alone.
+Python's ``ssl`` module has no callback for verifying a certificate, so each allowed peer is treated
+as its own certificate authority. A peer's certificate names an issuer that is derived from its node
+id. For each allowed node id, this node loads a *trust anchor*: a certificate with that issuer's
+name and the peer's public key. OpenSSL does not check the signature on a trust anchor, so this node
+can build the anchor from the public key alone, and sign it with its own key.
 
 TLS thus rejects strangers before any of their data reaches the message parser. However, an allowed
-peer could sign a certificate for some other key. The node must therefore still check, after the
-handshake, that the key in the certificate is on its peer list.
+peer, being an authority, could sign a certificate for some other key. The node must therefore still
+check, after the handshake, that the key in the certificate is on its peer list.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from p2p.tls import MeteredContext
 
 VALID_FROM: Final = datetime(1970, 1, 1, tzinfo=UTC)
 VALID_UNTIL: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-"""The time by which RFC 5280 marks a certificate that never expires."""
+"""The special expiry date that RFC 5280 defines for a certificate that never expires."""
 
 
 class Identity:
@@ -49,7 +50,7 @@ class Identity:
         self.node_id = PeerId(self._key.public_key().public_bytes_raw())
         self._allowed: frozenset[PeerId] = frozenset()
         self._contexts: dict[int, ssl.SSLContext] = {}
-        """The contexts for the allowed peers, by protocol. Each is built when it is first used."""
+        """The client and the server context, by ``ssl.PROTOCOL_*``. Each is built on first use."""
 
     def allow(self, node_ids: Iterable[PeerId]) -> None:
         """Replace the peers that may complete a handshake. Open connections are not affected."""
@@ -113,7 +114,8 @@ def node_id_of(certificate_der: bytes) -> PeerId:
     Raises:
         ChannelError: The certificate is malformed, or its key is not an Ed25519 key.
     """
-    # A peer signs its own certificate, so it can send one that only OpenSSL is able to parse.
+    # Parsing can fail even after a successful handshake. A peer makes its own certificate, and can
+    # craft one that OpenSSL accepts but the `cryptography` library rejects.
     try:
         key = x509.load_der_x509_certificate(certificate_der).public_key()
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
@@ -125,6 +127,11 @@ def node_id_of(certificate_der: bytes) -> PeerId:
 
 
 def _certificate_builder(node_id: PeerId, unit: str) -> x509.CertificateBuilder:
+    """Prepare a certificate for a node's public key, with that node's trust anchor as the issuer.
+
+    ``unit`` is the organizational unit in the subject's name. It is "node" for the certificate that
+    the node presents, and "anchor" for the trust anchor.
+    """
     return x509.CertificateBuilder(
         issuer_name=_name(node_id, unit="anchor"),
         subject_name=_name(node_id, unit),

@@ -1,8 +1,10 @@
-"""Bounds and measures the work that OpenSSL does for the other end (protocol section 9.5).
+"""Limits and measures the TLS work that the other end can cause (protocol section 9.5).
 
 The event loop runs TLS before it calls a :class:`p2p.channel.Channel`, so the limits on messages do
-not cover that work, and the sender chooses its cost. A stranger can send hundreds of certificates
-in one handshake, and a peer can put each byte of a message into a TLS record of its own.
+not cover that work. The sender can make the work expensive: a stranger can send hundreds of
+certificates in one handshake, and a peer can put each byte of a message into a TLS record of its
+own. This module therefore limits the size of a handshake, and reports the CPU time of decryption so
+that it can be charged to the peer.
 """
 
 from __future__ import annotations
@@ -19,7 +21,8 @@ REPORT_S: Final = 0.001
 """CPU time that accumulates before it is reported, so that most records cause no callback."""
 
 OP_NO_RX_CERTIFICATE_COMPRESSION: Final = 1 << 34
-"""An option of OpenSSL 3.2 for which Python has no name. Earlier versions ignore it."""
+"""The OpenSSL option that rejects compressed certificates. Python has no name for it, and versions
+of OpenSSL before 3.2 ignore it."""
 
 
 class MeteredTls(ssl.SSLObject):
@@ -35,19 +38,22 @@ class MeteredTls(ssl.SSLObject):
 
     def do_handshake(self) -> None:
         """Continue the handshake, and fail it once it needs more than ``HANDSHAKE_BYTES_MAX``."""
-        # The excess is withheld instead of rejected, because it may follow a complete handshake.
+        # OpenSSL is shown only the bytes that are within the limit. The excess is not an error yet,
+        # because it may be application data that follows a complete handshake. The `finally` clause
+        # puts the excess back.
         received = self.incoming.read()
         allowed = received[: HANDSHAKE_BYTES_MAX - self._handshake_bytes]
         excess = received[len(allowed) :]
         self.incoming.write(allowed)
         try:
             super().do_handshake()
-        except ssl.SSLWantReadError as error:
+        except ssl.SSLWantReadError as error:  # The handshake needs more bytes.
             if excess:
                 detail = f"the handshake is longer than {HANDSHAKE_BYTES_MAX} bytes"
                 raise ssl.SSLError(ssl.SSL_ERROR_SSL, detail) from error
             raise
         finally:
+            # Count only the bytes that OpenSSL has consumed.
             self._handshake_bytes += len(allowed) - self.incoming.pending
             self.incoming.write(excess)
 

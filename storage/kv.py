@@ -4,8 +4,10 @@ A :class:`KeyValueStore` is an ordered map from bytes to bytes that is changed b
 batch is durable when :meth:`KeyValueStore.write` returns. If a crash interrupts the write, either
 the whole batch or none of it is applied.
 
-``write`` waits for the disk, so the node calls it from a single writer thread. ``compact`` needs a
-thread too. All other methods are fast enough to be called from the event loop.
+``write`` waits for the disk, so the node calls it from a single writer thread. ``compact`` is slow
+too, and runs in another thread. All other methods are fast enough to be called from the event loop.
+
+A node uses the implementation in ``storage.leveldb``. This module also has one in memory.
 """
 
 from __future__ import annotations
@@ -19,10 +21,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 LOWEST_KEY: Final = b"\x00"
-"""A key that sorts before every key of the schema. It is reserved for the store's own use."""
+"""A key that sorts before every key of ``storage.schema``. Only the store may use it."""
 
 HIGHEST_KEY: Final = b"\xff"
-"""A key that sorts after every key of the schema. It is reserved for the store's own use."""
+"""A key that sorts after every key of ``storage.schema``. Only the store may use it."""
 
 _SEGMENT_KEYS_MAX: Final = 1024
 """Number of keys at which a segment of :class:`_SortedKeys` is split."""
@@ -75,7 +77,7 @@ class KeyValueStore(Protocol):
         """
 
     def frozen(self) -> KeyValueStore:
-        """Return a view for reading that no later write changes. The caller must close it."""
+        """Return a read-only view of the store as it is now. The caller must close the view."""
 
     def disk_bytes(self, start: bytes, stop: bytes) -> int:
         """Estimate the disk space of a range of keys, including that of its deleted values."""
@@ -88,7 +90,10 @@ class KeyValueStore(Protocol):
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """Return the exclusive upper bound of the keys with a prefix, which must not end in 0xff."""
+    """Return the exclusive upper bound of the keys that start with ``prefix``.
+
+    The prefix must not end in 0xff.
+    """
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
@@ -109,12 +114,12 @@ class MemoryBatch:
 
 
 class _SortedKeys:
-    """Keys in ascending order. They are held in short lists, so that inserting one stays cheap."""
+    """Keys in ascending order, split into short lists (*segments*) so that insertion is cheap."""
 
     def __init__(self) -> None:
         self._segments: list[list[bytes]] = [[]]
         self._lower_bounds = [b""]
-        """For each segment, the lowest key that belongs into it."""
+        """For each segment, the lowest key that belongs in it."""
 
     def add(self, key: bytes) -> None:
         """Insert a key that is not present."""

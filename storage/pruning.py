@@ -10,8 +10,12 @@ Pruning has three steps, and a crash may interrupt it at any point:
    marker with the value. That may never happen by itself, so :meth:`Pruner.compaction_ranges`
    selects ranges of keys for the caller to compact.
 
-The genesis block and the boundary blocks are *permanent*: they are never deleted. ``storage.index``
-defines the terms *topic* and *span*.
+The genesis block and the boundary blocks (the last block of each epoch) are *permanent*: they are
+never deleted. *Garbage* is the disk space that deleted values still occupy.
+
+The index in ``storage.index`` finds transactions by *topic*, such as an account or an asset. It has
+one entry per topic and *span*, which is a run of ``SPAN_HEIGHTS`` blocks. A span is *full* once it
+has ``SPAN_TOPICS_MAX`` topics. Each of its remaining blocks then has entries of its own.
 """
 
 from __future__ import annotations
@@ -52,8 +56,8 @@ if TYPE_CHECKING:
     from storage.schema import ExecutedBlock
 
 BATCH_TRANSACTIONS: Final = 1_000
-"""A batch takes no further block once it deletes this many transactions. A larger batch would delay
-the votes that are written after it."""
+"""Number of deleted transactions after which no further block is added to a batch. Votes are
+written by the same thread, so a larger batch would delay them."""
 BATCH_BLOCKS_MAX: Final = 256
 """Limit on the blocks that one batch deletes. It applies to long runs of empty blocks."""
 
@@ -67,11 +71,11 @@ GARBAGE_BYTES_MAX: Final = 256 * 1024 * 1024
 _TABLES_BY_HEIGHT: Final = (BLOCKS, CERTIFICATES, CHUNK_DIGESTS, EXECUTED, RECEIPTS, BODIES)
 """The tables whose keys start with a height, so that the pruned keys form one range."""
 _PREFIXES_BY_HASH: Final = (BLOCK_HEIGHT_PREFIX, TRANSACTION_PREFIX, ACCOUNT_TOPIC_PREFIX)
-"""The prefixes whose keys continue with a hash or an address. The pruned keys are scattered among
-the retained ones, so no single range covers them."""
+"""The key prefixes that are followed by a hash or an address instead of a height. Their pruned keys
+are scattered among the retained ones, so no single range covers them."""
 _SWEEP_POSITIONS: Final = 2**16
-"""The keys under such a prefix are compacted one slice after another, in a *sweep*. A position in
-the sweep is a value of the two bytes after the prefix."""
+"""Number of positions in a *sweep*, which compacts all keys under ``_PREFIXES_BY_HASH``, one slice
+after another. A key's position is the value of the two bytes after its prefix."""
 
 KeyRange = tuple[bytes, bytes]
 
@@ -85,7 +89,8 @@ class Pruner:
         self._next_height = decode_height(store.get(DELETED_HEIGHT_KEY) or encode_height(0))
         """The lowest height whose deletion has not been added to a batch."""
         self._span_topics: set[bytes] | None = None
-        """The topics in the current span's deleted blocks, or None if they are not tracked."""
+        """The topics whose entries for the current span are already deleted. It is None if the span
+        is full, or if this process began to prune in the middle of the span."""
         self._sweep_position = 0
 
     @property
@@ -94,8 +99,9 @@ class Pruner:
         return self._chain.first_height - self._next_height
 
     def delete_steps(self, batch: Batch) -> Iterator[None]:
-        """Add the deletion of the next few blocks to a batch, yielding after every 16 transactions.
+        """Add the deletion of the next few blocks to a batch.
 
+        The iterator yields after each block and each 16 transactions, so that the caller can pause.
         The caller must exhaust the iterator and write the batch before it calls this again.
         """
         transactions = 0
@@ -109,6 +115,7 @@ class Pruner:
             if not is_permanent(block.header):
                 yield from self._delete_transactions(batch, block)
                 self._delete_block(batch, block)
+            # A page of the history tree holds the leaves of ARITY blocks, and goes with the last.
             if height % ARITY == ARITY - 1:
                 self._delete_history_page(batch, height // ARITY)
             self._next_height = Height(height + 1)
@@ -126,6 +133,7 @@ class Pruner:
         next_key = encode_height(block.height + 1)
         if self._span_topics is not None and len(self._span_topics) >= SPAN_TOPICS_MAX:
             self._span_topics = None
+        # Transactions and receipts are both stored in chunks of 16, so the two scans line up.
         bodies = BODIES.scan(self._store, height_key + block.block_hash, next_key)
         chunks = RECEIPTS.scan(self._store, height_key, next_key)
         for (chunk_key, chunk), (body_key, wires) in zip(chunks, bodies, strict=False):
@@ -133,6 +141,7 @@ class Pruner:
             batch.delete(RECEIPTS.prefix + chunk_key)
             for receipt in chunk.receipts:
                 batch.delete(TRANSACTION_PREFIX + receipt.transaction_id)
+            # `storage.totals` keeps a row for each supply or locked amount that the block changed.
             for total in changes_in_receipts(chunk.receipts):
                 batch.delete(total + height_key)
             self._delete_index_entries(batch, block.height, topics_of(wires, chunk.receipts))
@@ -142,8 +151,8 @@ class Pruner:
     def _delete_index_entries(self, batch: Batch, height: Height, topics: set[bytes]) -> None:
         """Delete the index entries that list a block's transactions.
 
-        An entry also lists the other blocks of its span. It can be deleted nevertheless, because
-        the first retained height is always the start of a span.
+        An entry also lists transactions of the other blocks in its span. Those blocks are all being
+        pruned too, because the first retained height is always the start of a span.
         """
         span_key = encode_height(height - height % SPAN_HEIGHTS)
         if self._span_topics is None:
@@ -165,9 +174,10 @@ class Pruner:
         batch.delete(EXECUTED.prefix + height_key)
 
     def _delete_history_page(self, batch: Batch, page_number: int) -> None:
-        """Delete 16 leaves of the history tree, unless a permanent block's path needs them.
+        """Delete a page of 16 leaves from the history tree, the Merkle tree over all blocks.
 
-        The pages of the higher levels stay. They take about three bytes per block.
+        The page is kept if one of its blocks is permanent, because that block's proof needs it. The
+        pages above the leaves (level 0) are always kept. They take about three bytes per block.
         """
         start = encode_height(page_number * ARITY)
         stop = encode_height((page_number + 1) * ARITY)
@@ -189,7 +199,7 @@ class Pruner:
             if garbage_bytes < max(due_bytes, GARBAGE_BYTES_MIN):
                 continue
             ranges.append((table.prefix, pruned_end))
-            if table is RECEIPTS:
+            if table is RECEIPTS:  # This table sets the pace of the sweep.
                 ranges += self._sweep(share=garbage_bytes / table_bytes)
         return ranges
 
@@ -197,8 +207,9 @@ class Pruner:
         """Return the next slice of the keys that are ordered by hash.
 
         The garbage among these keys cannot be measured, so the receipts serve as an estimate.
-        ``share`` is the fraction of the receipts table that is being freed. The slice covers twice
-        that fraction of the keys, so all keys are compacted about twice per retention period.
+        ``share`` is the fraction of the receipts table that is being freed. These fractions add up
+        to about 1 in the time for which a block is retained. Each slice covers twice its fraction,
+        so all keys are compacted about twice in that time.
         """
         start = self._sweep_position
         stop = start + ceil(2 * share * _SWEEP_POSITIONS)

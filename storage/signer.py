@@ -131,7 +131,7 @@ def create_database(
         marker_path: Path of the signer marker, in the same parent directory as ``path``.
         chain_id: Id of the network.
         genesis: Header of the genesis block.
-        outcome: The genesis state.
+        outcome: The result of executing the genesis, which includes the initial state.
         rejoin: Whether the database replaces a lost one. If so, an existing marker is replaced, and
             the validator starts in quarantine.
 
@@ -141,6 +141,7 @@ def create_database(
         WriteError: A write failed.
     """
     delete_unfinished_database(path)
+    # Every LevelDB database has a file with the name CURRENT.
     has_lost_database = path_exists(marker_path) and not path_exists(path / "CURRENT")
     if has_lost_database and not rejoin:
         raise OpenError(
@@ -178,7 +179,8 @@ def staged_database(path: Path, marker_path: Path, chain_id: Digest) -> Iterator
     """
     with staging_directory(path) as staging:
         require_no_database(path)
-        # One sync at the end is enough, because an unfinished database is never used.
+        # The writes are not synced, because an unfinished database is never used. All files are
+        # synced once below, before the rename.
         with closing(LevelDBStore.create(staging, sync_writes=False)) as store:
             yield store
             identity = read_identity(store, chain_id)
@@ -247,7 +249,7 @@ def initialize_store(
         store: The empty store.
         chain_id: Id of the network.
         genesis: Header of the genesis block.
-        outcome: The genesis state.
+        outcome: The result of executing the genesis, which includes the initial state.
         rejoin: Whether the validator must start in quarantine.
 
     Returns:
@@ -274,8 +276,9 @@ def initialize_store(
 def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> SignerSession:
     """Compare the database with its marker, and count this start as a signing write.
 
-    A mismatch is recorded in the database before the marker is updated, so the quarantine survives
-    a crash. :meth:`storage.votes.VoteStore.persist` removes the record when the quarantine ends.
+    Updating the marker erases the evidence of a mismatch. The reason for a quarantine is therefore
+    recorded in the database first, so that the quarantine survives a crash.
+    :meth:`storage.votes.VoteStore.persist` removes that record when the quarantine ends.
 
     Args:
         store: The open database.
@@ -295,8 +298,8 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
     reason = quarantine_reason(identity, marker)
     if reason is None:
         # A crash may have left the marker's count one below the database's. Make them equal before
-        # this start is counted. Otherwise, another crash between the two writes below would make
-        # the difference two and cause a needless quarantine.
+        # this start is counted. Otherwise, another crash between the database write and the marker
+        # write below would increase the difference to two, and cause a needless quarantine.
         write_marker(marker_path, identity)
     # The new count exceeds the old counts of both the database and the marker, so that an older
     # copy of either one is detected if it is restored later.
@@ -384,8 +387,8 @@ def write_marker(path: Path, identity: DatabaseIdentity, *, sync_directory: bool
     Args:
         path: Path of the signer marker.
         identity: The identity record that was last written to the database.
-        sync_directory: Whether to sync the parent directory too. This makes newly created entries
-            in it durable, namely the marker and the database directory.
+        sync_directory: Whether to sync the marker's parent directory too. Without that, a newly
+            created marker or database directory could disappear in a power failure.
 
     Raises:
         WriteError: The write failed, and the process must exit.

@@ -1,9 +1,12 @@
-"""The directory in which a database is built from a snapshot, and its removal (ADR 0045).
+"""Manages the *staging directory*, in which a restore builds a database from a snapshot (ADR 0045).
 
-An unfinished database can be as large as a finished one, so it must not outlive its restore. If the
-restore is killed, a child process of ``mbi node restore`` deletes the directory. If both die, as in
-a power failure, the next command that creates or opens the database does so. Each of them first
-takes an ``flock`` on the parent directory, which a running restore holds.
+An unfinished database can be as large as a finished one, so it must not be left behind. A restore
+that fails deletes the directory itself. In case the restore is killed, ``mbi node restore`` starts
+a child process that then deletes the directory. If both processes die, as in a power failure, the
+next command that creates or opens the database deletes it.
+
+A running restore holds an ``flock`` on the parent of the staging directory. Any other process takes
+that lock before it deletes the directory, so it cannot delete the work of a running restore.
 """
 
 from __future__ import annotations
@@ -23,14 +26,18 @@ STAGING_SUFFIX: Final = ".restoring"
 
 def staging_path(database: Path) -> Path:
     """Return the directory in which a restore builds the database for the path ``database``."""
-    # Following a symbolic link keeps both directories on one file system, as a rename requires.
+    # The database path may be a symbolic link to another volume. The staging directory is put next
+    # to the link's target, because a directory can be renamed only within one file system.
     target = Path(os.path.realpath(database))
     return target.with_name(target.name + STAGING_SUFFIX)
 
 
 @contextmanager
 def staging_directory(database: Path) -> Iterator[Path]:
-    """Yield the unused staging path of a database, and delete it when the ``with`` block ends.
+    """Yield the staging path of a database, at which the caller can then create a directory.
+
+    Anything at that path is deleted both before and after the ``with`` block. To keep the
+    directory, the caller must rename it within the block.
 
     Raises:
         OpenError: Another process is restoring this database.
@@ -58,7 +65,7 @@ def delete_unfinished_database(database: Path) -> None:
 
 @contextmanager
 def _restore_lock(directory: Path) -> Iterator[None]:
-    """Lock a directory against other restores. The lock ends with the process at the latest."""
+    """Lock a directory against other restores. If the process dies, the lock is released."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:
         try:

@@ -1,13 +1,20 @@
 """The current and past values of two kinds of totals: an asset's supply, and a locked amount.
 
-A *locked amount* is the sum of all that one account has locked of one asset, in settlements and
-under court orders. At every height, an asset's supply equals the sum of its available balances and
-its locked amounts.
+A *locked amount* is how much of one asset one account has locked in settlements and under court
+orders. At every height, an asset's supply equals the sum of all accounts' available balances and
+locked amounts of that asset.
 
-A block that changes a total stores the value that the total had *before* the block, under the
-block's height. The current value is stored under :data:`CURRENT`, which is above every height. The
-value after block H is therefore in the first row above H. No lookup needs an older row, so old rows
-can be deleted. Transfers change no total, so they write nothing here.
+Each total is identified by a ``Topic``, which is a key prefix. The key of a *row* is that prefix
+followed by a height. A block that changes a total writes a row at its own height, with the value
+that the total had *before* the block. The current value is in a row at :data:`CURRENT`, which is
+above every height. The value after block H is therefore in the first row above H, and is 0 if there
+is no such row.
+
+For example, if block 5 raises a supply from 0 to 100 and block 9 lowers it to 70, the rows are
+``{5: 0, 9: 100, CURRENT: 70}``. The supply after block 7 is in row 9.
+
+A lookup never reads a row at or below its height, so the rows of pruned blocks can be deleted.
+Transfers change no total, so they write nothing here.
 """
 
 from __future__ import annotations
@@ -44,7 +51,7 @@ def total_at(store: KeyValueStore, total: Topic, height: int) -> int:
         height: The height of a stored block.
     """
     start = total + encode_height(height + 1)
-    stop = total + CURRENT + b"\0"
+    stop = total + CURRENT + b"\0"  # The bound is exclusive, so the extra byte includes CURRENT.
     for _, value in TOTALS.scan(store, start, stop, limit=1):
         return value
     return 0
@@ -76,7 +83,7 @@ def changes_in_receipts(receipts: Iterable[Receipt]) -> Counter[Topic]:
                 changes[Topic.supply(event.asset)] -= event.amount
             elif type(event) is Locked:
                 changes[Topic.locked(event.giver, event.asset)] += event.amount
-            elif type(event) is Delivered:
+            elif type(event) is Delivered:  # A locked amount was paid out or returned.
                 changes[Topic.locked(event.giver, event.asset)] -= event.amount
     return changes
 
@@ -120,6 +127,7 @@ def rebase_totals(batch: Batch, store: KeyValueStore, current: Mapping[Topic, in
         for key, value in TOTALS.scan(store, prefix, prefix_end(prefix)):
             total = Topic(key[: -len(CURRENT)])
             if key.endswith(CURRENT):
+                # The last loop writes this row again, unless the true value is zero.
                 batch.delete(key)
             else:
                 stored_current = TOTALS.get(store, total + CURRENT) or 0

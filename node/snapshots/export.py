@@ -1,7 +1,8 @@
 """Reads a snapshot from the database of a running node.
 
 The node keeps executing and pruning blocks meanwhile. The snapshot is therefore read from a
-*frozen* view of the database, which no later write changes.
+*frozen* view of the database, which no later write changes. ``node.snapshots.format`` describes the
+file and its frames.
 """
 
 from __future__ import annotations
@@ -28,9 +29,11 @@ millisecond."""
 
 def can_export(core: Core) -> bool:
     """Return whether a snapshot can be taken at this moment. If not, try again after a block."""
+    # The state in memory is ahead of the database while an executed block is being written.
     is_between_blocks = core.state.height == core.progress.height
-    # While a change is pending, consensus can need every validator set that was scheduled in this
-    # epoch, but the state holds only the latest. A pending change takes effect within a few blocks.
+    # While a change of the validators is pending, a restored node could need any of the sets that
+    # were scheduled in this epoch, but the state holds only the latest one. The wait is short,
+    # because a pending change takes effect within a few blocks.
     is_change_pending = core.epochs.next_set(core.progress.height) is not None
     return is_between_blocks and not is_change_pending
 
@@ -41,27 +44,35 @@ class Export:
     def __init__(self, core: Core, prover: Prover) -> None:
         """Capture the current state."""
         self._prover = prover
-        self._validators = prover.snapshot_key(ValidatorsRecord.key())
-        self.height = self._validators.height
+        self._captured_record = prover.snapshot_key(ValidatorsRecord.key())
+        """The validators record with its Merkle path. The proof of this one record also proves the
+        state root, against which the receiver checks all the other records."""
+        self.height = self._captured_record.height
         """The height of the block after which the state was captured."""
         self._store = core.database.store.frozen()
         self._chain = ChainStore(self._store, core.chain_id)
         self._first_height = self._chain.first_required_height(self.height)
-        epochs = (core.state.epoch(Epoch(epoch)) for epoch in range(core.state.validators.epoch))
-        self._boundary_heights = [epoch.closed_height for epoch in epochs if epoch is not None]
+        current_epoch = core.state.validators.epoch
+        past_epochs = (core.state.epoch(Epoch(number)) for number in range(current_epoch))
+        self._boundary_heights = [epoch.closed_height for epoch in past_epochs if epoch is not None]
+        """The height of the last block of each past epoch."""
 
     @property
     def has_required_blocks(self) -> bool:
         """Whether this node retains all blocks that the snapshot needs.
 
-        On an idle chain the snapshot's height is a few blocks below the head. A node that was just
-        restored may therefore lack the snapshot's first blocks until the chain has grown.
+        On an idle chain, the snapshot's height is a few blocks below the head, so its required
+        blocks also start earlier. A node that was itself just restored from a snapshot may lack
+        those blocks. It can export again once the chain has grown.
         """
         return self._first_height >= self._chain.first_height
 
     def proof(self) -> bytes | None:
-        """Return the first frame's proof file, or None if no header certifies the height yet."""
-        return self._prover.key_proof(self._validators)
+        """Return the proof file for :meth:`parts`, or None if there is none yet.
+
+        The proof needs a later final block, whose header commits to the snapshot's height.
+        """
+        return self._prover.key_proof(self._captured_record)
 
     def parts(self, proof: bytes) -> Generator[bytes, None, None]:
         """Yield the snapshot file in parts, each of which takes a bounded time to read."""
@@ -80,13 +91,14 @@ class Export:
 
     def _block_frame(self, height: Height) -> bytes:
         receipts, balances = self._chain.encoded_results(height)
+        read_page = StateStore(self._store).history_page
         entry = SnapshotBlock(
             block=encode(self._chain.block(height)),
             certificate=self._chain.certificate(height),
             receipts=receipts,
             balances=balances,
             state_root=self._chain.require_executed(height).state_root,
-            path=history_path(StateStore(self._store).history_page, self.height + 1, height),
+            path=history_path(read_page, count=self.height + 1, height=height),
         )
         return frame(encode(entry))
 

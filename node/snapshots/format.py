@@ -1,12 +1,15 @@
 """The layout of a snapshot file (protocol section 11.1).
 
-The file is a tag followed by *frames*. A frame is a length of four bytes and one msgpack value.
+A snapshot holds the state after one block, whose height is the *snapshot's height*, and the recent
+blocks up to that one. The file starts with :data:`SNAPSHOT_TAG`, which is followed by *frames*. A
+frame is a four-byte length followed by one msgpack value.
 
-1. The first frame is a proof file for the state's validators record. It links the snapshot's
-   height, its state root and its number of records to the genesis.
-2. The second frame is the first height from which the snapshot has all blocks.
-3. Each block has a frame, in order of height: first the earlier boundary blocks, and then all
-   blocks from that first height to the snapshot's height.
+1. The first frame is a proof file for one state record, the validators record. The record itself
+   matters less than what its proof establishes: that the snapshot's height, its state root and its
+   number of records belong to the chain that starts with the genesis.
+2. The second frame is the *first retained height*. From there on, the snapshot has every block.
+3. Each block has a frame, in order of height. Below the first retained height, only the boundary
+   blocks (the last block of each epoch) are included.
 4. The remaining frames are lists of state records, in order of their keys.
 """
 
@@ -32,19 +35,23 @@ this size."""
 FRAME_RECORDS_MAX: Final = 1_024
 """Limit on the state records in a frame, which bounds the memory of the decoded frame."""
 PATH_LEVELS_MAX: Final = 16
-"""A tree with 16 children per node needs no more levels for 2**64 leaves."""
+"""Limit on the levels of a Merkle path. With 16 children per node, they cover 2**64 leaves."""
 
 
 class SnapshotBlock(Wire, frozen=True):
-    """A finalized block, the results of its execution, and their path in the history tree."""
+    """A finalized block, the results of its execution, and their path in the history tree.
+
+    The *history tree* is a Merkle tree with one leaf per block, which commits to the block's hash,
+    its receipts and the state root after it.
+    """
 
     block: bytes
     """The encoded block with its transactions."""
     certificate: Certificate | None
-    """The block's own finalization, if it has one."""
+    """The block's finalization, or None if the block became final only through a descendant."""
     receipts: Annotated[list[Raw], Meta(max_length=BLOCK_TRANSACTIONS_MAX)]
     balances: Annotated[list[Raw], Meta(max_length=BLOCK_TRANSACTIONS_MAX)]
-    """The balances after the movements of each receipt (``ledger.movements``)."""
+    """For each receipt, the balance after each of its debits and credits (``ledger.movements``)."""
     state_root: Digest
     path: Annotated[tuple[bytes, ...], Meta(max_length=PATH_LEVELS_MAX)]
     """The block's Merkle path in the history tree that ends at the snapshot's height."""
@@ -84,7 +91,7 @@ class FrameReader:
         return self._read(size)
 
     def read_value(self, value_type: Any) -> Any:
-        """Decode the next frame as a value of a type."""
+        """Decode the next frame as a value of ``value_type``."""
         start = self.offset
         payload = self.read_bytes(FRAME_BYTES_MAX)
         try:

@@ -1,12 +1,15 @@
 """Verifies a snapshot and builds a node's database from it (protocol section 11.2).
 
-The caller first verifies the snapshot's proof file with the light client, which gives a trusted
-state root and history root. Each block is checked against the history root before it is stored.
-The state is stored as it arrives, and is checked against the state root at the end. Until then, the
-database is in a temporary directory that no node opens.
+``node.snapshots.format`` describes the file. Its first frame is a proof file, which the caller
+verifies with the light client. That gives two trusted Merkle roots: the *state root* covers all
+state records, and the *history root* covers all blocks and the results of their execution.
 
-The memory that a restore needs is one digest per state record, and one balance per holding that
-changed in the snapshot's blocks.
+Each block is checked against the history root before it is stored. The state is stored as it
+arrives, and is checked against the state root at the end. Until then, the database is in a
+temporary directory that no node opens.
+
+The memory that a restore needs is one digest per state record, and one balance per *holding* (one
+account's balance of one asset) that changed in the snapshot's blocks.
 """
 
 from __future__ import annotations
@@ -60,12 +63,16 @@ _decode_holding: Final = msgspec.msgpack.Decoder(Holding).decode
 
 
 class _SetChange(NamedTuple):
+    """The boundary block that ends one epoch, with the validators of the next epoch."""
+
     header: Header
     certificate: Certificate
     next_validators: tuple[Validator, ...]
 
 
 class _StateClaim(NamedTuple):
+    """The proven state record, and the roots that resulted from the block in the proof."""
+
     tag: int
     key: bytes
     leaf: StateProof
@@ -80,9 +87,11 @@ class _ProofFile(NamedTuple):
     chain_id: Digest
     set_changes: list[_SetChange]
     certified_header: Header
+    """A later block, which ``certificate`` finalizes and whose history root covers ``header``."""
     certificate: Certificate
     history_path: tuple[bytes, ...]
     header: Header
+    """The snapshot's last block."""
     claim: _StateClaim
     checksum: Digest
 
@@ -90,8 +99,8 @@ class _ProofFile(NamedTuple):
 class GenesisBlock:
     """The start of the chain, as the receiver of a snapshot computes it from its own genesis.
 
-    A large genesis takes many seconds to hash. Create this object before the download starts,
-    because a node disconnects a client that stops reading.
+    Create this object before the download starts. A large genesis takes many seconds to hash, and
+    the node that serves the snapshot disconnects a client that stops reading.
     """
 
     def __init__(self, genesis: Genesis) -> None:
@@ -126,13 +135,15 @@ class ProvenHead:
         """The validator set of each epoch, up to the epoch of the proof's certified header."""
         self.sets += [ValidatorSet(change.next_validators) for change in proof.set_changes]
         leaf = history_leaf(self.block_hash, claim.state_root, claim.receipts_root)
+        # The proof's path contains the digests of all earlier blocks. Appending this block's leaf
+        # to them gives the history tree as it was at the snapshot's height.
         history, _ = History.before_leaf(proof.header.height, proof.history_path).append(leaf)
         self.history_root = history.root
         """The root of the history tree that ends with this block."""
 
     @property
     def last_set_change(self) -> int:
-        """The latest epoch that began with a new validator set, or 0 if the set never changed."""
+        """The latest epoch whose validator set differs from the previous epoch's, or else 0."""
         hashes = [validators.hash for validators in self.sets]
         changes = [epoch for epoch in range(1, len(hashes)) if hashes[epoch] != hashes[epoch - 1]]
         return max(changes, default=0)
@@ -185,7 +196,8 @@ def restore_store(
         InvalidSnapshot: The snapshot is forged, truncated or damaged.
         WriteError: A write failed.
     """
-    # A snapshot has no record of a validator's earlier votes, so `rejoin` starts it in quarantine.
+    # A snapshot has no record of a validator's earlier votes. With `rejoin`, a validator starts in
+    # quarantine: it does not vote until it can no longer contradict one of those votes.
     initialize_store(store, genesis.chain_id, genesis.header, genesis.outcome, rejoin=True)
     restore = _Restore(store, genesis.chain_id, head, reader, on_progress)
     first_height = restore.add_blocks()
@@ -223,7 +235,9 @@ class _Restore:
         """Verify and store all blocks, and return the first retained height."""
         last_height = self._head.header.height
         first_height = Height(self._reader.read_value(int))
-        if not 0 <= first_height <= last_height or first_height % SPAN_HEIGHTS:
+        # The transaction index groups blocks into spans, and a history must start with a whole one.
+        starts_a_span = first_height % SPAN_HEIGHTS == 0
+        if not (0 <= first_height <= last_height and starts_a_span):
             raise InvalidSnapshot(f"its blocks cannot start at height {first_height}")
         batch = self._store.batch()
         self._chain.start_history_at(batch, first_height)
@@ -246,7 +260,8 @@ class _Restore:
     def _validate_no_pending_change(self) -> None:
         """Check that every scheduled change of validators or parameters is in effect (rule SN6)."""
         record = self._head.validators_record
-        # The block that opened the epoch applied the changes scheduled up to its `executed_height`.
+        # A header's `executed_height` is the latest height whose results it takes into account. The
+        # block that opened the epoch thus applied only the changes that were scheduled up to there.
         opening_header = self._chain.require_executed(record.opened_height).header
         if record.scheduled_height > opening_header.executed_height:
             raise InvalidSnapshot("it was taken while a change of the validators was pending")
@@ -259,19 +274,23 @@ class _Restore:
         receipt_leaves = [receipt_leaf(bytes(receipt)) for receipt in entry.receipts]
         receipts_root = dense_root(receipt_leaves)
         leaf = history_leaf(digest, entry.state_root, receipts_root)
-        root, history_pages = path_pages(leaf, height, self._head.header.height + 1, entry.path)
+        # `history_pages` are the parts of the history tree that later proofs of this block need.
+        leaf_count = self._head.header.height + 1
+        root, history_pages = path_pages(leaf, height, leaf_count, entry.path)
         if root != self._head.history_root:
             raise InvalidSnapshot(f"block {height} or its results are not part of this chain")
-        self._validate_position(header, previous_height, is_boundary=bool(block.next_validators))
+        is_boundary = bool(block.next_validators)
+        self._validate_position(header, previous_height, is_boundary=is_boundary)
         if entry.certificate is not None:
             validators = self._head.sets[header.epoch]
             verify_finalization(self._chain_id, header, entry.certificate, validators)
-        elif block.next_validators:
+        elif is_boundary:
             raise InvalidSnapshot(f"boundary block {height} has no certificate")
 
         receipts = [_decode_receipt(receipt) for receipt in entry.receipts]
         balances = [_decode_balances(item) for item in entry.balances]
         self._validate_balances(height, receipts, balances)
+        # The stored outcome needs the history root as it was right after this block.
         history, _ = History.before_leaf(height, entry.path).append(leaf)
         outcome = BlockOutcome(
             height=height,
@@ -288,7 +307,7 @@ class _Restore:
         batch = self._store.batch()
         self._chain.add_finalized(batch, digest, block, outcome, entry.certificate)
         self._store.write(batch)
-        if block.next_validators:
+        if is_boundary:
             self._epoch += 1
         return height
 
@@ -297,8 +316,8 @@ class _Restore:
     ) -> None:
         """Check that the snapshot has not skipped a block that it must contain.
 
-        Below the first retained height, it contains only the boundary block of each epoch. From
-        that height on, it contains every block.
+        Below the first retained height, the snapshot contains only the boundary block (the last
+        block) of each epoch. From that height on, it contains every block.
         """
         first_height = self._chain.first_height
         if header.height < first_height:
@@ -345,8 +364,11 @@ class _Restore:
     def _add_indexes(self) -> None:
         """Rebuild the indexes of ``storage.relations`` and ``storage.totals`` from the records.
 
-        This is a separate pass so that the records are written in the order of their keys. LevelDB
-        then stores them without having to merge any files.
+        They list the holders of each asset and the settlements of each account, and keep the supply
+        of each asset and the locked amounts.
+
+        This is a separate pass so that the first pass writes nothing but state records, in the
+        order of their keys. LevelDB then stores them without having to merge any files.
         """
         # Holdings are most of the state, and their keys are enough, so they are not decoded.
         prefix = STATE.prefix + Holding.prefix
@@ -366,6 +388,7 @@ class _Restore:
                 self._store.write(batch)
                 totals.update(totals_in_records(records))
         batch = self._store.batch()
+        # The blocks were stored first, so their changes to each total were counted from zero.
         rebase_totals(batch, self._store, totals)
         self._store.write(batch)
 

@@ -1,4 +1,9 @@
-"""Runs the state machines of ``node.sync.fetches`` on the event loop and the real network."""
+"""Fetches missing transactions and blocks from peers.
+
+A ``Fetch`` (``node.sync.fetches``) is a state machine without I/O that decides which peer to ask
+and when to retry. This module runs each one on the event loop and the real network. Fetched blocks
+go into the *pool*, which holds the blocks that are not executed yet.
+"""
 
 from __future__ import annotations
 
@@ -43,8 +48,9 @@ class _ProposalWork:
     request: RequestVerification
     is_abandoned: bool = False
     timeout: asyncio.Timeout | None = None
-    """Interrupts the fetch and the verification when it expires. It is None during the wait for
-    gossip, because admission must finish the transactions that it has begun to validate."""
+    """A timeout without a deadline, which :meth:`Fetcher.abandon_proposal` makes expire in order to
+    interrupt the call. It is None during the initial wait for gossip. That wait is not interrupted,
+    because admission must finish the transactions that it has begun to validate."""
 
 
 class Fetcher:
@@ -80,6 +86,7 @@ class Fetcher:
         self._chain_fetch: ChainFetch | None = None
         """The latest chain fetch, which may be done."""
         self._proposals: list[_ProposalWork] = []
+        """The running calls of :meth:`fetch_transactions`."""
         self._response_processed = asyncio.Event()
         """Event that wakes all waiting fetches when a response has been processed. Each time the
         event is set, it is replaced by a new event."""
@@ -94,8 +101,8 @@ class Fetcher:
             missing: The wire hashes of the missing transactions, by index in the block.
 
         Returns:
-            The transactions that could be obtained, verified and keyed by wire hash. There are none
-            if :meth:`abandon_proposal` has ended the work.
+            The verified transactions by wire hash. Those that no peer supplied are left out. The
+            result is empty if :meth:`abandon_proposal` has ended the call.
 
         Raises:
             LedgerError: A transaction is malformed or has an invalid signature. The block commits
@@ -109,16 +116,20 @@ class Fetcher:
                 return {}
             async with asyncio.timeout(None) as work.timeout:
                 return await self._fetch_and_verify(request, missing)
-        except TimeoutError:
+        except TimeoutError:  # The proposal was abandoned.
             return {}
         finally:
             self._proposals.remove(work)
 
     def abandon_proposal(self, view: View, *, unless: Digest) -> RequestVerification | None:
-        """End the work for the proposal of a view, unless its block has the hash ``unless``.
+        """End the call of :meth:`fetch_transactions` for the proposal of a view.
+
+        Args:
+            view: The view whose proposal is no longer needed.
+            unless: The hash of a block that is still needed, even if it was proposed in that view.
 
         Returns:
-            The proposal's request, or None if no work was ended.
+            The request to validate the abandoned proposal, or None if no call was ended.
         """
         for work in self._proposals:
             is_unwanted = work.request.header.view == view and work.request.block_hash != unless
@@ -159,9 +170,11 @@ class Fetcher:
         await self._run(self._chain_fetch)
 
     async def _run(self, fetch: Fetch) -> None:
+        """Send the requests that are due, wait for a response or ``fetch.wake_ms``, and repeat."""
         while not fetch.is_done:
             while (request := fetch.next_request(_monotonic_ms())) is not None:
-                self._spawn((fetch, request), self._exchange(fetch, request))
+                task_key = (fetch, request)
+                self._spawn(task_key, self._exchange(fetch, request))
             with suppress(TimeoutError):
                 async with asyncio.timeout((fetch.wake_ms - _monotonic_ms()) / 1000):
                     await self._response_processed.wait()
@@ -174,6 +187,7 @@ class Fetcher:
         except RequestError:
             response = None
         if isinstance(request.message, GetChain) and isinstance(response, ChainResponse):
+            # A peer that has reached the requested height, but sends no block, has pruned it.
             has_pruned = not response.blocks and response.head >= request.message.first
             if has_pruned:
                 self.pruned_peers.add(peer)
