@@ -8,13 +8,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from ledger.block import block_hash
+from ledger.execution import BlockExecution
 from ledger.genesis import genesis_json
+from ledger.merkle import History, history_leaf, history_path
 from ledger.values import Height
 from node.audit import Mismatch, audit_home
 from node.config import NodeConfig, StorageConfig, load_config
 from node.errors import ConfigError
 from node.home import DATA, Database, OpenHome
 from storage import index, pruning
+from storage.chain import StateStore, put_state
 from storage.errors import HistoryPruned
 from storage.kv import Batch, KeyValueStore, MemoryStore, prefix_end
 from storage.leveldb import LevelDBStore
@@ -30,7 +34,8 @@ from storage.schema import (
     decode_height,
     encode_height,
 )
-from tests.unit.node.snapshots.conftest import contents, prune
+from tests.unit.mbi.commands import mbi
+from tests.unit.node.snapshots.conftest import BLOCK_INTERVAL_MS, contents, prune
 from tests.world.chain import Chain, write_batch
 from tests.world.genesis import make_genesis
 from tests.world.node import make_homes
@@ -175,6 +180,42 @@ def test_the_audit_reports_where_the_history_begins(home: Path, archive: Chain) 
     report = audit_home(home, lambda _: None)
     assert (report.first_height, report.replayed, report.epoch) == (64, False, 2)
     assert (report.height, report.state_root) == (archive.state.height, archive.state.root.hex())
+    assert report.state_verified
+
+
+@pytest.mark.parametrize("is_certified", [True, False])
+def test_a_forged_state_with_a_matching_head_record_is_never_reported_as_verified(
+    home: Path, archive: Chain, is_certified: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.world.chain.BLOCK_INTERVAL_MS", BLOCK_INTERVAL_MS)
+    with closing(LevelDBStore.open(home / DATA)) as store:
+        database = Database(store, archive.chain_id)
+        head = database.chain.head()
+        block = archive.next_block([archive.wire("alice", pay("bob", 1))])
+        execution = BlockExecution(database.state, block.header, ())
+        execution.apply(*archive.decoded(block.transactions))
+        outcome = execution.finish()
+        with write_batch(store) as batch:
+            if is_certified:
+                # Apply a payment that no block contains, and adjust the roots of the empty head.
+                put_state(batch, store, outcome._replace(history_writes=[]))
+                pages = StateStore(store).history_page
+                path = history_path(pages, count=head.height + 1, height=head.height)
+                leaf = history_leaf(head.block_hash, outcome.state_root, head.receipts_root)
+                history, _ = History.before_leaf(head.height, path).append(leaf)
+                forged = replace(head, state_root=outcome.state_root, history_root=history.root)
+                EXECUTED.put(batch, encode_height(head.height), forged)
+            else:
+                # No header certifies the result of the last block, so it could be anything.
+                digest = block_hash(archive.chain_id, block.header)
+                certificate = archive.certify(block.header)
+                database.chain.add_finalized(batch, digest, block, outcome, certificate)
+    if is_certified:
+        with pytest.raises(Mismatch, match="certified state root"):
+            audit_home(home, lambda _: None)
+    else:
+        assert not audit_home(home, lambda _: None).state_verified
+        assert "the state is not certified" in mbi(f"audit verify {home}").err
 
 
 @pytest.mark.parametrize("table", [CERTIFICATES, RECEIPTS, BODIES, STATE], ids="crws")
