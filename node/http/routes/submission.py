@@ -337,7 +337,7 @@ def to_simulation(
         detail: Its error message, which may be empty.
     """
     return Simulation(
-        height=node.progress.height,
+        height=node.state.height,
         would_succeed=receipt.code == OK_CODE,
         weight=transaction.weight,
         code=receipt.code,
@@ -393,7 +393,7 @@ def _not_executable(
     node: Node, transaction: DecodedTransaction, code: str, detail: str
 ) -> Simulation:
     return Simulation(
-        height=node.progress.height,
+        height=node.state.height,
         would_succeed=False,
         weight=transaction.weight,
         code=code,
