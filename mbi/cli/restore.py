@@ -183,7 +183,7 @@ def _verify_head(
 def _print_result(
     session: Session, home: Path, chain_id: Digest, head: ProvenHead, first_height: Height
 ) -> None:
-    from node.home import DATA, REJOIN_ADVICE
+    from node.home import DATA, recovery_advice
 
     result = {
         "home": str(home),
@@ -196,7 +196,7 @@ def _print_result(
         "records": head.record_count,
     }
     session.output.result(
-        result, f"restored {home / DATA} at height {head.header.height}; {REJOIN_ADVICE}"
+        result, f"restored {home / DATA} at height {head.header.height}; {recovery_advice(home)}"
     )
 
 

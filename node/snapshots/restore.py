@@ -264,7 +264,9 @@ class _Restore:
         # block that opened the epoch thus applied only the changes that were scheduled up to there.
         opening_header = self._chain.require_executed(record.opened_height).header
         if record.scheduled_height > opening_header.executed_height:
-            raise InvalidSnapshot("it was taken while a change of the validators was pending")
+            raise InvalidSnapshot(
+                "it was taken while a change of the validators or parameters was pending"
+            )
 
     def _add_block(self, entry: SnapshotBlock, previous_height: int) -> Height:
         """Verify and store the next block, and return its height."""

@@ -22,7 +22,7 @@ from ledger.state import StateRecord
 from ledger.values import ZERO_DIGEST, Height, encode
 from mbi.errors import IntegrityViolation
 from node.errors import InvalidSnapshot
-from node.home import DATA, MARKER, Database, init_home
+from node.home import DATA, MARKER, NODE_KEY, REJOIN_ADVICE, VALIDATOR_KEY, Database, init_home
 from node.proofs import Prover
 from node.snapshots import export as export_module
 from node.snapshots.export import Export, can_export
@@ -111,7 +111,7 @@ def test_a_snapshot_during_a_set_change_is_neither_taken_nor_accepted() -> None:
     with closing(Export(core, Prover(chain.chain, chain.state))) as snapshot:
         chain.advance_to_next_epoch()
         data = b"".join(snapshot.parts(snapshot.proof() or b""))
-    with pytest.raises(InvalidSnapshot, match="a change of the validators was pending"):
+    with pytest.raises(InvalidSnapshot, match="validators or parameters was pending"):
         restore(chain.genesis, data)
 
 
@@ -297,6 +297,18 @@ def test_the_override_warns_and_the_audit_knows_where_the_history_begins(
     assert "blocks: " in printed
     assert "state records: " in printed
     assert "INTACT FROM HEIGHT 64" in mbi(f"audit verify {home}").out
+
+
+@pytest.mark.parametrize("is_validator", [True, False])
+def test_only_a_validator_is_warned_about_lost_votes(
+    home: Path, file: Path, is_validator: bool
+) -> None:
+    (home / NODE_KEY).parent.mkdir()
+    (home / NODE_KEY).touch()
+    if is_validator:
+        (home / VALIDATOR_KEY).touch()
+    printed = mbi(f"node restore --home {home} {file} --trust-validator-changes").out
+    assert (REJOIN_ADVICE in printed) is is_validator
 
 
 def test_a_change_of_parameters_alone_needs_no_checkpoint(home: Path, file: Path) -> None:
