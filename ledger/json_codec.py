@@ -328,6 +328,12 @@ def field_types(structure: type[Struct]) -> Mapping[str, Any]:
     return {name: hints[name] for name in structure.__struct_fields__}
 
 
+def base_type(annotation: Any) -> Any:
+    """Strip ``Annotated[...]`` and ``| None`` from a type annotation."""
+    is_wrapped = get_origin(annotation) is Annotated or NoneType in get_args(annotation)
+    return base_type(get_args(annotation)[0]) if is_wrapped else annotation
+
+
 def codec_for(annotation: Any) -> Codec:
     """Return the codec for a type annotation. It enforces the limits in a ``msgspec.Meta``."""
     limits = Meta()

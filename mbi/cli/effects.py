@@ -30,7 +30,7 @@ from ledger.instruments.settlements import (
     Settlement,
     settlement_id,
 )
-from ledger.json_codec import field_types, to_json, union_members
+from ledger.json_codec import base_type, field_types, to_json, union_members
 from ledger.operation import Operation
 from ledger.records import EMPTY_HOLDING, Holding, Record
 from ledger.registry import RECORDS
@@ -42,7 +42,6 @@ from mbi.cli.node_view import NodeView
 from mbi.cli.units import (
     PLAUSIBLE_TIMES_MS,
     asset_of,
-    base_type,
     is_structure,
     relative_time_text,
 )

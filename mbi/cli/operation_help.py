@@ -17,12 +17,12 @@ from typing import Any, Final, get_args, get_origin
 import click
 
 from ledger.instruments.assets import SetAsset
-from ledger.json_codec import codec_for, field_types
+from ledger.json_codec import base_type, codec_for, field_types
 from ledger.operation import Operation
 from ledger.records import AssetPolicy
 from ledger.values import Address, Amount, Digest, PublicKey, TimeMs, Wire, name_of
 from mbi.cli.operation_options import THRESHOLD_FIELDS, OptionField, option_fields
-from mbi.cli.units import TIME_FORMATS, base_type, is_structure
+from mbi.cli.units import TIME_FORMATS, is_structure
 
 EXAMPLE_WIDTH: Final = 72
 """Width at which an example command continues on the next line."""

@@ -34,7 +34,7 @@ from msgspec.structs import FieldInfo
 from ledger.errors import InvalidField
 from ledger.instruments.assets import CreateAsset, SetAsset
 from ledger.instruments.freezes import FreezeAccount
-from ledger.json_codec import codec_for, field_types, from_json
+from ledger.json_codec import base_type, codec_for, field_types, from_json
 from ledger.operation import Operation
 from ledger.records import AssetPolicy
 from ledger.text import validate_text_fields
@@ -51,7 +51,7 @@ from ledger.values import (
     units_text,
 )
 from mbi.cli.base import Session, require_asset_id
-from mbi.cli.units import asset_of, base_type, is_structure, parse_time
+from mbi.cli.units import asset_of, is_structure, parse_time
 from mbi.errors import UsageError
 from mbi.sdk.requests import minor_units
 

@@ -12,8 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from datetime import date, datetime, timedelta
-from types import NoneType
-from typing import Annotated, Any, Final, get_args, get_origin
+from typing import Any, Final
 
 from ledger.json_codec import field_types
 from ledger.values import DAY_MS, UNIX_EPOCH, AssetField, TimeMs, Wire, time_text
@@ -90,12 +89,6 @@ def relative_time_text(time_ms: int, now_ms: int) -> str:
             distance = f"{round(distance_ms / unit_ms)} {name}"
     relation = f"in {distance}" if time_ms >= now_ms else f"{distance} ago"
     return f"{time_text(time_ms)} ({relation})"
-
-
-def base_type(annotation: Any) -> Any:
-    """Strip ``Annotated[...]`` and ``| None`` from a type annotation."""
-    is_wrapped = get_origin(annotation) is Annotated or NoneType in get_args(annotation)
-    return base_type(get_args(annotation)[0]) if is_wrapped else annotation
 
 
 def is_structure(value_type: Any) -> bool:

@@ -6,6 +6,7 @@ A client that uses it needs only JSON and Ed25519, and no code for the binary tr
 from __future__ import annotations
 
 import secrets
+from functools import cache
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
@@ -13,6 +14,7 @@ from msgspec import Meta, Struct
 from ledger.errors import LedgerError
 from ledger.idempotency import idempotency_record
 from ledger.instruments.accounts import address_of
+from ledger.json_codec import base_type, field_types
 from ledger.registry import AnyOperation
 from ledger.transaction import (
     NO_SIGNATURE,
@@ -142,14 +144,22 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
 
 
 def _reject_times_in_seconds(operations: tuple[AnyOperation, ...]) -> None:
-    """Reject an ``until_ms`` before the year 2000, which is almost certainly in seconds.
+    """Reject a time before the year 2000, which is almost certainly in seconds.
 
     The value 0 is allowed, because it is how an operation lifts the freeze of an account.
     """
     for index, operation in enumerate(operations):
-        until_ms = getattr(operation, "until_ms", None)
-        if until_ms and until_ms < YEAR_2000_MS:
-            raise InvalidBody(
-                f"$.operations[{index}].until_ms: {until_ms} is before the year 2000; "
-                "expected milliseconds, not seconds"
-            )
+        for name in _time_fields(type(operation)):
+            time_ms = getattr(operation, name)
+            if time_ms and time_ms < YEAR_2000_MS:
+                raise InvalidBody(
+                    f"$.operations[{index}].{name}: {time_ms} is before the year 2000; "
+                    "expected milliseconds, not seconds"
+                )
+
+
+@cache
+def _time_fields(operation_type: type[Struct]) -> list[str]:
+    """Return the names of the fields that an operation declares with the type ``TimeMs``."""
+    annotations = field_types(operation_type)
+    return [name for name in annotations if base_type(annotations[name]) is TimeMs]
