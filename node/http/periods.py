@@ -242,6 +242,17 @@ def period_heights(
     return range(min(start, stop), stop)
 
 
+def not_in_history(node: Node, detail: str) -> NotFound:
+    """Return the error for an unknown id or hash, which says where the node's history begins."""
+    chain = node.chain
+    if chain.first_height > 0:
+        detail += (
+            f". This node has no history before block {chain.first_height}, so ask an archive, "
+            "which keeps the complete history"
+        )
+    return NotFound(detail, first_height=chain.first_height, first_time_ms=chain.first_time_ms)
+
+
 def _validate_bounds(
     from_ms: int | None, to_ms: int | None, from_height: int | None, to_height: int | None
 ) -> None:

@@ -26,6 +26,7 @@ from ledger.records import EpochRecord
 from ledger.transaction import OK_CODE
 from ledger.validators import Chamber, Validator, members_of
 from ledger.values import DIGEST_BYTES, Digest, Height, TimeMs, encode
+from node.http.periods import not_in_history
 from node.http.problems import InvalidParameter, NotFound
 from node.http.routes.records import read_records
 from node.http.routing import (
@@ -354,9 +355,9 @@ def _require_executed(node: Node, reference: int | Digest | None) -> ExecutedBlo
     # The database also maps the hashes of proposals that were never finalized to their heights. If
     # the reference is such a hash, the final block at that height has a different hash.
     if executed is None or (is_hash and executed.block_hash != reference):
-        raise NotFound(
-            f"there is no such final block from height {node.chain.first_height} onwards; the "
-            f"latest block has height {node.progress.height}"
+        raise not_in_history(
+            node,
+            f"there is no such final block; the latest block has height {node.progress.height}",
         )
     return executed
 

@@ -10,7 +10,8 @@ from aiohttp import web
 
 from ledger.json_codec import parse_hex
 from ledger.values import STATE_KEY_BYTES_MAX, Digest
-from node.http.problems import NotFound, NotProvableYet
+from node.http.periods import not_in_history
+from node.http.problems import NotProvableYet
 from node.http.routes.submission import WAIT_S
 from node.http.routing import MSGPACK_TYPE, Parser, get, msgpack_response
 from node.node import Node
@@ -32,7 +33,8 @@ async def transaction_proof(
     """Download a proof of a transaction's finality and outcome.
 
     Verify the file with `mbi audit check`. A proof needs a later block whose header includes the
-    result, so the request can wait up to 10 seconds.
+    result, so the request can wait up to 10 seconds. If the node cannot find the transaction, the
+    404 response has `first_height`. The transaction may still be in a block before that height.
 
     Args:
         id: The transaction id, as 64 hex digits.
@@ -41,10 +43,7 @@ async def transaction_proof(
             against a recent checkpoint (the trusted hash of the block that opened an epoch).
     """
     if node.chain.locate_transaction(id) is None:
-        raise NotFound(
-            f"transaction {id.hex()} is not in a final block from height "
-            f"{node.chain.first_height} onwards, so this node has no proof of it"
-        )
+        raise not_in_history(node, f"transaction {id.hex()} is in no final block of this node")
     newest = until == "latest"
     return await _wait_for_proof(node, lambda: node.prover.transaction_proof(id, newest=newest))
 

@@ -6,8 +6,9 @@ is a range scan in the database. Only small collections are scanned by name.
 
 from __future__ import annotations
 
+import asyncio
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import Final
 from urllib.parse import quote
@@ -54,6 +55,9 @@ class SearchResults(ResponseModel):
     """At most 8 results."""
     has_more: bool
     """Whether there may be further matches. A query for a whole id always finds its object."""
+    first_height: int
+    """The first height that this node retains. Earlier transactions and most earlier blocks are not
+    found. It is 0 on an archive."""
 
 
 @get("/v1/search")
@@ -64,19 +68,40 @@ async def search(node: Node, q: str) -> SearchResults:
         q: A block height or hash, or the start of a name, an address or an id.
     """
     query = q.strip()
-    first_titles = list(islice(node.state.keys(Asset.prefix), SCAN_ASSETS_MAX))
+    first_titles = await _collect(islice(_keys(node, Asset.prefix), SCAN_ASSETS_MAX))
     matches = chain(
         _pending_transactions(node, query),
         _blocks(node, query),
-        _organisations(node, query),
+        await _organisations(node, query),
         _named_accounts(node, query),
-        _assets(node, query, first_titles),
+        await _assets(node, query, first_titles),
         _accounts_by_address(node, query),
         _final_transactions(node, query),
     )
     unique = {(match.name, match.page): match for match in matches}
     has_more = len(unique) > RESULTS_MAX or len(first_titles) == SCAN_ASSETS_MAX
-    return SearchResults(items=list(unique.values())[:RESULTS_MAX], has_more=has_more)
+    return SearchResults(
+        items=list(unique.values())[:RESULTS_MAX],
+        has_more=has_more,
+        first_height=node.chain.first_height,
+    )
+
+
+def _keys(node: Node, prefix: bytes) -> Iterator[bytes]:
+    """Yield the state keys with a prefix. Unlike with ``State.keys``, the caller may await."""
+    after = None
+    while key := next(node.state.keys(prefix, after), None):
+        yield key
+        after = key.removeprefix(prefix)
+
+
+async def _collect(keys: Iterable[bytes]) -> list[bytes]:
+    """Read keys into a list, and let other tasks run between the reads."""
+    collected = []
+    for key in keys:
+        collected.append(key)
+        await asyncio.sleep(0)
+    return collected
 
 
 def _starts_a_word(query: str, text: str) -> bool:
@@ -121,12 +146,17 @@ def _blocks(node: Node, query: str) -> Iterator[SearchResult]:
         yield SearchResult(kind="Block", name=f"Block {height:,}", page=f"/block/{height}")
 
 
-def _organisations(node: Node, query: str) -> Iterator[SearchResult]:
-    for key in node.state.keys(Organisation.prefix):
+async def _organisations(node: Node, query: str) -> list[SearchResult]:
+    results = []
+    for key in _keys(node, Organisation.prefix):
         record = node.state.record(key)
         if isinstance(record, Organisation) and _starts_a_word(query, f"{record.id} {record.name}"):
             page = f"/organisations#{record.id}"
-            yield SearchResult(kind="Organisation", name=record.name, page=page)
+            results.append(SearchResult(kind="Organisation", name=record.name, page=page))
+        if len(results) > RESULTS_MAX:
+            break
+        await asyncio.sleep(0)  # Let other tasks run.
+    return results
 
 
 def _named_accounts(node: Node, query: str) -> Iterator[SearchResult]:
@@ -135,22 +165,24 @@ def _named_accounts(node: Node, query: str) -> Iterator[SearchResult]:
             yield SearchResult(kind="Account", name=name, page=f"/account/{address}")
 
 
-def _assets(node: Node, query: str, first_titles: list[bytes]) -> Iterator[SearchResult]:
+async def _assets(node: Node, query: str, first_titles: list[bytes]) -> list[SearchResult]:
     # A title's id has the form REGISTER:REFERENCE. The reference is stored in upper case with
     # single spaces, so normalize the query in the same way.
     register, separator, reference = " ".join(query.split()).partition(TITLE_SEPARATOR)
     query = register + separator + reference.upper()
     exact_match = [Asset.key(query)] if node.state.asset(query) else []
-    prefix_matches = islice(node.state.keys(Asset.key(query)), RESULTS_MAX + 1)
+    prefix_matches = islice(_keys(node, Asset.key(query)), RESULTS_MAX + 1)
     # The assets are scanned apart, because the titles of one large register would hide them all.
     first_assets = islice(keys_without_titles(node, PageRequest()), SCAN_ASSETS_MAX)
+    results = []
     for key in chain(exact_match, prefix_matches, first_assets, first_titles):
         asset_id = key.removeprefix(Asset.prefix).decode()
         if _starts_a_word(query, asset_id):
             kind = "Title" if ":" in asset_id else "Asset"
-            yield SearchResult(
-                kind=kind, name=asset_id, page=f"/asset/{quote(asset_id, safe='/:')}"
-            )
+            page = f"/asset/{quote(asset_id, safe='/:')}"
+            results.append(SearchResult(kind=kind, name=asset_id, page=page))
+        await asyncio.sleep(0)  # Let other tasks run.
+    return results
 
 
 def _accounts_by_address(node: Node, query: str) -> Iterator[SearchResult]:

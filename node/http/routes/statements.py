@@ -100,6 +100,9 @@ class StatementSummary(ResponseModel):
     is_partial: bool
     """Whether the time in `to` had not passed when the first page was read. The lines and the
     closing balance then cover only the period up to `to_height`."""
+    omits_pruned_blocks: bool
+    """Whether the request has no start and this node lacks the blocks before `from_height`. The
+    account may then have earlier lines, which an archive can list."""
     opening_balance: Amount | None
     """The available balance before the period, in minor units. For a period that starts at height
     0, it is the balance in the genesis. It is null without the parameter `asset`, and for a period
@@ -121,6 +124,8 @@ class _Statement(NamedTuple):
     heights: range
     is_partial: bool
     """Whether the requested period extends beyond ``heights``, because it had not ended yet."""
+    has_start: bool
+    """Whether the request gives the start of the period."""
 
 
 class _Position(NamedTuple):
@@ -146,7 +151,8 @@ async def account_statement(
     """Get the statement of an account: one line per debit or credit, with the resulting balance.
 
     The newest line comes first by default. All pages end at the same block, `to_height`. Without a
-    start, the statement begins at the first block that this node retains.
+    start, the statement begins at the first block that this node retains, and
+    `omits_pruned_blocks` says whether that leaves out earlier blocks.
 
     Args:
         asset: List only the movements of this asset or title.
@@ -174,7 +180,12 @@ async def account_statement(
         after = _Position(Location(Height(height), index), line)
 
     statement = _Statement(
-        address=address, asset=asset, topic=topic, heights=heights, is_partial=is_partial
+        address=address,
+        asset=asset,
+        topic=topic,
+        heights=heights,
+        is_partial=is_partial,
+        has_start=from_ is not None or from_height is not None,
     )
     lines, end = await _read_lines(node, statement, after, page)
     position = None
@@ -190,7 +201,7 @@ def _transaction_count(node: Node, height: int) -> int:
 
 
 def _summarize(node: Node, statement: _Statement) -> StatementSummary:
-    address, asset, _topic, heights, is_partial = statement
+    address, asset, _topic, heights, is_partial, has_start = statement
     opening = None
     closing = None
     ends_before_genesis = heights.stop <= 0
@@ -203,6 +214,7 @@ def _summarize(node: Node, statement: _Statement) -> StatementSummary:
         from_height=heights.start,
         to_height=heights.stop - 1,
         is_partial=is_partial,
+        omits_pruned_blocks=not has_start and heights.start > 0,
         opening_balance=opening,
         closing_balance=closing,
         decimals=None if asset is None else require_asset(node, asset).decimals,
@@ -318,7 +330,12 @@ async def account_statement_csv(
     )
     is_partial = to is not None and is_in_future(node, to)
     statement = _Statement(
-        address=address, asset=asset, topic=topic, heights=heights, is_partial=is_partial
+        address=address,
+        asset=asset,
+        topic=topic,
+        heights=heights,
+        is_partial=is_partial,
+        has_start=from_ is not None or from_height is not None,
     )
     # The file is built one page at a time, so one page counts against the server's memory limit.
     request[CONNECTION].reserve(PAGE_MEMORY_BYTES)

@@ -1,11 +1,14 @@
-"""A search by hash finds final blocks only."""
+"""A search finds final blocks only, and lets other tasks run while it scans."""
 
 from __future__ import annotations
 
+import asyncio
+
 from ledger.block import block_hash
+from ledger.records import Asset, Organisation
 from node.http.routes.search import search
 from tests.world.chain import Chain
-from tests.world.genesis import make_network
+from tests.world.genesis import make_economy, make_network
 from tests.world.node import make_observer
 
 
@@ -22,3 +25,15 @@ async def test_hash_of_a_proposal_that_lost_does_not_find_the_winning_block() ->
     assert node.chain.height_of(loser_hash) == 1
     assert (await search(node, loser_hash.hex())).items == []
     assert [item.page for item in (await search(node, winner_hash.hex())).items] == ["/block/1"]
+
+
+async def test_other_tasks_run_after_each_scanned_organisation_and_asset() -> None:
+    node = make_observer(Chain(make_economy()))
+    scanned = [*node.state.keys(Organisation.prefix), *node.state.keys(Asset.prefix)]
+    task = asyncio.create_task(search(node, "no such name"))
+    turns = 0
+    while not task.done():
+        turns += 1
+        await asyncio.sleep(0)
+    assert task.result().items == []
+    assert turns > len(scanned)

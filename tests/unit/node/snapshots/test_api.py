@@ -152,7 +152,9 @@ def test_a_statement_without_a_start_opens_with_the_balance_before_the_first_hei
     expected = complete.request("GET", f"{path}&from_height={FIRST_HEIGHT}")
     assert found.status == 200
     if route == "statement":
-        differing = {"first_height": 0, "next_cursor": None}
+        assert found.document["omits_pruned_blocks"]
+        assert not complete.get(path)["omits_pruned_blocks"]
+        differing = {"first_height": 0, "next_cursor": None, "omits_pruned_blocks": False}
         assert found.document | differing == expected.document | differing
     else:
         # The last line describes the node's history too.
@@ -168,6 +170,20 @@ def test_boundary_blocks_and_proofs_are_the_same_as_on_an_archive(
     paths = [f"/v1/blocks/{epoch['height']}" for epoch in epochs]
     for path in (*paths, f"/v1/transactions/{retained_id}/proof", "/v1/state/06/proof"):
         assert partial.request("GET", path).body == complete.request("GET", path).body
+
+
+def test_a_lookup_of_an_unknown_id_reports_the_first_retained_height(
+    archive: Chain, complete: Api, partial: Api
+) -> None:
+    identifier = archive.ids[0].hex()
+    for path in (f"/v1/transactions/{identifier}/proof", f"/v1/blocks/{identifier}"):
+        problem = partial.request("GET", path).document
+        assert (problem["status"], problem["first_height"]) == (404, FIRST_HEIGHT)
+        assert problem["first_time_ms"] == partial.status()["first_time_ms"]
+        assert "ask an archive" in problem["detail"]
+    assert "archive" not in complete.request("GET", f"/v1/blocks/{identifier}").document["detail"]
+    results = partial.get(f"/v1/search?q={identifier}")
+    assert (results["items"], results["first_height"]) == ([], FIRST_HEIGHT)
 
 
 def test_an_event_stream_cannot_start_in_the_pruned_history(archive: Chain, partial: Api) -> None:
