@@ -35,7 +35,7 @@ from node.members import (
 from p2p.addresses import join_host_port
 
 LOOPBACK_BY_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
-"""For each wildcard listen address, the loopback address at which the node can be reached."""
+"""The loopback address at which the node can be reached, for each wildcard listen address."""
 
 
 def own_node_url(config: NodeConfig) -> str:
