@@ -38,7 +38,7 @@ from typing import (
 from msgspec import Meta, Struct
 from msgspec.structs import fields
 
-from ledger.errors import InvalidAddress, InvalidField, TooLarge
+from ledger.errors import InvalidAddress, InvalidField, InvalidName, TooLarge
 from ledger.operation import Operation
 from ledger.records import Record
 from ledger.registry import AnyOperation
@@ -50,12 +50,14 @@ from ledger.values import (
     UINT64_MAX,
     Address,
     Amount,
+    AssetField,
     Digest,
     Nonce,
     TimeMs,
     format_address,
     name_of,
     parse_address,
+    validate_asset_id,
 )
 
 S = TypeVar("S", bound=Struct)
@@ -508,3 +510,28 @@ def _union_codec(members: list[type[Struct]]) -> Codec:
         return _struct_codec(members_by_name[name]).read(other_members, path)
 
     return Codec(write=write, read=read, description=description)
+
+
+def validate_asset_ids(value: object, path: str) -> None:
+    """Raise InvalidField if an operation, or a structure in it, has a malformed asset id.
+
+    This is a check before signing, not a rule of the ledger. The ledger accepts most such
+    operations into a block, where they fail with ``asset_unknown``.
+    """
+    if isinstance(value, tuple):
+        for index, item in enumerate(value):
+            validate_asset_ids(item, f"{path}[{index}]")
+    elif isinstance(value, Struct):
+        for name, annotation in field_types(type(value)).items():
+            field_value = getattr(value, name)
+            if annotation == AssetField:
+                _validate_asset_field(field_value, f"{path}.{name}")
+            else:
+                validate_asset_ids(field_value, f"{path}.{name}")
+
+
+def _validate_asset_field(text: str, path: str) -> None:
+    try:
+        validate_asset_id(text)
+    except InvalidName as error:
+        raise InvalidField(f"{path}: {error}; an asset id looks like issuer/MYR") from error

@@ -152,6 +152,17 @@ def organisation_of_asset(asset: str) -> str:
     return match.group(1)
 
 
+def validate_asset_id(text: str) -> None:
+    """Raise InvalidName unless the text is the well-formed id of an asset or a title.
+
+    A title is a unique item, such as a plot of land. Its id is ``ASSET_ID:REFERENCE``.
+    """
+    asset, separator, reference = text.partition(TITLE_SEPARATOR)
+    organisation_of_asset(asset)  # Called only because it raises for a malformed asset id.
+    if separator:
+        validate_title_reference(reference)
+
+
 def units_text(amount: int, decimals: int) -> str:
     """Format minor units as a decimal number: 1250 with two decimals is ``12.50``."""
     if decimals == 0:

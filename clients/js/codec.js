@@ -324,14 +324,17 @@ export function parseAddress(address, path = "address") {
 // --- Values of the wire schema -------------------------------------------------------------------
 
 const DECIMAL = /^(0|[1-9][0-9]{0,19})$/;
+const ASSET_ID = /^[a-z][a-z0-9-]{1,31}\/[A-Z][A-Z0-9.]{0,11}$/;
+const TITLE_REFERENCE = /^[A-Z0-9]( ?[A-Z0-9.()/-])*$/;
+const TITLE_REFERENCE_BYTES_MAX = 64;
 /** Control, invisible and unassigned characters, except the space and the two joiners. */
 const FORBIDDEN_CHARACTER = /(?![ \u200c\u200d])[\p{C}\p{Z}]/u;
 
 /**
  * Validate a value in its JSON form, and convert it to the form that {@link pack} encodes.
  *
- * This applies the types and limits of the schema (protocol section 2.6). The node checks the rules
- * of the individual operations, such as the spelling of an asset id.
+ * This applies the types and limits of the schema (protocol section 2.6), and checks the spelling
+ * of asset ids. The node checks the rules of the individual operations.
  * @param {*} value The value as the API shows it.
  * @param {object} type The description of its type from `GET /v1/schema`.
  * @param {string} [path] The name of the value in error messages.
@@ -388,7 +391,7 @@ function integerToWire(value, { minimum, maximum }, path) {
 }
 
 /** Text must be safe to display (protocol section 1.4). Its upper limit counts bytes. */
-function textToWire(value, { min_length: minimum, max_length: bytesMax }, path) {
+function textToWire(value, { min_length: minimum, max_length: bytesMax, format }, path) {
   const fits =
     typeof value === "string" &&
     utf8Encoder.encode(value).length <= bytesMax &&
@@ -396,7 +399,21 @@ function textToWire(value, { min_length: minimum, max_length: bytesMax }, path) 
   expect(fits, path, `text of ${minimum} to ${bytesMax} bytes`, value);
   expect(!FORBIDDEN_CHARACTER.test(value), path, "no control or invisible characters", value);
   expect(value.normalize("NFC") === value, path, "Unicode normalization form C", value);
+  if (format === "asset_id") {
+    const expected = "an asset id such as issuer/MYR, or a title id such as gov-2/LAND:GRN-1024";
+    expect(isAssetId(value), path, expected, value);
+  }
   return value;
+}
+
+/** Return whether a text is `ORGANISATION/CODE`, or `ORGANISATION/CODE:REFERENCE` for a title. */
+function isAssetId(text) {
+  const [asset, reference, ...surplus] = text.split(":");
+  if (!ASSET_ID.test(asset) || surplus.length > 0) return false;
+  if (reference === undefined) return true;
+  const hasRelativeSegment = reference.split("/").some((part) => ["", ".", ".."].includes(part));
+  const fits = reference.length <= TITLE_REFERENCE_BYTES_MAX;
+  return fits && TITLE_REFERENCE.test(reference) && !hasRelativeSegment;
 }
 
 /** Return the entry of `choices` that a name selects. Inherited names such as "toString" fail. */

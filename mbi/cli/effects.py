@@ -15,9 +15,6 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, get_args, get_origin
 
-from msgspec.structs import replace
-
-from ledger.crypto import verify_many
 from ledger.instruments.accounts import RegisterAccount, account_address
 from ledger.instruments.assets import SetAsset
 from ledger.instruments.freezes import FreezeAccount
@@ -34,8 +31,8 @@ from ledger.json_codec import base_type, field_types, to_json, union_members
 from ledger.operation import Operation
 from ledger.records import EMPTY_HOLDING, Holding, Record
 from ledger.registry import RECORDS
-from ledger.transaction import NO_SIGNATURE, DecodedTransaction
-from ledger.values import Address, Amount, TimeMs, Wire, encode, format_address, name_of, time_text
+from ledger.transaction import DecodedTransaction
+from ledger.values import Address, Amount, TimeMs, Wire, format_address, name_of, time_text
 from mbi.cli.base import Session
 from mbi.cli.confirm import Preview, change_text, fingerprint
 from mbi.cli.node_view import NodeView
@@ -47,6 +44,7 @@ from mbi.cli.units import (
 )
 from mbi.errors import ApiProblem, Unreachable
 from mbi.results import Json
+from mbi.sdk.simulation import PREVIEW_PATH, preview_body, reveals_secret, signature_states
 
 RECORD_TYPES: Final = {name_of(record_type): record_type for record_type in RECORDS.values()}
 NOTHING: Final = "none"
@@ -218,36 +216,12 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
     return preview
 
 
-def signature_states(decoded: DecodedTransaction) -> dict[str, str]:
-    """Return ``signed``, ``not signed`` or ``invalid signature`` for each signer's key in hex."""
-    items = decoded.signature_items()
-    states = {}
-    for (signer, _, signature), is_valid in zip(items, verify_many(items), strict=True):
-        if signature == NO_SIGNATURE:
-            states[signer.hex()] = "not signed"
-        else:
-            states[signer.hex()] = "signed" if is_valid else "invalid signature"
-    return states
-
-
-def reveals_secret(decoded: DecodedTransaction) -> bool:
-    """Return whether a transaction contains the secret that releases a hash-locked settlement.
-
-    Anyone who sees the transaction learns the secret, and could use it.
-    """
-    operations = decoded.transaction.operations
-    return any(isinstance(item, AffirmSettlement) and item.secret for item in operations)
-
-
 def request_simulation(session: Session, decoded: DecodedTransaction) -> Json:
     """Ask the node what a transaction would do.
 
     The signatures are left out, so that the node cannot submit the transaction.
     """
-    blanks = (NO_SIGNATURE,) * len(decoded.transaction.signers)
-    unsigned = encode(replace(decoded.transaction, signatures=blanks))
-    document = {"tx": unsigned.hex()}
-    return dict(session.client().post("/v1/transactions/preview", document, repeatable=True))
+    return dict(session.client().post(PREVIEW_PATH, preview_body(decoded), repeatable=True))
 
 
 def failure_text(simulation: Json, operations: Sequence[Operation]) -> str:

@@ -53,8 +53,8 @@ from mbi.localnet.network import (
     plan_nodes,
     require_free_ports,
 )
-from node.files import replace_file
-from node.keyfiles import replace_private_file
+from node.files import create_file, replace_file
+from node.keyfiles import PRIVATE_FILE_MODE
 
 DIRECTORY_DEFAULT: Final = Path("localnet")
 REFRESH_INTERVAL_S: Final = 1.0
@@ -242,8 +242,8 @@ def compose(
 @localnet.command()
 @_network_argument
 def start(session: Session, network: LocalNetwork) -> None:
-    """Start all nodes and wait until they are ready."""
-    _start_nodes([node for node in network.nodes if not processes.process_of(node)])
+    """Start or resume all nodes and wait until they are ready."""
+    _start_nodes(network.nodes)
     _wait_ready(session, network.nodes)
     _print_status(session, network)
 
@@ -370,13 +370,9 @@ def _stop_kill_or_pause_node(
 def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool) -> None:
     """Start or resume a node and wait until it is ready."""
     node = network.node(name)
-    process = processes.process_of(node)
     if processes.state_of(node) == "running":
         raise OperationFailed(f"node {name} is already running")
-    if process:  # The node is paused.
-        process.resume()
-    else:
-        _start_nodes([node])
+    _start_nodes([node])
     if not no_wait:
         _wait_ready(session, [node])
     session.output.result(processes.node_status(node), f"node {name} started")
@@ -406,9 +402,14 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
 
 
 def _start_nodes(nodes: Sequence[NodeEntry]) -> None:
-    require_free_ports(nodes)
+    """Resume the nodes that are paused, and start those that have no process."""
+    stopped = [node for node in nodes if not processes.process_of(node)]
+    require_free_ports(stopped)
     for node in nodes:
-        processes.start_node(node)
+        if node in stopped:
+            processes.start_node(node)
+        else:
+            processes.send_signal(node, signal.SIGCONT)  # This has no effect on a running node.
 
 
 def _wait_ready(session: Session, nodes: Sequence[NodeEntry]) -> None:
@@ -453,7 +454,8 @@ def _print_status(session: Session, network: LocalNetwork, *, is_stream: bool = 
 @click.option(
     "--ready-file",
     type=PATH,
-    help="When the network is ready, write its description as JSON to this file.",
+    help="When the network is ready, write its description as JSON to this new file. The file "
+    "is deleted on exit.",
 )
 def dev(
     session: Session,
@@ -475,11 +477,14 @@ def dev(
       mbi dev --validators 7 --observers 2 --seed demo
       mbi dev --json --ready-file ready.json &
     """
+    if ready_file is not None and os.path.lexists(ready_file):
+        raise UsageError(f"--ready-file {ready_file} already exists; delete it or choose another")
     nodes = plan_nodes(validators, observers, port)
     require_free_ports(nodes)
     _install_shutdown_handlers()
     output = session.output
     directory = keep or Path(tempfile.mkdtemp(prefix="mbi-dev-"))
+    written_file: Path | None = None
     try:
         with output.busy("creating keys, genesis and databases"):
             network = build_network(directory, nodes, seed)
@@ -487,7 +492,9 @@ def dev(
         with processes.run_nodes(network.nodes, timeout_s, on_progress=output.note) as children:
             document = network.to_json(pids={name: child.pid for name, child in children.items()})
             if ready_file is not None:
-                replace_private_file(ready_file, (json.dumps(document, indent=2) + "\n").encode())
+                content = json.dumps(document, indent=2) + "\n"
+                create_file(ready_file, content.encode(), PRIVATE_FILE_MODE)
+                written_file = ready_file
             # Once the network is ready, Ctrl-C is the normal way to end the command.
             with contextlib.suppress(KeyboardInterrupt):
                 output.document(document)
@@ -496,8 +503,8 @@ def dev(
     finally:
         if keep is None:
             shutil.rmtree(directory, ignore_errors=True)
-        if ready_file is not None:
-            ready_file.unlink(missing_ok=True)
+        if written_file is not None:
+            written_file.unlink(missing_ok=True)
     if keep is not None:
         restart = command_line("localnet", "start", keep)
         output.note(f"the network is kept in {keep}; restart it with: {restart}")

@@ -330,6 +330,11 @@ def resolve_public_key(session: Session, text: str) -> str:
     """Return the text if it is a public key in hex, or else the public key of the named key."""
     if _HEX_32_BYTES.fullmatch(text):
         return text.lower()
+    if not session.keys.has(text):
+        raise UsageError(
+            f"expected a public key of 64 hex digits or the name of a key, got {text!r} "
+            f"({session.keys.describe()})"
+        )
     return session.keys.open(text).public_key.hex()
 
 

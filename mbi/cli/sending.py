@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from ledger.crypto import SigningKey
 from ledger.instruments.accounts import address_of
 from ledger.instruments.settlements import AffirmSettlement
+from ledger.json_codec import validate_asset_ids
 from ledger.transaction import DecodedTransaction, decode_transaction, sign_transaction
 from ledger.values import DAY_MS, Address, Nonce, PublicKey, encode, parse_address, time_text
 from mbi.cli.base import KEY_OPTIONS, OFFLINE_OPTIONS, Session, path_segment
@@ -34,8 +35,6 @@ from mbi.cli.effects import (
     describe_transaction,
     failure_text,
     request_simulation,
-    reveals_secret,
-    signature_states,
 )
 from mbi.cli.tx_files import UnsignedTransaction
 from mbi.cli.units import parse_time, relative_time_text
@@ -49,6 +48,7 @@ from mbi.errors import (
 )
 from mbi.results import Json
 from mbi.sdk.queries import may_be_pruned
+from mbi.sdk.simulation import require_no_secret, require_valid_signatures, signature_states
 from mbi.sdk.transactions import Transaction
 
 WAIT_TIMEOUT_S: Final = 30.0
@@ -137,8 +137,9 @@ def prepare(
 
     Raises:
         UsageError: ``at`` is malformed, has passed, or is too far ahead.
-        LedgerError: Every node would reject the transaction.
+        LedgerError: Every node would reject the transaction, or an asset id is malformed.
     """
+    validate_asset_ids(tuple(draft.operations), "operations")
     view = session.view
     chain_id = view.chain_id
     now_ms = view.now_ms()
@@ -186,12 +187,8 @@ def missing_signers(decoded: DecodedTransaction) -> list[str]:
     Raises:
         UsageError: One of the existing signatures is invalid.
     """
+    require_valid_signatures(decoded)
     states = signature_states(decoded)
-    if invalid := [key for key, state in states.items() if state == "invalid signature"]:
-        raise UsageError(
-            f"the signature of {invalid[0]} is not valid: the transaction was changed after it was "
-            "signed, or it was signed for another chain; check --node and --chain-id"
-        )
     return [key for key, state in states.items() if state == "not signed"]
 
 
@@ -245,7 +242,7 @@ def send(
     session.view.require_node()  # Fail now if the node is unreachable or on another chain.
     unsigned = prepare(session, draft, [key.public_key for key in keys], at)
     if dry_run or simulate_first:
-        _require_no_secret(unsigned)
+        require_no_secret(unsigned)
         simulation = request_simulation(session, unsigned)
         _require_success(simulation, unsigned)
         if dry_run:
@@ -272,28 +269,13 @@ def require_compatible_options(*, wait: bool, dry_run: bool) -> None:
 def simulate_signed(session: Session, decoded: DecodedTransaction) -> None:
     """Print what a signed transaction would do now. Raise ``OperationFailed`` if it would fail."""
     missing = missing_signers(decoded)
-    _require_no_secret(decoded)
-    # The node's simulation checks neither signatures nor times, so they are checked here.
-    simulation = request_simulation(session, decoded)
-    until_ms = decoded.transaction.until_ms
-    has_expired = until_ms < session.view.require_node()["now_ms"]
-    was_executed = simulation["code"] == "already_final"
-    if has_expired and not was_executed:
-        detail = f"it was valid until {time_text(until_ms)}"
-        simulation = {"would_succeed": False, "code": "expired", "detail": detail}
+    session.view.require_node()  # Fail now if the node is unreachable or on another chain.
+    transaction = Transaction(decoded.wire, chain_id=session.view.chain_id.hex())
+    simulation = session.client().simulate(transaction)
     _require_success(simulation, decoded)
     if missing:
         raise OperationFailed(f"the transaction would succeed {_only_after_signing(missing)}")
     _print_dry_run(session, simulation, decoded)
-
-
-def _require_no_secret(decoded: DecodedTransaction) -> None:
-    """Reject the simulation of a transaction that contains the secret of a hash lock.
-
-    The secret unlocks a settlement. The node could use it although nothing was submitted.
-    """
-    if reveals_secret(decoded):
-        raise UsageError("a dry run would reveal the secret of the hash lock to the node")
 
 
 def _only_after_signing(keys: list[str]) -> str:

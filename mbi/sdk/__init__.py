@@ -7,6 +7,7 @@ The modules form layers, and none imports from a layer above its own::
 
     client, async_client    the public classes
     sending, streams        sending requests safely; following events and deposits
+    simulation              trying a transaction without sending its signatures
     queries                 reading the clock, balances, receipts and lists
     transactions            building and signing transactions, without a network
     conversion              converting operations to the ledger's types

@@ -21,7 +21,7 @@ import aiohttp
 from mbi import ops
 from mbi.errors import TransactionError
 from mbi.results import Deposit, Event, Json, Receipt
-from mbi.sdk import queries, sending, streams
+from mbi.sdk import queries, sending, simulation, streams
 from mbi.sdk.keys import Signer
 from mbi.sdk.pool import TIMEOUT_S, NodePool
 from mbi.sdk.requests import Request
@@ -98,7 +98,7 @@ class AsyncClient:
 
     async def simulate(self, transaction: Transaction) -> Json:
         """Execute a transaction without any effect. See :meth:`mbi.Client.simulate`."""
-        return await self._run(sending.simulate(self._pool, transaction))
+        return await self._run(simulation.simulate(self._pool, transaction))
 
     async def chain_id(self) -> str:
         """Return the chain id in hex."""

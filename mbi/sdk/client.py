@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from mbi.errors import TransactionError
 from mbi.results import Deposit, Event, Json, Receipt
-from mbi.sdk import queries, sending, streams
+from mbi.sdk import queries, sending, simulation, streams
 from mbi.sdk.connections import Connections
 from mbi.sdk.keys import Signer
 from mbi.sdk.pool import TIMEOUT_S, NodePool
@@ -109,8 +109,21 @@ class Client:
         return self._run(sending.submit(self._pool, transaction))
 
     def simulate(self, transaction: Transaction) -> Json:
-        """Return the ``would_succeed``, ``code`` and ``events`` of a transaction if it ran now."""
-        return self._run(sending.simulate(self._pool, transaction))
+        """Return what a transaction would do if all its signers had signed and it ran now.
+
+        The node does not receive the transaction's signatures, so it cannot submit it. It does
+        receive the operations, including the validators' approvals in a change of the network.
+
+        Returns:
+            The ``would_succeed``, ``code``, ``detail``, ``events`` and ``changes`` of
+            ``POST /v1/transactions/preview``. An expired transaction has the code ``expired``. A
+            transaction whose validity window has not opened yet is treated as valid.
+
+        Raises:
+            UsageError: The transaction is for another chain, has an invalid signature, or contains
+                the secret of a hash lock, which the node could use.
+        """
+        return self._run(simulation.simulate(self._pool, transaction))
 
     # --- Reading ----------------------------------------------------------------------------------
 

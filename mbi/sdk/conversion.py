@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from ledger import operation as ledger
 from ledger.idempotency import idempotency_record
-from ledger.json_codec import operation_from_json
+from ledger.json_codec import operation_from_json, validate_asset_ids
 from ledger.transaction import OPERATIONS_MAX
 from ledger.values import TITLE_SEPARATOR, name_of
 from mbi import ops
@@ -50,7 +50,9 @@ def ledger_operations(request: Request, decimals: Mapping[str, int]) -> list[led
             document = _structure_to_json(
                 operation, path=name, outer_asset="", decimals=known_decimals
             )
-            operations.append(operation_from_json(document, name))
+            converted = operation_from_json(document, name)
+            validate_asset_ids(converted, name)
+            operations.append(converted)
         if request.idempotency_key is not None:
             record = idempotency_record(request.idempotency_key, operations, request.memo)
             operations.insert(0, record)

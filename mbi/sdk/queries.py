@@ -57,6 +57,13 @@ def chain_id(pool: NodePool) -> Steps[str]:
     return pool.chain_id
 
 
+def require_chain(pool: NodePool, transaction_chain_id: str) -> Steps[None]:
+    """Raise :class:`UsageError` if a transaction is for another chain than the client's."""
+    expected = yield from chain_id(pool)
+    if transaction_chain_id != expected:
+        raise UsageError(f"the transaction is for the chain {transaction_chain_id}, not {expected}")
+
+
 def now(pool: NodePool) -> Steps[datetime]:
     """Return :func:`now_ms` as a ``datetime``."""
     return UNIX_EPOCH + timedelta(milliseconds=(yield from now_ms(pool)))
@@ -172,19 +179,9 @@ def to_decimal(pool: NodePool, minor_units: str, asset: str) -> Steps[Decimal]:
 def balance(pool: NodePool, address: str, asset: str) -> Steps[Decimal]:
     """Return the available balance of an account, which must be registered."""
     validate_address(address)
-    account = yield from pool.get(f"/v1/accounts/{address}")
-    # The account's document includes at most one page of balances. If that page is full, there may
-    # be more, so the paginated list is read instead.
-    page = {"items": account["balances"], "next_cursor": None}
-    if len(account["balances"]) >= PAGE_ITEMS_MAX:
-        page = yield from pool.get(f"/v1/accounts/{address}/balances", limit=PAGE_ITEMS_MAX)
-    while True:
-        amounts = {item["asset"]: item["amount"] for item in page["items"]}
-        if asset in amounts or page["next_cursor"] is None:
-            return (yield from to_decimal(pool, amounts.get(asset, "0"), asset))
-        page = yield from pool.get(
-            f"/v1/accounts/{address}/balances", limit=PAGE_ITEMS_MAX, cursor=page["next_cursor"]
-        )
+    yield from decimals(pool, asset)  # This raises UsageError if the asset does not exist.
+    page = yield from pool.get(f"/v1/accounts/{address}/balances", asset=asset)
+    return (yield from to_decimal(pool, page["items"][0]["amount"], asset))
 
 
 # --- Receipts -------------------------------------------------------------------------------------

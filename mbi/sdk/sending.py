@@ -152,19 +152,10 @@ def submit(pool: NodePool, transaction: Transaction) -> Steps[Receipt]:
     if transaction.missing_signers:
         keys = ", ".join(key.hex() for key in transaction.missing_signers)
         raise UsageError(f"transaction {transaction.id} still needs the signatures of: {keys}")
-    chain_id = yield from queries.chain_id(pool)
-    if transaction.chain_id != chain_id:
-        raise UsageError(f"the transaction is for the chain {transaction.chain_id}, not {chain_id}")
+    yield from queries.require_chain(pool, transaction.chain_id)
     submission = _Submission(transaction=transaction, key_record=_key_record(transaction))
     (result,) = yield from _complete_all(pool, [submission])
     return _require_receipt(result)
-
-
-def simulate(pool: NodePool, transaction: Transaction) -> Steps[Json]:
-    """Implement :meth:`mbi.Client.simulate`."""
-    call = Call(path="/v1/transactions/simulate", body=transaction.wire, content_type=MSGPACK)
-    simulation: Json = yield from pool.send(call)
-    return simulation
 
 
 def _key_record(transaction: Transaction) -> AnchorRecord | None:

@@ -28,7 +28,12 @@ HEARTBEAT_INTERVAL_S: Final = 3.0
 """The interval at which a node sends a heartbeat, which is a message of the type ``alive``."""
 STALL_S: Final = 10.0
 """Time without a new block after which the reader connects again. A node that has lost its peers
-keeps sending heartbeats, and connecting again finds a node that is ready."""
+keeps sending heartbeats, and connecting again finds a node that is ready.
+
+This time is shorter than the interval between the blocks of an idle chain on purpose. That interval
+is a node's setting of up to a day, and waiting for it would delay the change to another node. On an
+idle chain the reader therefore reconnects to the same node at its cursor, which costs a few
+requests and neither loses nor repeats a message that has an id."""
 RECONNECT_PAUSE_S: Final = 0.1
 """Pause after a connection has ended, so that a failing node cannot cause a busy loop."""
 

@@ -14,24 +14,11 @@ from ledger.json_codec import parse_hex
 from ledger.registry import EVENT_NAMES
 from ledger.values import (
     DIGEST_BYTES,
-    TITLE_SEPARATOR,
     format_address,
-    organisation_of_asset,
     parse_address,
+    validate_asset_id,
     validate_organisation_id,
-    validate_title_reference,
 )
-
-
-def validate_asset_id(text: str) -> None:
-    """Raise InvalidName unless the text is the well-formed id of an asset or a title.
-
-    A title is a unique item, such as a plot of land. Its id is ``ASSET_ID:REFERENCE``.
-    """
-    asset, separator, reference = text.partition(TITLE_SEPARATOR)
-    organisation_of_asset(asset)  # Called only because it raises for a malformed asset id.
-    if separator:
-        validate_title_reference(reference)
 
 
 def _validate_address(text: str) -> None:

@@ -16,7 +16,7 @@ from msgspec.structs import fields
 
 from ledger.json_codec import SAFE_INTEGER_MAX, codec_for, field_types, union_members
 from ledger.registry import EVENT_NAMES, OPERATIONS, RECORDS
-from ledger.values import UINT64_MAX, Address, Amount, Nonce, name_of
+from ledger.values import UINT64_MAX, Address, Amount, AssetField, Nonce, name_of
 from node.http.docstrings import class_description, field_description
 from node.http.routing import ResponseModel
 
@@ -47,7 +47,8 @@ class WireField(ResponseModel):
     union has `members`, each of which is encoded as its `tag` followed by its `fields`. If
     `optional` is true, the value can be nil. A field with a `default` can be omitted from the JSON
     form. Numbers have a `minimum` and a `maximum`, which are strings for a decimal. Bytes, text and
-    lists have a `min_length` and a `max_length`, which for text counts UTF-8 bytes."""
+    lists have a `min_length` and a `max_length`, which for text counts UTF-8 bytes. Text with the
+    `format` `asset_id` is the id of an asset or title."""
     description: str
 
 
@@ -123,6 +124,8 @@ def _describe_type(annotation: Any, limits: Meta = _NO_LIMITS) -> dict[str, Any]
     if annotation in _SCALAR_KINDS:
         kind = _SCALAR_KINDS[annotation]
         return {"kind": kind, **_describe_limits(kind, limits)}
+    if annotation == AssetField:
+        return {**_describe_type(*get_args(annotation)), "format": "asset_id"}
     if origin is Annotated:
         return _describe_type(*get_args(annotation))  # The arguments are the type and its limits.
     if isinstance(annotation, NewType):

@@ -121,6 +121,8 @@ def test_localnet_pauses_resumes_and_kills_one_node_while_the_others_continue(
         assert states == [*["ready"] * len(cluster.validators), state]
         return True
 
+    mbi(f"localnet node pause {name} --dir {directory}")
+    mbi(f"localnet start {directory}")  # This fails unless the paused node becomes ready.
     for action, state in (("pause", "paused"), ("start", "ready"), ("kill", "stopped")):
         mbi(f"localnet node {action} {name} --dir {directory}")
         wait_until(f"{name} is {state}", partial(status_shows, state))

@@ -1,7 +1,7 @@
 """Encodes operations with the Python codec, for comparison with the JavaScript client.
 
 The input is a JSON list of operations. The output lists their encodings in hex, with null for each
-operation that the codec or the rule for text rejects.
+operation that the codec, the rule for text or the rule for asset ids rejects.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import json
 import sys
 
 from ledger.errors import LedgerError
-from ledger.json_codec import codec_for
+from ledger.json_codec import codec_for, validate_asset_ids
 from ledger.registry import AnyOperation
 from ledger.text import validate_text_fields
 from ledger.values import encode
@@ -20,6 +20,7 @@ def encode_or_reject(value: object) -> str | None:
     try:
         operation = codec_for(AnyOperation).read(value, "$")
         validate_text_fields(operation)
+        validate_asset_ids(operation, "$")
     except LedgerError:
         return None
     return encode(operation).hex()

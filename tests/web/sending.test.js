@@ -32,6 +32,8 @@ const HOSTILE_VALUES = [
   "e\u0301", "a\u202eb", "a\u00a0b", "a\u200db", "\ud800", "a\0", "陈", "😀",
   "ab".repeat(32), "AB".repeat(32), "zz".repeat(32), "a".repeat(63), `0x${"ab".repeat(31)}`,
   bob.address, bob.address.toUpperCase(), `${bob.address} `, bob.address.replace(/.$/, "b"),
+  "MYR", "issuer/myr", "issuer/MYR", "issuer/MYR\n", "ab/L:", "ab/L:H.S.(D) 4", "ab/L:A  B",
+  "ab/L:a", "ab/L:A:B", "ab/L:A/../B", "ab/L:A/", `ab/L:${"A".repeat(65)}`,
   [], ["1"], [null], [bob.address], Array(300).fill(bob.address), {}, { length: 0 },
 ];
 
@@ -71,6 +73,7 @@ test("an invalid argument is rejected with its path", async () => {
   const send = (operations, options) => client.send(key, alice.address, operations, options);
   const cases = [
     [/operations\[1\]\.amount.*"-25000"/, () => send([payment("1"), payment("-25000")])],
+    [/operations\[0\]\.asset.*issuer\/MYR/, () => send([{ ...payment("1"), asset: "MYR" }])],
     [/operations\[0\]\.memo: unknown/, () => send([{ ...payment("1"), memo: "rent" }])],
     [/operations\[0\]: /, () => send(Array(1))],
     [/operations\[0\]: /, () => send([new Map(Object.entries(payment("1")))])],

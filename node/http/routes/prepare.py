@@ -14,7 +14,7 @@ from msgspec import Meta, Struct
 from ledger.errors import LedgerError
 from ledger.idempotency import idempotency_record
 from ledger.instruments.accounts import address_of
-from ledger.json_codec import base_type, field_types
+from ledger.json_codec import base_type, field_types, validate_asset_ids
 from ledger.registry import AnyOperation
 from ledger.transaction import (
     NO_SIGNATURE,
@@ -97,6 +97,10 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
     and compare the printed id with the SHA-256 hash of `message`.
     """
     _reject_times_in_seconds(body.operations)
+    try:
+        validate_asset_ids(body.operations, "$.operations")
+    except LedgerError as error:
+        raise InvalidBody(str(error)) from error
     sender = body.sender or address_of(body.public_key)
     operations = body.operations
     request_hash = None

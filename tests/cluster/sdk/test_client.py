@@ -167,6 +167,7 @@ def test_two_parties_sign_offline(net: Devnet, connect: Connect, payee: str) -> 
     }
     partial = mbi.Transaction.build(request, **terms, until=client.now() + timedelta(minutes=5))
     partial = partial.sign(alice)
+    assert client.simulate(partial)["would_succeed"]
     with pytest.raises(mbi.UsageError, match=bob.public_key.hex()):
         client.submit(partial)
     complete = mbi.Transaction.from_json(partial.to_json(), chain_id=client.chain_id()).sign(bob)
@@ -175,6 +176,8 @@ def test_two_parties_sign_offline(net: Devnet, connect: Connect, payee: str) -> 
     client.account(alice, bob).send(*request.operations)
     assert client.balance(payee, MYR) == 6
     expired = mbi.Transaction.build(request, **terms, until=ops.UNIX_EPOCH).sign(alice).sign(bob)
+    assert client.simulate(complete)["code"] == "already_final"
+    assert client.simulate(expired)["code"] == "expired"
     with pytest.raises(mbi.TransactionRejected, match="expired"):
         client.submit(expired)
 

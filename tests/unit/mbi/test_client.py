@@ -23,6 +23,7 @@ from tests.unit.mbi.fake_node import (
 
 STATUS = "node status"
 SEND = "tx send --from alice --to alice --asset issuer/MYR --amount 1"
+AUTHORISE = "tx op authorise_holder --from alice --holder alice --is-authorised yes"
 RETRY_IS_SAFE = "sending the same bytes again is safe"
 
 
@@ -102,3 +103,17 @@ def test_every_error_has_an_exit_code_and_a_unique_code() -> None:
     kinds = subclasses(MbiError)
     assert len({kind.code for kind in kinds}) == len(kinds)
     assert {int(kind.exit_code) for kind in kinds} == {1, 2, 3, 4, 5}
+
+
+@pytest.mark.usefixtures("node", "keys")
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        ("tx send --from alice --to bank-two --asset issuer/MYR --amount 1", "expected an address"),
+        ("account show 'Bank Two'", "expected an address"),
+        (f"{SEND} --sender bank-two", "expected an address"),
+        (f"{AUTHORISE} --asset issuer/myr", "expected an asset id"),
+    ],
+)
+def test_malformed_name_is_reported_with_the_expected_form(command: str, message: str) -> None:
+    assert message in mbi(command, ExitCode.USAGE).err

@@ -119,6 +119,7 @@ NAIVE = datetime(2030, 1, 1)  # noqa: DTZ001
         (mbi.Request(BURN, memo="x" * 257), "256"),
         (mbi.Request(BURN, memo="\ud800"), "Unicode"),
         (mbi.Request(ops.Burn(asset="bank/MYR", amount="1")), "MinorUnits"),
+        (mbi.Request(ops.Burn(asset="MYR", amount=mbi.MinorUnits(1))), r"Burn\.asset"),
         (mbi.Request(ops.SetStatus(account="bob", status="active")), r"SetStatus\.account"),
         (mbi.Request(ops.GrantLicence(holder="ab", licence_class="land", until=NAIVE)), "zone"),
     ],

@@ -82,6 +82,10 @@ LICENCE_IN_SECONDS = {
     "scope": "",
     "until_ms": 1830268799,
 }
+LICENCE_FOR_MALFORMED_ASSET = LICENCE_IN_SECONDS | {
+    "until_ms": 1830268799000,
+    "sandbox": {"asset": "com-2/coin", "supply_max": "1", "holders_max": 1},
+}
 
 
 def anchor_of(reference: str) -> dict[str, str]:
@@ -102,6 +106,8 @@ def anchor_of(reference: str) -> dict[str, str]:
             {"operations": [anchor_of("a"), LICENCE_IN_SECONDS]},
             "[1].until_ms: 1830268799 is before",
         ),
+        ({"operations": [{"type": "burn", "asset": "MYR", "amount": "5"}]}, "[0].asset: expected"),
+        ({"operations": [LICENCE_FOR_MALFORMED_ASSET]}, "[0].sandbox.asset: expected"),
         ({"memo": 200 * "é"}, "256"),
         ({"public_key": "ab"}, "$.public_key"),
     ],

@@ -1,0 +1,60 @@
+"""Tests the requests that the SDK sends, against a fake node."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+import mbi
+from mbi import ops
+from mbi.results import Json
+from tests.unit.mbi.fake_node import CHAIN_ID, ID, PREVIEW, FakeNode
+
+KEY = mbi.Key(bytes(32))
+BURN = ops.Burn(asset="issuer/MYR", amount=mbi.MinorUnits(1))
+
+
+def build(operation: ops.Operation, chain_id: str = CHAIN_ID) -> mbi.Transaction:
+    return mbi.Transaction.build(
+        mbi.Request(operation),
+        chain_id=chain_id,
+        sender=KEY.address,
+        signers=[KEY.public_key],
+        until=datetime.now(UTC) + timedelta(minutes=5),
+    )
+
+
+def test_simulation_sends_no_signature(node: FakeNode) -> None:
+    unsigned = build(BURN)
+
+    async def simulate_asynchronously() -> Json:
+        async with mbi.AsyncClient(node.url) as client:
+            return await client.simulate(unsigned.sign(KEY))
+
+    assert mbi.Client(node.url).simulate(unsigned.sign(KEY))["would_succeed"]
+    assert asyncio.run(simulate_asynchronously())["would_succeed"]
+    assert list(node.posted) == [PREVIEW]
+    assert [json.loads(body)["tx"] for body in node.posted[PREVIEW]] == 2 * [unsigned.wire.hex()]
+
+
+def test_secret_wrong_chain_or_invalid_signature_is_not_simulated(node: FakeNode) -> None:
+    other_chain = build(BURN, chain_id="22" * 32).sign(KEY)
+    cases = {
+        "reveal the secret": build(ops.AffirmSettlement(settlement=ID, secret=b"s" * 32)),
+        "is for the chain": other_chain,
+        "is not valid": mbi.Transaction(other_chain.wire, chain_id=CHAIN_ID),
+    }
+    for message, transaction in cases.items():
+        with pytest.raises(mbi.UsageError, match=message):
+            mbi.Client(node.url).simulate(transaction)
+    assert not node.posted
+
+
+def test_balance_is_found_although_the_account_does_not_list_it(node: FakeNode) -> None:
+    path = f"/v1/accounts/{KEY.address}"
+    node.documents[path] = {"balances": [], "has_more_balances": True}
+    node.documents[f"{path}/balances"] = {"items": [{"asset": "issuer/MYR", "amount": "700"}]}
+    assert mbi.Client(node.url).balance(KEY.address, "issuer/MYR") == 7
