@@ -4,7 +4,8 @@ A *locked amount* is how much of one asset one account has locked in settlements
 orders. At every height, an asset's supply equals the sum of all accounts' available balances and
 locked amounts of that asset.
 
-Each total is identified by a ``Topic``, which is a key prefix. The key of a *row* is that prefix
+Each total has its own key prefix. The prefix has the type ``Topic``, like the prefixes of the
+transaction index, although clients cannot subscribe to it. The key of a *row* is that prefix
 followed by a height. A block that changes a total writes a row at its own height, with the value
 that the total had *before* the block. The current value is in a row at :data:`CURRENT`, which is
 above every height. The value after block H is therefore in the first row above H, and is 0 if there
@@ -113,10 +114,11 @@ def add_to_totals(
 
 
 def rebase_totals(batch: Batch, store: KeyValueStore, current: Mapping[Topic, int]) -> None:
-    """Correct the totals of a restored database, whose blocks were added before its state.
+    """Correct the totals at the end of a restore from a snapshot.
 
-    Those blocks changed each total as if it had started at zero. All rows of a total are therefore
-    wrong by the same amount, which is the difference between its true and its stored current value.
+    A restore stores the snapshot's blocks first and its state last. The blocks therefore changed
+    each total as if it had started at zero. All rows of a total are therefore wrong by the same
+    amount, which is the difference between its true and its stored current value.
 
     Args:
         batch: The batch to add to.

@@ -4,8 +4,8 @@ The classes in :mod:`mbi.ops` hold convenient values, such as decimal amounts an
 objects. They are converted to the protocol's JSON form, which the ledger's own codec then reads and
 validates. The SDK therefore accepts exactly the operations that a node accepts.
 
-Importing :mod:`mbi.ops` takes 25 ms, and the ``mbi`` command does not need it. Other modules
-therefore import it, and this module, only inside the functions that use them.
+Importing :mod:`mbi.ops` takes 25 ms, and the ``mbi`` command does not need it. This module imports
+it, so other modules import either of the two only inside the functions that use them.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _EXPONENT_MAX: Final = 100
 
 
 def ledger_operations(request: Request, decimals: Mapping[str, int]) -> list[ledger.Operation]:
-    """Return the operations to sign, starting with the record of the idempotency key if any.
+    """Return the operations to sign. If there is an idempotency key, the first one stores it.
 
     Args:
         request: The request to convert.

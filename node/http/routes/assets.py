@@ -78,13 +78,15 @@ async def holders(
         height: List the holders as they were after this block. The default is the latest block.
     """
     record = require_asset(node, id)
-    as_of, after = pin_block(node, page, height, at)
+    as_of, last_address = pin_block(node, page, height, at)
     supply = Amount(total_at(node.home.store, Topic.supply(id), as_of.height))
     summary = HolderSummary(**asdict(as_of), supply=supply, decimals=record.decimals)
     topic = Topic.object(f"asset:{id}")  # The index lists the holders' addresses under this key.
     items: list[Holder] = []
     for _ in range(SCAN_HOLDINGS_MAX):
-        address = next(related_ids(node.home.store, topic, after, descending=page.descending), None)
+        address = next(
+            related_ids(node.home.store, topic, last_address, descending=page.descending), None
+        )
         if address is None:
             return Page(items, last_position=None, summary=summary)
         holder = _read_holder(node, Address(address), record, as_of.height)
@@ -92,11 +94,11 @@ async def holders(
             if len(items) == page.limit:
                 break
             items.append(holder)
-        after = address
+        last_address = address
         await asyncio.sleep(0)  # Let other tasks run.
     # The page is full, or the scan has reached its limit. The next page continues from here.
-    assert after is not None
-    return Page(items, last_position=encode_position(as_of.height) + after, summary=summary)
+    assert last_address is not None
+    return Page(items, last_position=encode_position(as_of.height) + last_address, summary=summary)
 
 
 def _read_holder(node: Node, address: Address, asset: Asset, height: Height) -> Holder | None:

@@ -32,8 +32,8 @@ from node.http.routing import ResponseModel, post
 from node.node import Node
 
 VALID_FOR_MS: Final = 60_000
-"""Time after which a prepared transaction expires. It is reduced to half of the network's validity
-window if that is shorter. The window limits how far in the future a transaction may expire."""
+"""Time after which a prepared transaction expires. The network's validity window limits how far in
+the future a transaction may expire, and the time that is used is at most half of that window."""
 
 
 class PrepareRequest(Struct):
@@ -50,10 +50,10 @@ class PrepareRequest(Struct):
     """A public note."""
     idempotency_key: str | None = None
     """A public name for this request, such as an invoice number: a letter or digit, followed by up
-    to 63 letters, digits and the characters `.`, `/` and `-`. Only one transaction of the sender
-    with this key can ever succeed, and later ones fail with `anchor_exists`. The key is recorded
-    as an anchor (a hash stored under a name), which takes up one of the 100 operations that a
-    transaction can have."""
+    to 63 letters, digits and the characters `.`, `/` and `-`. For each sender, only one transaction
+    with this idempotency key can ever succeed, and later ones fail with `anchor_exists`. The key is
+    recorded as an anchor (a hash stored under a name), which takes up one of the 100 operations
+    that a transaction can have."""
 
 
 class PreparedTransaction(ResponseModel):
