@@ -40,6 +40,14 @@ validators write the same data, so with equal sizes they would all compact at th
 down consensus. With LevelDB's default buffer of 4 MiB, compaction used twice the CPU time. With
 16 MiB, the buffer exceeds the CPU cache and writes cost a quarter more."""
 
+SMALL_DATABASE_BYTES: Final = 256 * 1024 * 1024
+"""Database size up to which :data:`WRITE_BUFFER_BYTES_RANGE` applies unchanged. In a larger
+database, compaction rewrites each record more often, so the buffer is enlarged in proportion to
+the database's size at the time when it is opened."""
+
+WRITE_BUFFER_FACTOR_MAX: Final = 6
+"""Limit on that enlargement. LevelDB holds up to two buffers in memory, and so at most 120 MiB."""
+
 CACHE_BYTES: Final = 32 * 1024 * 1024
 """Size of LevelDB's block cache. It mostly serves the API, because the ledger caches the state."""
 
@@ -304,6 +312,17 @@ def missing_database_error(path: Path, reason: str) -> OpenError:
     )
 
 
+def _choose_write_buffer_bytes(path: Path) -> int:
+    """Return a random size for the write buffer, which is larger for a large database."""
+    database_bytes = 0
+    for table in path.glob("*.ldb"):
+        # A running node may be compacting the database. Opening it then fails with a clear error.
+        with suppress(FileNotFoundError):
+            database_bytes += table.stat().st_size
+    factor = min(max(1.0, database_bytes / SMALL_DATABASE_BYTES), WRITE_BUFFER_FACTOR_MAX)
+    return int(factor * secrets.choice(WRITE_BUFFER_BYTES_RANGE))
+
+
 def _open(path: Path, *, is_new: bool) -> plyvel.DB:
     try:
         return plyvel.DB(
@@ -311,7 +330,7 @@ def _open(path: Path, *, is_new: bool) -> plyvel.DB:
             create_if_missing=is_new,
             error_if_exists=is_new,
             paranoid_checks=True,
-            write_buffer_size=secrets.choice(WRITE_BUFFER_BYTES_RANGE),
+            write_buffer_size=_choose_write_buffer_bytes(path),
             lru_cache_size=CACHE_BYTES,
             bloom_filter_bits=BLOOM_BITS,
             block_size=BLOCK_BYTES,

@@ -47,8 +47,9 @@ def measure_throughput(directory: Path, duration_s: int, rounds: int) -> Iterato
     """Run the same closed loop on a new chain and on the aged chain in turn.
 
     The aged chain gets two kinds of load. In ``old``, a thousand of its accounts pay each other, as
-    on the new chain. In ``old_spread``, every payment involves two accounts that have not been used
-    recently, so that their records must be read from the database.
+    on the new chain. In ``old_spread``, every payment involves two accounts that are drawn from all
+    of them. Their records must then be read from the database, unless the state cache is large
+    enough for the whole state.
     """
     stage = Stage(
         duration_s=duration_s,
@@ -57,22 +58,21 @@ def measure_throughput(directory: Path, duration_s: int, rounds: int) -> Iterato
         concurrency=CONCURRENCY,
     )
     accounts = (directory / ADDRESSES_FILE).stat().st_size // ADDRESS_BYTES
-    numbers = Random(0).sample(range(accounts), min(accounts, stage.transactions))
-    old_keys = [account_key(number) for number in numbers]
     new_keys = [account_key(number) for number in range(FEW_ACCOUNTS)]
     with TemporaryDirectory() as temporary:
         new_directory = Path(temporary) / "network"
         with closing(AgedChain(open_network(new_directory, port=NEW_CHAIN_PORT))) as chain:
             chain.register_accounts(FEW_ACCOUNTS)
         with running_copy_of(new_directory) as new, running_copy_of(directory) as old:
-            cases = {
-                "new": (new.network, new_keys, Plan),
-                "old": (old.network, old_keys[:FEW_ACCOUNTS], Plan),
-                "old_spread": (old.network, old_keys, DisjointPairs),
-            }
             rows = []
-            for _ in range(rounds):
-                row = {name: _run(*case, stage) for name, case in cases.items()}
+            for seed in range(rounds):
+                numbers = Random(seed).sample(range(accounts), min(accounts, stage.transactions))
+                old_keys = [account_key(number) for number in numbers]
+                row = {
+                    "new": _run(new.network, new_keys, Plan, stage),
+                    "old": _run(old.network, old_keys[:FEW_ACCOUNTS], Plan, stage),
+                    "old_spread": _run(old.network, old_keys, DisjointPairs, stage),
+                }
                 rows.append(row)
                 yield row
     yield {

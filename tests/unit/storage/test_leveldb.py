@@ -14,7 +14,12 @@ from pathlib import Path
 import pytest
 
 from storage.errors import StoreCorrupt
-from storage.leveldb import LevelDBStore, plyvel
+from storage.leveldb import (
+    WRITE_BUFFER_BYTES_RANGE,
+    LevelDBStore,
+    _choose_write_buffer_bytes,
+    plyvel,
+)
 from storage.schema import STATE
 from tests.unit.storage.builders import raises_storage_error
 from tests.world.chain import write_batch
@@ -282,3 +287,12 @@ def test_a_corrupt_record_does_not_expose_the_value_that_it_replaced(tmp_path: P
     flip_bit(newest, newest.read_bytes().index(b"NEW"), 0)
     with closing(LevelDBStore.open(tmp_path)) as store, pytest.raises(StoreCorrupt):
         store.get(b"sa")
+
+
+@pytest.mark.parametrize(("database_mib", "factor"), [(0, 1), (256, 1), (768, 3), (10_000, 6)])
+def test_the_write_buffer_grows_with_the_database(
+    tmp_path: Path, database_mib: int, factor: int
+) -> None:
+    with (tmp_path / "000001.ldb").open("wb") as table:
+        table.truncate(database_mib * 1024 * 1024)  # The file is sparse, so it takes no disk space.
+    assert _choose_write_buffer_bytes(tmp_path) // factor in WRITE_BUFFER_BYTES_RANGE
