@@ -124,6 +124,11 @@ class DenseTree:
         """The changed pages of each level by page number, waiting for ``apply_update``."""
         self._staged_count = 0
 
+    @property
+    def leaves(self) -> memoryview:
+        """The concatenated leaf digests. The tree cannot grow while the result is referenced."""
+        return memoryview(self._levels[0]).toreadonly()
+
     def update_steps(
         self, changes: Iterable[tuple[int, bytes]], count: int
     ) -> Generator[None, None, Digest]:

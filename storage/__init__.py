@@ -26,6 +26,7 @@ Each module imports only modules that are listed below it:
 
 * ``signer``: creates and opens the database, and detects that it has lost votes.
 * ``staging``: the directory in which a restore builds a database, and its removal.
+* ``saved_tree``: hands the state tree from a restore to the node's first start.
 * ``pruning``: deletes old blocks and frees their disk space.
 * ``votes``: this validator's votes, proposals and recent certificates.
 * ``chain``: blocks, receipts and the ledger state.

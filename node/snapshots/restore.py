@@ -30,7 +30,7 @@ from ledger.errors import InvariantViolation, LedgerError
 from ledger.execution import BlockOutcome, execute_genesis
 from ledger.genesis import Genesis, chain_id, genesis_block
 from ledger.instruments.settlements import Settlement
-from ledger.merkle import History, dense_root, history_leaf, path_pages
+from ledger.merkle import DenseTree, History, dense_root, history_leaf, path_pages
 from ledger.movements import movements
 from ledger.records import Asset, Holding, ValidatorsRecord
 from ledger.state import StateProof, StateRecord, build_tree
@@ -45,6 +45,7 @@ from node.sync.fetches import BadResponse, decode_and_match
 from storage.chain import ChainStore
 from storage.kv import KeyValueStore, prefix_end
 from storage.relations import put_holder_relations, put_record_relations
+from storage.saved_tree import save_tree
 from storage.schema import SPAN_HEIGHTS, STATE, Topic
 from storage.signer import initialize_store, staged_database
 from storage.totals import rebase_totals, totals_in_records
@@ -170,7 +171,9 @@ def restore_home(
         WriteError: A write failed, for example because the disk is full.
     """
     with staged_database(home / DATA, home / MARKER, genesis.chain_id) as store:
-        return restore_store(store, genesis, head, reader, on_progress)
+        first_height, tree = restore_store(store, genesis, head, reader, on_progress)
+        save_tree(store.path, tree)
+        return first_height
 
 
 def restore_store(
@@ -179,7 +182,7 @@ def restore_store(
     head: ProvenHead,
     reader: FrameReader,
     on_progress: Progress,
-) -> Height:
+) -> tuple[Height, DenseTree]:
     """Fill an empty store from a snapshot. After an error, the store must be discarded.
 
     Args:
@@ -190,7 +193,7 @@ def restore_store(
         on_progress: Called after each frame.
 
     Returns:
-        The first retained height.
+        The first retained height, and the Merkle tree of the verified state.
 
     Raises:
         InvalidSnapshot: The snapshot is forged, truncated or damaged.
@@ -201,9 +204,9 @@ def restore_store(
     initialize_store(store, genesis.chain_id, genesis.header, genesis.outcome, rejoin=True)
     restore = _Restore(store, genesis.chain_id, head, reader, on_progress)
     first_height = restore.add_blocks()
-    restore.add_state()
+    tree = restore.add_state()
     reader.require_end()
-    return first_height
+    return first_height, tree
 
 
 class _Restore:
@@ -351,8 +354,8 @@ class _Restore:
 
     # --- State ------------------------------------------------------------------------------------
 
-    def add_state(self) -> None:
-        """Read all state records, and rebuild the indexes that depend on them."""
+    def add_state(self) -> DenseTree:
+        """Read all state records, rebuild the indexes that depend on them, and return the tree."""
         try:
             tree = build_tree(self._store_records(), self._head.record_count)
         except (InvariantViolation, LedgerError, *DECODING_ERRORS) as error:
@@ -362,6 +365,7 @@ class _Restore:
         if self._unconfirmed_balances:
             raise InvalidSnapshot("the balances in its blocks do not lead to those in its state")
         self._add_indexes()
+        return tree
 
     def _add_indexes(self) -> None:
         """Rebuild the indexes of ``storage.relations`` and ``storage.totals`` from the records.

@@ -33,8 +33,9 @@ SLICE_S: Final = 0.001
 """Length of one slice of work. It limits how long the export delays votes and payments."""
 PAUSE_FACTOR: Final = 3
 """Length of a pause as a multiple of the preceding work. The export thus takes at most a quarter of
-the event loop's time, even for a client that is exempt from the CPU limits. This does not slow a
-restore, which cannot read any faster."""
+the event loop's time, even for a client that is exempt from the CPU limits."""
+IDLE_PAUSE_FACTOR: Final = 1
+"""The same factor while the node has no pending transactions that the export could delay."""
 LAG_FACTOR: Final = 8
 """A pause that ends late shows that the node or its machine is busy. The next pause is extended by
 this multiple of that lag, which leaves more time for payments."""
@@ -79,7 +80,7 @@ async def snapshot(node: Node, request: web.Request) -> web.StreamResponse:
             response.content_type = MEDIA_TYPE
             await response.prepare(request)
             try:
-                await _send(request, response, parts)
+                await _send(node, request, response, parts)
             except TimeoutError:  # The client reads too slowly, so close its connection.
                 request.app[CONNECTION_TABLE].evict(request[CONNECTION], reason="write_stall")
     return response
@@ -108,7 +109,9 @@ async def _prepare_export(node: Node, cleanup: ExitStack) -> Iterator[bytes]:
     return cleanup.enter_context(closing(export.parts(proof)))
 
 
-async def _send(request: web.Request, response: web.StreamResponse, parts: Iterator[bytes]) -> None:
+async def _send(
+    node: Node, request: web.Request, response: web.StreamResponse, parts: Iterator[bytes]
+) -> None:
     """Send the file in slices, with a pause after each.
 
     Raises:
@@ -134,7 +137,8 @@ async def _send(request: web.Request, response: web.StreamResponse, parts: Itera
             await response.write(data)
             await request.writer.drain()  # This bounds the memory that a slow client occupies.
         allowed_wait_s -= perf_counter() - encoded_s
-        pause_s = PAUSE_FACTOR * work_s + min(LAG_FACTOR * lag_s, EXTENSION_S_MAX)
+        factor = PAUSE_FACTOR if len(node.mempool) else IDLE_PAUSE_FACTOR
+        pause_s = factor * work_s + min(LAG_FACTOR * lag_s, EXTENSION_S_MAX)
         resume_s = perf_counter() + pause_s
         await asyncio.sleep(pause_s)
         lag_s = max(perf_counter() - resume_s - TIMER_RESOLUTION_S, 0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 from random import Random
@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from ledger.genesis import DEFAULT_PARAMETERS, genesis_json
 from ledger.instruments.governance import SetParameters
+from ledger.records import ValidatorsRecord
 from ledger.state import StateRecord
 from ledger.values import ZERO_DIGEST, Height, encode
 from mbi.errors import IntegrityViolation
@@ -27,7 +28,7 @@ from node.proofs import Prover
 from node.snapshots import export as export_module
 from node.snapshots.export import Export, can_export
 from node.snapshots.format import LENGTH_BYTES, SNAPSHOT_TAG, SnapshotBlock, frame
-from storage.chain import ChainStore
+from storage.chain import ChainStore, StateStore
 from storage.errors import OpenError
 from storage.schema import VOTES
 from storage.signer import open_database
@@ -309,6 +310,28 @@ def test_only_a_validator_is_warned_about_lost_votes(
         (home / VALIDATOR_KEY).touch()
     printed = mbi(f"node restore --home {home} {file} --trust-validator-changes").out
     assert (REJOIN_ADVICE in printed) is is_validator
+
+
+def test_the_first_start_after_a_restore_does_not_hash_the_records_again(
+    home: Path, file: Path, archive: Chain, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mbi(f"node restore --home {home} {file} --trust-validator-changes")
+    scans = []
+    records = StateStore.records
+
+    def count_scan(self: StateStore) -> Iterator[tuple[bytes, StateRecord]]:
+        scans.append(self)
+        return records(self)
+
+    monkeypatch.setattr(StateStore, "records", count_scan)
+    store, _ = open_database(home / DATA, home / MARKER, archive.chain_id)
+    with closing(store):
+        first = Database(store, archive.chain_id, may_use_saved_tree=True)
+        assert not scans
+        second = Database(store, archive.chain_id, may_use_saved_tree=True)
+        assert len(scans) == 1
+        key = ValidatorsRecord.key()
+        assert first.state.prove(key) == second.state.prove(key)
 
 
 def test_a_change_of_parameters_alone_needs_no_checkpoint(home: Path, file: Path) -> None:
