@@ -76,7 +76,7 @@ class NodeCollector(Collector):
         # exports no values instead of wrong ones.
         spare = {}
         voting = {}
-        if self._health.can_judge_network:
+        if self._health.can_assess_network:
             spare = {(): spare_validators(validators, voters.voting)}
             voting = {item.name: voters.is_voting(index) for index, item in enumerate(validators)}
         yield _gauge(

@@ -200,7 +200,7 @@ async def evidence(node: Node) -> dict[str, list[Equivocation]]:
 def _validator_statuses(node: Node, health: Health) -> tuple[ValidatorStatus, ...]:
     voters = health.voters
     # A node that is not current, such as one that is far behind, cannot judge the network.
-    is_network_healthy = health.can_judge_network and not health.is_network_stalled
+    is_network_healthy = health.can_assess_network and not health.is_network_stalled
     participation = node.participation
     return tuple(
         ValidatorStatus(
