@@ -675,7 +675,8 @@ class StateStore:
     """Reads the ledger state as of the head, for :mod:`ledger.state`.
 
     Only the records are stored, not the hashes of the state tree. The node rebuilds the tree at
-    startup and compares its root with the head's state root, which also verifies the records.
+    startup and compares its root with the head's state root, which also verifies the records. The
+    first start after a restore reuses the restore's tree instead (``storage.saved_tree``).
     """
 
     def __init__(self, store: KeyValueStore) -> None:
