@@ -50,7 +50,11 @@ KeyText = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 
 
 class MemberOrganisation(Section, frozen=True):
-    """The table ``[organisation]``. Editing it after the admission does not change the chain."""
+    """The table ``[organisation]``.
+
+    Once the organisation has joined the network, editing this table does not change its record on
+    the chain.
+    """
 
     id: str
     name: str
@@ -65,7 +69,7 @@ class MemberOrganisation(Section, frozen=True):
 
 
 class MemberNode(Section, frozen=True, kw_only=True):
-    """A table ``[[observers]]``, whose fields a table ``[[validators]]`` has too."""
+    """A table ``[[observers]]``. It is also the base class of :class:`MemberValidator`."""
 
     name: Name
     address: str | None = None
@@ -110,7 +114,7 @@ class Member(Section, frozen=True):
         return [self.organisation.admin_key, *consensus_keys, *node_keys]
 
     def ledger_organisation(self) -> Organisation:
-        """Return the organisation's record. The order of its powers in the file has no effect."""
+        """Return the organisation's ledger record, with its powers sorted and deduplicated."""
         fields = {
             "id": self.organisation.id,
             "name": self.organisation.name,
@@ -123,7 +127,7 @@ class Member(Section, frozen=True):
         return msgspec.structs.replace(record, powers=tuple(sorted(set(record.powers))))
 
     def ledger_licences(self) -> tuple[AssetClass, ...]:
-        """Return the classes of the licences that the organisation claims."""
+        """Return the asset classes that the file lists under ``licences``."""
         names = list(self.organisation.licences)
         return tuple(codec_for(AssetClassesField).read(names, "organisation.licences"))
 
@@ -222,7 +226,7 @@ def load_peers(home: Path, config: NodeConfig) -> list[PeerEntry]:
 def validate_distinct(members_by_source: dict[str, Member]) -> None:
     """Raise ``ConfigError`` if an organisation, a node name or a key occurs twice.
 
-    The keys of ``members_by_source`` name the files, for the error message.
+    ``members_by_source`` maps file names to members. The error message uses the file names.
     """
     first_used_in: dict[str, str] = {}
     for source, member in members_by_source.items():

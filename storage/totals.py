@@ -4,17 +4,16 @@ A *locked amount* is how much of one asset one account has locked in settlements
 orders. At every height, an asset's supply equals the sum of all accounts' available balances and
 locked amounts of that asset.
 
-Each total has its own key prefix. The prefix has the type ``Topic``, like the prefixes of the
-transaction index, although clients cannot subscribe to it. The key of a *row* is that prefix
-followed by a height. A block that changes a total writes a row at its own height, with the value
-that the total had *before* the block. The current value is in a row at :data:`CURRENT`, which is
-above every height. The value after block H is therefore in the first row above H, and is 0 if there
-is no such row.
+Each total is identified by a database key prefix, which has the type ``Topic``. The key of a *row*
+is that prefix followed by a height. A block that changes a total writes a row at the block's
+height, with the value that the total had *before* the block. The current value is in a row at
+:data:`CURRENT`, which is above every height. The value after block H is therefore in the first row
+above H, and is 0 if there is no such row.
 
 For example, if block 5 raises a supply from 0 to 100 and block 9 lowers it to 70, the rows are
 ``{5: 0, 9: 100, CURRENT: 70}``. The supply after block 7 is in row 9.
 
-A lookup never reads a row at or below its height, so the rows of pruned blocks can be deleted.
+A lookup for block H reads only rows above H, so the rows of pruned blocks can be deleted.
 Transfers change no total, so they write nothing here.
 """
 
@@ -59,7 +58,7 @@ def total_at(store: KeyValueStore, total: Topic, height: int) -> int:
 
 
 def totals_in_records(records: Iterable[tuple[bytes, StateRecord]]) -> Counter[Topic]:
-    """Return the amounts that state records, given with their keys, contribute to each total."""
+    """Sum the supplies and locked amounts in the given ``(key, record)`` pairs of the state."""
     totals: Counter[Topic] = Counter()
     for key, leaf in records:
         if key.startswith(Asset.prefix):

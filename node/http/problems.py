@@ -58,7 +58,7 @@ class ProblemDocument(Struct):
     detail: str
     """An explanation of this particular error."""
     request_id: str
-    """A random id. After an internal error, the operator can find it in the node's log."""
+    """A random id. For an internal error, the node's log contains this id and the cause."""
 
 
 class Problem(Exception):
@@ -73,9 +73,8 @@ class Problem(Exception):
 
         Args:
             detail: An explanation of the error and, if possible, of how to correct it.
-            code: The code of the error, which determines the status and title. Pass it to report an
-                error from the ledger, or the reason why a submitted transaction was rejected. The
-                default is the code of this class.
+            code: The error code, which determines the status and title. The default is the code of
+                this class. Pass a code to report a ledger error or a rejected transaction.
             retry_after_s: The value of the ``Retry-After`` header, if a retry can succeed.
             **extra: Additional fields for the problem document.
         """
@@ -263,8 +262,8 @@ class Pruned(Problem):
 class CursorAhead(Problem):
     """The cursor is ahead of the chain.
 
-    This node is up to date, but has no block at the height where the event stream was to start. If
-    the other nodes say the same, the network has been reset or the cursor is wrong.
+    The requested start of the event stream is above the latest block, although this node is up to
+    date. If other nodes return this error too, the network has been reset or the cursor is wrong.
     """
 
     status = 409

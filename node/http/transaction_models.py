@@ -39,8 +39,9 @@ from node.node import Node
 from storage.schema import Location
 
 PAGE_BYTES: Final = 64 * 1024
-"""A page ends early once its encoded operations and events reach this size. One transaction can be
-as large as a thousand others, and this limit keeps a page to about 0.1 s of CPU time."""
+"""A page ends early once its encoded operations and events reach this size. Transactions vary in
+size by a factor of a thousand, so a limit on their number is not enough. This limit keeps a page to
+about 0.1 s of CPU time."""
 
 TransactionStatus = Literal["pending", "finalized", "failed", "rejected", "expired", "unknown"]
 
@@ -77,9 +78,9 @@ class Outcome(ResponseModel):
     """The height of the first block that this node retains, if the status is `unknown`. If it is
     above 0, the transaction may have been executed in an earlier block, which the node lacks."""
     first_time_ms: TimeMs | None = None
-    """The time of the block at `first_height`, if the status is `unknown`. No block contains a
-    transaction more than 10 minutes before the transaction's `until_ms`. If `until_ms` is more than
-    10 minutes after this time, the transaction therefore cannot be in an earlier block."""
+    """The time of the block at `first_height`, if the status is `unknown`. A transaction can be
+    included only during the last 10 minutes before it expires. If its `until_ms` is more than 10
+    minutes after `first_time_ms`, it therefore cannot be in a block below `first_height`."""
 
 
 class BalanceChange(ResponseModel):
@@ -98,9 +99,8 @@ class Party(ResponseModel):
     """The id of the organisation that the account belongs to, which is called its sponsor."""
     organisation_name: str
     name: str | None
-    """The display name that this node's operator has given the account (`http.names`). If there is
-    none, the admin account of an organisation has that organisation's name, and any other account
-    has null."""
+    """The display name that this node's operator has given the account (`http.names`). The default
+    is the organisation's name for an admin account, and null for any other account."""
 
 
 class Transaction(Outcome):
@@ -265,7 +265,7 @@ def _field_values(structs: Iterable[Struct], field_type: Any) -> Iterator[Any]:
 
 @cache
 def _fields_of_type(struct_type: type[Struct], field_type: Any) -> list[str]:
-    """Return the names of the fields that have a type, or a union that includes that type."""
+    """Return the names of the fields whose type is ``field_type`` or a union that includes it."""
     return [
         name
         for name, annotation in field_types(struct_type).items()

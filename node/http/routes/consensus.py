@@ -36,7 +36,8 @@ class ValidatorStatus(ResponseModel):
     """Whether the validator is connected to this node, or is this node. An observer also counts
     the validators that it reaches through its peers."""
     voting: bool
-    """Whether the validator is connected, reports that it can vote, and is seen to vote."""
+    """Whether the validator is connected and reports that it can vote, and its recent votes have
+    arrived. An observer takes this value from a peer's report."""
     can_stop: bool
     """Whether the network keeps finalizing without this validator, because the other voting
     validators form a quorum. It is false if this node cannot tell, or the network is stalled."""
@@ -74,13 +75,17 @@ class Consensus(ResponseModel):
     """The state of this node. Two states are healthy: `finalizing` (the network is producing
     blocks) and `ready` (the network is idle). Otherwise the state is the first of the following
     that applies.
-    `halted`: the node has detected a safety violation and left the network. `disk_stalled`: a
-    database write hangs. `starting`: the node has not reached a validator yet. `cut_off`: it no
-    longer reaches any. `needs_snapshot`: its peers have deleted the old blocks that it lacks.
-    `catching_up`: it is far behind. `key_missing`: it is a validator without its current consensus
-    key. `quarantined`: it may have lost votes, and does not vote yet. `no_quorum`: too few
-    validators vote. `clock_wrong`: its clock differs from the validators' clocks or is behind the
-    latest block. `stalled`: work is waiting, but no block becomes final."""
+    `halted`: the node has detected a safety violation and left the network.
+    `disk_stalled`: a database write hangs.
+    `starting`: the node has not reached a validator yet.
+    `cut_off`: the node can no longer reach any other validator.
+    `needs_snapshot`: the node's peers have pruned the blocks that it needs next.
+    `catching_up`: the node is far behind the network.
+    `key_missing`: the node is a validator, but lacks its current consensus key.
+    `quarantined`: the node may have lost the record of its votes, and does not vote yet.
+    `no_quorum`: too few validators vote.
+    `clock_wrong`: the node's clock differs from the validators' or is behind the latest block.
+    `stalled`: transactions or a block are pending, but no block becomes final."""
     reason: str | None
     """An explanation of all problems, or null if the state is `finalizing` or `ready`."""
     stalled: bool
@@ -129,7 +134,7 @@ class Equivocation(ResponseModel):
 @get("/v1/consensus")
 async def consensus(node: Node) -> Consensus:
     """Get the state of consensus, including the validators that vote and the quorum."""
-    engine = node.engine.status()  # A summary of the consensus engine's current view.
+    engine_status = node.engine.status()
     names = [validator.name for validator in node.validators]
     health = node.readiness.assess()
     voters = health.voters
@@ -137,18 +142,18 @@ async def consensus(node: Node) -> Consensus:
         state=health.state,
         reason=health.reason,
         stalled=health.is_network_stalled,
-        epoch=engine.epoch,
-        view=engine.view,
-        leader=names[engine.leader],
-        active=engine.active,
+        epoch=engine_status.epoch,
+        view=engine_status.view,
+        leader=names[engine_status.leader],
+        active=engine_status.active,
         validator=None if voters.own_index is None else names[voters.own_index],
-        quarantined=engine.quarantined,
-        halted=engine.halted,
+        quarantined=engine_status.quarantined,
+        halted=engine_status.halted,
         missing=voters.names(voters.missing),
         not_voting=voters.names(voters.connected & ~voters.voting),
         votes={
             kind.name.lower(): tuple(names[index] for index in indexes)
-            for kind, indexes in engine.votes.items()
+            for kind, indexes in engine_status.votes.items()
         },
         quorum=_describe_quorum(voters),
         validators=_validator_statuses(node, health),
@@ -187,19 +192,19 @@ async def evidence(node: Node) -> dict[str, list[Equivocation]]:
     items = [
         Equivocation(
             validator=accused,
-            epoch=votes.first.epoch,
-            view=votes.first.view,
-            first=votes.first,
-            second=votes.second,
+            epoch=vote_pair.first.epoch,
+            view=vote_pair.first.view,
+            first=vote_pair.first,
+            second=vote_pair.second,
         )
-        for votes, accused in node.evidence.cases()
+        for vote_pair, accused in node.evidence.cases()
     ]
     return {"items": items}
 
 
 def _validator_statuses(node: Node, health: Health) -> tuple[ValidatorStatus, ...]:
     voters = health.voters
-    # A node that is not current, such as one that is far behind, cannot judge the network.
+    # A node that has halted, is far behind or is still connecting cannot assess the network.
     is_network_healthy = health.can_assess_network and not health.is_network_stalled
     participation = node.participation
     return tuple(
@@ -224,7 +229,7 @@ def _validator_statuses(node: Node, health: Health) -> tuple[ValidatorStatus, ..
 
 def _describe_quorum(voters: Voters) -> Quorum:
     members = voters.validators
-    # The votes that are missing while no validator has voted are the votes that a quorum needs.
+    # The empty mask contains no votes, so the result is the full requirement for a quorum.
     required = members.missing_for_quorum(mask=0)
 
     def rule(group_mask: int, needed: int) -> QuorumRule:

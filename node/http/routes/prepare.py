@@ -32,8 +32,8 @@ from node.http.routing import ResponseModel, post
 from node.node import Node
 
 VALID_FOR_MS: Final = 60_000
-"""Time after which a prepared transaction expires. The network's validity window limits how far in
-the future a transaction may expire, and the time that is used is at most half of that window."""
+"""Lifetime of a prepared transaction. If half of the network's ``validity_window_ms`` is shorter,
+that is used instead."""
 
 
 class PrepareRequest(Struct):
@@ -68,7 +68,7 @@ class PreparedTransaction(ResponseModel):
     until_ms: TimeMs
     """The time at which the transaction expires."""
     sender: Address
-    """The sending account, to which the idempotency key belongs."""
+    """The sending account. The anchor of an idempotency key is stored under this account."""
     request_hash: Digest | None
     """The hash that is recorded under the idempotency key, or null if there is no key. If the
     transaction fails with `anchor_exists` and the anchor's `document` equals this hash, the same
@@ -150,7 +150,7 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
 def _reject_times_in_seconds(operations: tuple[AnyOperation, ...]) -> None:
     """Reject a time before the year 2000, which is almost certainly in seconds.
 
-    The value 0 is allowed, because it is how an operation lifts the freeze of an account.
+    The value 0 is allowed, because ``freeze_account`` uses an ``until_ms`` of 0 to lift a freeze.
     """
     for index, operation in enumerate(operations):
         for name in _time_fields(type(operation)):
