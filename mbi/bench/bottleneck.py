@@ -15,9 +15,10 @@ SATURATED: Final = 0.85
 """A core, or the whole machine, counts as saturated at this utilization. The load generator and a
 node each have one event loop, so a single saturated core can limit them."""
 KEEPS_UP: Final = 0.95
-"""A network keeps up with the load if at least this share of the transactions succeeds. The rest,
-``1 - KEEPS_UP``, is also the tolerated share of errors, and the share of the load's duration by
-which the last transaction may finish after the load."""
+"""A network keeps up with the load if its throughput is at least this share of it. The rest,
+``1 - KEEPS_UP``, is the tolerated share of errors and of rejections."""
+INTERRUPTED_LOAD_S_MIN: Final = 2.0
+"""A stage that is interrupted sooner than this has too few measurements to name a bottleneck."""
 OTHER_PROGRAMS_MAX: Final = 0.25
 """The share of a saturated machine that other programs can use without spoiling the result."""
 RATE_LIMITED_MAX: Final = 0.01
@@ -91,8 +92,12 @@ def find_bottleneck(
             "A rate limit rejected requests. Add this machine to http.trusted_clients on the "
             "nodes, and check the limits of any proxy.",
         )
+    if recording.is_interrupted and recording.load_s < INTERRUPTED_LOAD_S_MIN:
+        return Bottleneck("unknown", "Not known, because the load had only just started.")
     overloaded = sum(code in OVERLOAD_CODES for code in recording.rejected.values())
     errors = sent - len(recording.succeeded_s) - overloaded
+    if recording.is_interrupted:
+        errors -= recording.unknown  # These transactions were still in flight.
     has_many_errors = errors > (1 - KEEPS_UP) * sent
     # The benchmark's payments are all valid, so even one that failed in a block spoils the result.
     if recording.failed or has_many_errors or not recording.succeeded_s:
@@ -122,11 +127,11 @@ def find_bottleneck(
 
 
 def _has_kept_up(recording: Recording) -> bool:
-    """Return whether nearly all transactions succeeded, and no backlog remained at the end."""
-    backlog_s = recording.busy_s - recording.load_s  # From the load's end to the last success.
-    backlog_s_max = max(1.0, (1 - KEEPS_UP) * recording.load_s)
-    has_succeeded = len(recording.succeeded_s) >= KEEPS_UP * len(recording.due_s)
-    return has_succeeded and backlog_s <= backlog_s_max
+    """Return whether the reported throughput is close to the offered load, with few rejections."""
+    start_s, end_s = recording.window_s
+    scheduled = sum(start_s <= due_s < end_s for due_s in recording.stage.schedule_s())
+    has_few_rejections = len(recording.rejected) <= (1 - KEEPS_UP) * len(recording.due_s)
+    return has_few_rejections and recording.count_succeeded(start_s, end_s) >= KEEPS_UP * scheduled
 
 
 def _find_saturated_cpu(cpu: CpuUse, *, shares_machine: bool) -> Bottleneck | None:

@@ -6,6 +6,12 @@ A *stage* is a period of uninterrupted load. Its statistics are computed for a c
   receipts, divided by the period's full length. A network that stalls cannot appear fast.
 * Latency is the time from when a transaction was *due* (scheduled to be sent) until it was seen in
   a finalized block. The statistics cover the successful transactions that were due in the period.
+
+Even a network that keeps up with a fixed rate (an *open loop*) finalizes the last transactions of a
+period just after its end. A transaction that is *on time*, which means that its latency is close to
+the lowest of the stage, therefore counts in the period in which it was due. This does not apply to
+a period that ends with a *backlog* of late transactions, or to a closed loop, which has no
+schedule. There, each transaction counts in the period in which it was seen.
 """
 
 from __future__ import annotations
@@ -14,12 +20,17 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from statistics import median
 from typing import Any, Final
 
 from mbi.bench.load import Stage
 from mbi.bench.usage import Usage
 
 WARM_UP_S_MAX: Final = 5
+JITTER_S: Final = 0.5
+"""A transaction is on time if its latency exceeds the lowest latency by no more than this."""
+LOWEST_LATENCY_S_MAX: Final = 3.0
+"""Limit on that lowest latency, so that a stall which delays all transactions makes them late."""
 PERCENTILES: Final = {"p50": 50, "p90": 90, "p99": 99, "max": 100}
 
 
@@ -56,6 +67,8 @@ class Recording:
     """Longest time from a request's due time until it was sent."""
     usage: tuple[Usage, Usage] | None = None
     """Resource usage before and after the stage."""
+    is_interrupted: bool = False
+    """Whether the user stopped the stage, so that the transactions in flight were not awaited."""
 
     @property
     def unknown(self) -> int:
@@ -70,8 +83,57 @@ class Recording:
 
     @property
     def window_s(self) -> tuple[float, float]:
-        """The *measurement window*: the load without its first fifth (at most 5 s) of warm-up."""
-        return min(self.load_s // 5, WARM_UP_S_MAX), self.load_s
+        """The *measurement window*: the load without its first fifth (at most 5 s) of warm-up.
+
+        In an open loop, the window holds a whole number of the intervals between requests.
+        """
+        stage = self.stage
+        warm_up_s = min(self.load_s // 5, WARM_UP_S_MAX)
+        if stage.concurrency is not None:
+            return warm_up_s, self.load_s
+        start_s = stage.last_request_s(warm_up_s)
+        if self.is_interrupted:
+            # Leave out the last requests, which could still have been on time.
+            end_s = stage.last_request_s(self.load_s - self._on_time_latency_s())
+        elif self.load_s < stage.duration_s:
+            end_s = self.load_s
+        else:
+            end_s = sum(step.exact_duration_s for step in stage.steps)
+        return start_s, end_s if end_s > start_s else self.load_s
+
+    def _on_time_latency_s(self) -> float:
+        """Return the highest latency with which a transaction is on time."""
+        latencies_s = (seen_s - self.due_s[number] for number, seen_s in self.succeeded_s.items())
+        lowest_s = min(latencies_s, default=0.0)
+        return min(lowest_s, LOWEST_LATENCY_S_MAX) + JITTER_S
+
+    def is_on_schedule(self, time_s: float) -> bool:
+        """Return whether this is an open loop that had no backlog at this time.
+
+        There is a backlog if most of the transactions in flight were late or never succeeded.
+        """
+        if self.stage.concurrency is not None:
+            return False
+        latencies_s = []
+        for number, due_s in self.due_s.items():
+            seen_s = self.succeeded_s.get(number, math.inf)
+            is_error = number in self.rejected or number in self.failed
+            if due_s < time_s <= seen_s and not is_error:
+                latencies_s.append(seen_s - due_s)
+        return not latencies_s or median(latencies_s) <= self._on_time_latency_s()
+
+    def count_succeeded(self, start_s: float, end_s: float) -> int:
+        """Return the number of successful transactions that count in a period."""
+        if not self.is_on_schedule(end_s):
+            return sum(start_s <= seen_s < end_s for seen_s in self.succeeded_s.values())
+        on_time_latency_s = self._on_time_latency_s()
+        count = 0
+        for number, seen_s in self.succeeded_s.items():
+            due_s = self.due_s[number]
+            counted_s = due_s if seen_s - due_s <= on_time_latency_s else seen_s
+            if start_s <= counted_s < end_s:
+                count += 1
+        return count
 
     def overall_statistics(self) -> dict[str, Any]:
         """Return the statistics of all transactions, until the last one succeeded.
@@ -84,11 +146,10 @@ class Recording:
     def statistics(self, start_s: float, end_s: float) -> dict[str, Any]:
         """Return the offered load, the throughput and the latency percentiles of a period."""
         due = [number for number, due_s in self.due_s.items() if start_s <= due_s < end_s]
-        succeeded = sum(start_s <= time_s < end_s for time_s in self.succeeded_s.values())
-        return self._summarize(due, succeeded, end_s - start_s)
+        return self._summarize(due, self.count_succeeded(start_s, end_s), end_s - start_s)
 
     def time_series(self) -> list[dict[str, Any]]:
-        """Return the statistics of each whole second of the load."""
+        """Return the statistics of each whole second of the load, with successes as seen."""
         due: dict[int, list[int]] = defaultdict(list)
         for number, due_s in self.due_s.items():
             due[int(due_s)].append(number)
@@ -101,7 +162,7 @@ class Recording:
 
         Args:
             due: The numbers of the transactions that were due in the period.
-            succeeded: How many transactions succeeded in the period, whenever they were due.
+            succeeded: How many successful transactions count in the period.
             length_s: The length of the period.
         """
         latencies_ms = (

@@ -139,6 +139,7 @@ class Benchmark:
                 runner.run(generator.run(first_height, on_tick))
         finally:
             gc.unfreeze()
+            recording.is_interrupted = self.is_interrupted
         self._raise_if_interrupted()
         return recording
 

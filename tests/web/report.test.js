@@ -1,0 +1,52 @@
+// Opens the benchmark's HTML report of a run that was stopped with Ctrl-C.
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { after, test } from "node:test";
+import { pathToFileURL } from "node:url";
+import { closeBrowser, keyDirectory, nodeUrl, openPage, pageErrors } from "./browser.js";
+
+after(closeBrowser);
+
+/** Interrupt a benchmark at its first progress line under load, and return the report's URL. */
+async function interruptedReport() {
+  const directory = join(dirname(process.env.NETWORK), "report");
+  const load = ["--rate", "20", "--duration", "300", "--accounts", "10"];
+  const places = ["--url", nodeUrl, "--key-dir", keyDirectory, "--report", directory];
+  const bench = spawn(process.env.MBI, ["bench", "run", ...load, ...places], {
+    stdio: ["ignore", "ignore", "pipe"],
+  });
+  bench.stderr.on("data", (text) => {
+    if (!bench.killed && /\d s: [1-9]\d* succeeded/.test(text)) bench.kill("SIGINT");
+  });
+  await once(bench, "close");
+  assert.equal(JSON.parse(readFileSync(join(directory, "result.json"))).verdict, "interrupted");
+  return pathToFileURL(join(directory, "report.html")).href;
+}
+
+/** Runs in the page, and collects the texts that the charts draw. */
+function recordChartLabels() {
+  window.chartLabels = [];
+  CanvasRenderingContext2D.prototype.fillText = function (text) {
+    window.chartLabels.push({ text, isOnTimeAxis: this.textBaseline === "top" });
+  };
+}
+
+test("the report of an interrupted run gives its figures, and says what was not checked", async () => {
+  const page = await openPage(await interruptedReport());
+  assert.match(await page.locator("h1").innerText(), /^Partial result: .* per second$/);
+  assert.match(await page.locator("#lead").innerText(), /interrupted/);
+  const checks = await page.getByRole("row", { name: "Integrity checks" }).innerText();
+  assert.match(checks, /incomplete: the run ended before the checks/);
+
+  await page.addInitScript(recordChartLabels);
+  await page.reload();
+  const labels = await page.evaluate(() => window.chartLabels);
+  const ticks = labels.filter(({ text, isOnTimeAxis }) => isOnTimeAxis && /^\d/.test(text));
+  assert.ok(ticks.length > 0);
+  for (const { text } of ticks) assert.match(text, /^\d+$/);
+  assert.deepEqual(pageErrors, []);
+  await page.close();
+});
