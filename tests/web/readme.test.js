@@ -80,7 +80,7 @@ test("the HTTP example makes a payment", () =>
 
 test("the example of a second network runs alongside the first network", (context) => {
   context.after(() => runInTerminal(".venv/bin/mbi localnet stop demo"));
-  assert.match(runInTerminal(second), /com-1.*stopped/);
+  assert.match(runInTerminal(second), /com-1.*stopped.*INTACT.*transactions +1\n/s);
 });
 
 test("the benchmark runs alongside the first network", () =>
