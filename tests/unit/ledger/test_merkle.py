@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import tracemalloc
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -160,3 +161,15 @@ def test_an_old_block_can_be_proven_against_any_later_root() -> None:
             assert root_from_path(leaves[index], index, count, path) == roots[count - 1]
     with pytest.raises(InvariantViolation):
         history_path(pages.get, 5, Height(5))
+
+
+def test_building_a_tree_needs_little_memory_besides_the_leaves() -> None:
+    """The level above the leaves has a sixteenth of their size, and briefly exists twice."""
+    leaves = bytearray(32 * 2**16)
+    tracemalloc.start()
+    try:
+        DenseTree(leaves)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 3 * len(leaves) / 16

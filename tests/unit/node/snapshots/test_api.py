@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from itertools import repeat
 from typing import Any, Final
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -270,3 +271,29 @@ def test_a_slow_reader_cannot_keep_the_export_open(
         assert reader.recv(100).startswith(b"HTTP/1.1 200")
         wait_until(lambda: api.request("HEAD", "/v1/snapshot").status == 200)
         assert not read_until_closed(reader).endswith(b"0\r\n\r\n")  # The last chunk is missing.
+
+
+async def test_the_export_pauses_longer_while_transactions_are_pending(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The clock is simulated, and each part of the file takes one second of work."""
+    now_s = 0.0
+    pauses_s = []
+    node = Mock()
+
+    def parts() -> Iterator[bytes]:
+        nonlocal now_s
+        for pending in ([], ["payment"], []):
+            node.mempool = pending
+            now_s += 1
+            yield b"part"
+
+    async def sleep(pause_s: float) -> None:
+        nonlocal now_s
+        now_s += pause_s
+        pauses_s.append(pause_s)
+
+    monkeypatch.setattr(snapshot, "perf_counter", lambda: now_s)
+    monkeypatch.setattr("asyncio.sleep", sleep)
+    await snapshot._send(node, AsyncMock(), AsyncMock(), parts())  # noqa: SLF001
+    assert pauses_s == [1, 3, 1]
