@@ -7,7 +7,8 @@ for its request, and starts every attempt with an anchor whose reference is that
 attempt has succeeded, every other attempt fails with ``anchor_exists``.
 
 The ledger treats these anchors like any others. Their format is a convention that the node and the
-client libraries share, so that each of them recognizes a request that another one has made.
+client libraries share. A request that was first made with a library can therefore be retried
+through the node's HTTP API, or with another library.
 """
 
 from __future__ import annotations
@@ -25,13 +26,14 @@ REQUEST_TAG: Final = tag("MBI-REQUEST-v1")
 
 
 def idempotency_record(key: str, operations: Sequence[Operation], memo: str) -> AnchorRecord:
-    """Return the operation that must precede a request's operations in its transaction.
+    """Return the anchor operation that records a request's idempotency key.
 
-    It must come first. Otherwise a repeated payment could fail with ``insufficient_balance``
-    instead of ``anchor_exists``, and the client would not notice that it has already paid.
+    The anchor must be the first operation of the transaction. Otherwise a repeated payment could
+    fail with ``insufficient_balance`` instead of ``anchor_exists``, and the client would not notice
+    that it has already paid.
 
     Args:
-        key: The idempotency key. It is public, belongs to the sender, and never expires.
+        key: The idempotency key. It is public and never expires. Each sender has separate keys.
         operations: The operations of the request, without the anchor.
         memo: The memo of the transaction.
 

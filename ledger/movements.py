@@ -4,8 +4,8 @@ A movement is one debit or one credit of one account. A transfer therefore has t
 transaction that pays three accounts has six.
 
 A settlement (an atomic exchange) or a court order can *lock* an amount, which is then no longer
-available. The amount leaves the balance of its owner, the *giver*, when it is locked. It enters a
-balance again when it is *delivered* to another account or *released* back to the giver.
+available. Locking debits the amount from its owner, the *giver*. Later, the amount is either
+*delivered* to another account or *released* back to the giver, and that is a credit.
 
 Movements are not part of the protocol's data. They follow from the events in a receipt, and each
 line of an account's statement is one movement.
@@ -29,8 +29,8 @@ class Movement(NamedTuple):
     """A change to one account's available balance of one asset."""
 
     kind: MovementKind
-    """The cause. A ``delivery`` pays a locked amount to its receiver, and a ``release`` returns it
-    to its giver."""
+    """The cause. A ``delivery`` pays a locked amount to the receiver, and a ``release`` returns a
+    locked amount to the giver."""
     account: Address
     asset: str
     amount: int
@@ -39,11 +39,11 @@ class Movement(NamedTuple):
     """The other account of a transfer, the issuer of a mint, the intended receiver of a lock, or
     the giver of a delivery."""
     settlement: Digest | None = None
-    """The settlement or court order of a lock, a delivery or a release."""
+    """For a lock, a delivery or a release, the id of the settlement or court order."""
 
 
 def movements(events: Iterable[Event]) -> list[Movement]:
-    """Return the movements that events record, in the order in which the balances changed."""
+    """Return the movements in these events, in the order in which the balances changed."""
     return [movement for event in events for movement in _event_movements(event)]
 
 
@@ -83,10 +83,10 @@ def rewind_balances(
     """
     by_receipt = []
     for receipt in reversed(receipts):
-        after = []
+        balances_after = []
         for movement in reversed(movements(receipt.events)):
             holding = (movement.account, movement.asset)
-            after.append(balances[holding])
+            balances_after.append(balances[holding])
             balances[holding] -= movement.amount
-        by_receipt.append(after[::-1])
+        by_receipt.append(balances_after[::-1])
     return by_receipt[::-1]

@@ -42,8 +42,8 @@ def advance(
     All nodes move together, and the command returns once a block with the new time is final. Only
     `mbi localnet reset` moves the clock back.
 
-    The network is the one in DIRECTORY, or the one that --node or MBI_NODE names. Otherwise it is
-    the one in the current directory or in ./localnet, or else that of `mbi dev`.
+    Choose the network with DIRECTORY, --node or MBI_NODE. Without these, the command looks for a
+    network in the current directory, then in ./localnet, and finally uses the network of `mbi dev`.
 
     \b
     Examples:
@@ -63,7 +63,8 @@ def advance(
     if to is None:
         target_ms = now_ms + duration_s * 1000
     else:
-        # `is_start` rejects a date without a time, which would mean the end of that day.
+        # `parse_time` normally reads a date without a time as the end of that day, which would be
+        # surprising here. `is_start` makes it reject such a date instead.
         target_ms = parse_time(to, "--to", now_ms, is_start=True)
     if target_ms < now_ms:
         raise UsageError(f"the clock cannot move back, and it already shows {time_text(now_ms)}")
@@ -73,9 +74,10 @@ def advance(
 
 
 def _select_node(session: Session, directory: Path | None) -> None:
-    """Select a running node of the network in the given directory, or in a default directory.
+    """Point the session's client at a running node of the network in ``directory``.
 
-    Without a directory, a node that the user has named takes priority over the default directories.
+    If ``directory`` is None, a node given with --node or MBI_NODE is used. If there is no such node
+    either, the network is looked for in ``DEFAULT_DIRECTORIES``.
     """
     if directory is not None and "node" in session.flags:
         raise UsageError("give either a directory or --node")
@@ -84,7 +86,7 @@ def _select_node(session: Session, directory: Path | None) -> None:
         existing = (path for path in DEFAULT_DIRECTORIES if (path / NETWORK_FILE).exists())
         directory = next(existing, None)
     if directory is None:
-        return  # The session keeps its configured node, which by default is that of `mbi dev`.
+        return  # The session keeps its configured node, by default a node of `mbi dev`.
     running = [node for node in load_network(directory).nodes if processes.process_of(node)]
     if not running:
         raise OperationFailed(

@@ -111,8 +111,8 @@ def read_pending_change(file: Path, network_id: Digest, number: int) -> ChangeFi
     if not file.exists():
         return None
     content = read_change_file(file)
-    # The caller builds a new proposal on top of the pending one. A file with another sequence
-    # number is outdated, and its values would undo the changes that the network has applied since.
+    # The caller copies the returned values into a new proposal. A file with an earlier sequence
+    # number is outdated, and copying its values would undo the changes that were applied since.
     is_pending = content.chain_id == network_id and content.number == number
     return content if is_pending else None
 
@@ -134,7 +134,7 @@ def require_chain(file: Path, content: ChangeFile, expected_id: str, owner: str)
         file: The path of the change file, for the error message.
         content: The content of the file.
         expected_id: The chain id in hex.
-        owner: The node or home that has this chain id, for the error message.
+        owner: The node or home directory that ``expected_id`` came from, for the error message.
     """
     if content.chain_id.hex() != expected_id:
         raise UsageError(

@@ -1,7 +1,10 @@
-"""Describes the whole effect of a network change, and finds the ways in which it could do harm.
+"""Describes the whole effect of a governance change, and finds its dangers.
 
-The effect is computed by comparing the change with the state that a node reports. Nothing in the
-description is taken from text that the author of the change has written about it.
+A governance change replaces the validator set, the network's parameters or an organisation's
+settings. A *danger* is a reason why the change could stop the network.
+
+The effect is computed by comparing the change with the state that a node reports, so the author of
+the change cannot mislead the operators with a false description.
 """
 
 from __future__ import annotations
@@ -34,7 +37,7 @@ from mbi.sdk.client import Client
 VALIDITY_WINDOW_MS_MIN: Final = 300_000
 """The lowest safe value of the parameter ``validity_window_ms``, which limits how far in the future
 a transaction may expire. Clients set the expiry this far ahead by default. A lower value would make
-the network reject their transactions, including one that would restore the parameter."""
+the network reject their transactions, even a transaction that would raise the value again."""
 
 
 def current_validators(consensus: Json) -> list[Validator]:
@@ -86,10 +89,10 @@ def parameter_dangers(change: Change) -> list[str]:
 
 
 def quorum_dangers(client: Client, consensus: Json, change: Change) -> list[str]:
-    """Return a reason if the nodes that are online are a quorum now, but would not be afterwards.
+    """Report a danger if the online validators would no longer be a quorum after the change.
 
-    The approvals alone do not rule this out. A joining validator must sign the change, but that
-    shows only that its key exists, not that its node is running.
+    A joining validator must sign the change, but its signature shows only that its key exists. This
+    function checks that enough of the new set's nodes are also running.
 
     Args:
         client: The node whose connections show which nodes are online.
@@ -115,10 +118,10 @@ def quorum_dangers(client: Client, consensus: Json, change: Change) -> list[str]
     ]
 
 
-def _is_quorum(members: Sequence[Validator], node_keys: Collection[str]) -> bool:
-    """Return whether the members with these node keys (node ids, in hex) are a quorum of all."""
+def _is_quorum(members: Sequence[Validator], online_ids: Collection[str]) -> bool:
+    """Return whether the online validators are a quorum of ``members``. Node ids are in hex."""
     validators = ValidatorSet(members)
-    indices = (index for index, item in enumerate(validators) if item.node_key.hex() in node_keys)
+    indices = (index for index, item in enumerate(validators) if item.node_key.hex() in online_ids)
     return validators.has_quorum(mask_of(indices))
 
 
@@ -165,18 +168,19 @@ def _add_organisation(preview: Preview, client: Client, change: SetOrganisation)
     before = {**current, "powers": ", ".join(current["powers"]) or "none"}
     after = {"weight": change.weight, "powers": describe_classes(change.powers), "admin": admin}
     preview.add(f"Organisation {change.organisation}", _compare(before, after))
-    # The change also affects the admin account, which acts for the organisation. The organisation
-    # becomes its sponsor (the organisation that an account belongs to), and it becomes active. If
-    # the organisation will have any powers, the change also lifts a freeze of the account.
+    # The change also affects the admin account, which acts for the organisation:
+    # - The account moves to this organisation, which is then called the account's sponsor.
+    # - If the account is suspended, it is reactivated.
+    # - If the account is frozen and the organisation will have any powers, the freeze is lifted.
     detail: Json = client.get(f"/v1/accounts/{admin}")
     account = from_json(Account, detail["account"])
-    freeze = f"until {time_text(account.frozen_until_ms)}" if detail["is_frozen"] else "no"
+    freeze_text = f"until {time_text(account.frozen_until_ms)}" if detail["is_frozen"] else "no"
     preview.add(
         f"Admin account {admin}",
         {
             "keys": describe_keys(account),
             "sponsor": change_text(account.organisation, change.organisation),
             "status": change_text(account.status.name.lower(), AccountStatus.ACTIVE.name.lower()),
-            "frozen": change_text(freeze, "no" if change.powers else freeze),
+            "frozen": change_text(freeze_text, "no" if change.powers else freeze_text),
         },
     )

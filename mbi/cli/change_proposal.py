@@ -1,8 +1,10 @@
 """Builds a governance change from the options of ``mbi network propose``.
 
 A change states its complete result, such as the whole new validator set. The options state only the
-differences, so the other values come from the node. If the change file already contains a proposal
-that has not been applied, they come from that *pending* change instead, so the options amend it.
+differences, so the other values come from the node.
+
+The output file may already contain a *pending* change, one that has not been applied yet. The other
+values then come from the pending change instead, so that the options amend it.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ class ProposalOptions:
     """The command-line options of ``mbi network propose``."""
 
     member_files: tuple[Path, ...]
-    """``--member``: files that each list all validators that one organisation is to have."""
+    """``--member``: member files. The validators in each replace those of its organisation."""
     joining_home: Path | None
     """``--join``: the home directory of a node that is to become a validator."""
     leaving: tuple[str, ...]
@@ -40,7 +42,7 @@ class ProposalOptions:
     settings: tuple[str, ...]
     """``--set``: network parameters, each as ``NAME=NUMBER``."""
     organisation: str | None
-    """The organisation that runs the joining node, or to which the options below apply."""
+    """The organisation that runs the joining node, or whose weight, powers or admin change."""
     weight: int | None
     powers: tuple[str, ...]
     no_powers: bool
@@ -78,6 +80,7 @@ def build_change(client: Client, pending: Change | None, options: ProposalOption
         change = _organisation_change(client, pending, options)
     else:
         change = _validators_change(client, pending, options)
+    # A pending change can be amended only by options that affect the same part of the network.
     if pending is not None and _subject(pending) != _subject(change):
         raise UsageError(
             f"the file already contains a pending change of {_subject(pending)}, which would be "
@@ -87,7 +90,7 @@ def build_change(client: Client, pending: Change | None, options: ProposalOption
 
 
 def _subject(change: Change) -> str:
-    """Name the part of the network that a change affects. Only the same part can be amended."""
+    """Name the part of the network that a change affects, such as "the validators"."""
     if isinstance(change, SetOrganisation):
         return f"the organisation {change.organisation}"
     return "the parameters" if isinstance(change, SetParameters) else "the validators"
@@ -152,12 +155,12 @@ def _parameters_change(
     parameters: Json = dict(client.get("/v1/parameters"))
     if isinstance(pending, SetParameters):
         parameters = to_json(pending.parameters)
-    names = set()
+    seen_names = set()
     for setting in settings:
         name, _, text = setting.partition("=")
-        if name in names:
+        if name in seen_names:
             raise UsageError(f"--set {name} was given more than once")
-        names.add(name)
+        seen_names.add(name)
         # Text that is not a number is passed on, so that `from_json` reports the valid range.
         parameters[name] = int(text) if text.isascii() and text.isdigit() else text
     return SetParameters(from_json(Parameters, parameters, path="--set"))

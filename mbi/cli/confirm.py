@@ -10,7 +10,7 @@ A command that signs something prepared elsewhere follows these steps::
     session.output.result({"file": ..., "preview": preview.to_json()}, "approved")
 
 The preview and the question go to stderr, so they appear with ``--json`` too, and when stdout is
-redirected to a file. The preview is also printed with ``--yes``, for the log of the script.
+redirected to a file. With ``--yes``, the preview is still printed, so that it appears in logs.
 """
 
 from __future__ import annotations
@@ -51,11 +51,11 @@ class Preview:
 
     title: str = ""
     fingerprint: str = ""
-    """The result of :func:`fingerprint` for a hash that covers everything that is signed."""
+    """A short hash of everything that is signed, as formatted by :func:`fingerprint`."""
     sections: list[tuple[str, dict[str, str]]] = field(default_factory=list)
     """The heading of each section, and its values by label."""
     warnings: list[str] = field(default_factory=list)
-    """Dangers, and facts that could not be checked. They are printed last, above the question."""
+    """Risks, and facts that could not be checked. They are printed just above the question."""
 
     def add(self, heading: str, values: Mapping[str, object]) -> None:
         """Append a section. Every value is shown, even an empty one."""
@@ -80,7 +80,7 @@ class Preview:
             output.warn(warning)
 
     def to_json(self) -> dict[str, Any]:
-        """Return the preview in the form in which a command includes it in its JSON result."""
+        """Return the preview as a JSON object, for the output of a command with ``--json``."""
         return {
             "title": self.title,
             "fingerprint": self.fingerprint,

@@ -1,8 +1,9 @@
-"""Describes everything that a genesis defines, for the organisations that have to agree to it.
+"""Describes a whole genesis, so that the founding organisations can check it before they agree.
 
 A genesis consists of the first validators, the parameters, and the *records* of the initial state.
-Each validator gets its own section, as does each organisation with its licences and admin account.
-The *further records*, such as other accounts, assets and balances, are listed by kind.
+The description has one section for each validator, and one for each organisation with its licences
+and admin account. All other records, such as ordinary accounts, assets and balances, are called
+*further records* and are listed by kind.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from an earlier chain can have millions."""
 
 
 def preview_genesis(genesis: Genesis, records_max: int | None = RECORDS_SHOWN_MAX) -> Preview:
-    """Describe a genesis. ``records_max`` limits each list of further records, if it is set."""
+    """Describe a genesis. Show up to ``records_max`` further records per kind, or all if None."""
     genesis_id = chain_id(genesis)
     preview = Preview(f"Genesis of the network {genesis.network}", fingerprint(genesis_id))
     preview.add(
@@ -107,9 +108,9 @@ def _describe_status(account: Account) -> str:
 
 
 def _describe_licence(licence: Licence) -> str:
-    """Name a licence's class, and every way in which it differs from a founder's licence.
+    """Return a licence's class, followed by any terms that differ from a founder's licence.
 
-    A founding organisation's licence names the holder as its own regulator, never expires, has the
+    A founding organisation is the regulator of its own licence. The licence never expires, has the
     scope "genesis", and has no sandbox (the limits of a trial licence).
     """
     details = []

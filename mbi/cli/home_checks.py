@@ -1,9 +1,10 @@
 """The checks of ``mbi doctor --home``, for a node that is stopped or running.
 
 A node's *home* is the directory with its configuration, genesis, keys and database. It also has a
-*member file* for each organisation, which lists the addresses and public keys of its nodes. Every
-node has a *node key* for connections, whose public half is its node id. A validator also signs
-votes with a *consensus key*, also called its validator key.
+*member file* for each organisation, with the addresses and public keys of the organisation's nodes.
+
+Every node has a *node key* for connections. The public half of this key is the node id. A validator
+also has a *consensus key*, or validator key, which signs its votes.
 
 The checks change nothing and never open the database. If a file is unusable, that is reported once,
 and the checks that depend on the file are skipped.
@@ -64,8 +65,8 @@ PROBE_TIMEOUT_S: Final = 3.0
 """Longest wait for each step of a connection to a peer."""
 PROBE_THREADS: Final = 16
 PROBE_READ_BYTES: Final = 4096
-"""The most that is read from a peer. It is enough for the peer's first message, which is a Hello
-if it accepts the connection, or a Goodbye with the reason why it does not."""
+"""The most that is read from a peer, which is enough for the peer's first message. That message is
+a Hello if the peer accepts the connection, and otherwise a Goodbye with the reason."""
 
 T = TypeVar("T")
 
@@ -149,7 +150,7 @@ def _check_permissions(home: Path) -> CheckResult:
 
 def _is_world_writable(path: Path) -> bool:
     # The mode bits alone are not enough, because they have no effect on a read-only volume, such as
-    # a mounted secret. `os.access` is false there, and also if the path does not exist.
+    # a mounted secret. `os.access` returns False on such a volume, and for a missing path.
     return os.access(path, os.W_OK) and bool(path.stat().st_mode & stat.S_IWOTH)
 
 
@@ -157,7 +158,7 @@ def _check_database(home: Path) -> CheckResult:
     """Check that the database exists, and that the node has not halted on a safety violation."""
     try:
         require_not_halted(home)
-        # The marker is a file outside the database. It shows that the node once had a database.
+        # The marker file is kept outside the database, so it survives the loss of the database.
         marker = read_marker(home / MARKER)
     except (NodeError, StorageError) as error:
         return CheckResult("database", str(error), ok=False)
@@ -167,9 +168,9 @@ def _check_database(home: Path) -> CheckResult:
     restore = command_line("node", "restore", "--home", home, "URL")
     recovery = f"run `{rejoin}`, or `{restore}` to start from a snapshot"
     if marker is None:
-        # This is either a new node, or one whose keys were restored from a backup after it lost its
-        # disk. Only the operator knows which. In the second case, `init` would let a validator
-        # contradict its earlier votes, so the advice covers both.
+        # With neither a database nor a marker, the node either is new, or has lost its whole disk
+        # and got its keys back from a backup. Only the operator knows which, so the advice covers
+        # both cases. After a lost disk, `init` would let a validator contradict its earlier votes.
         init = command_line("node", "init", "--home", home)
         advice = f"if this node has never run, run `{init}`; if it has lost its disk, {recovery}"
     else:
@@ -201,7 +202,11 @@ def _check_disk(home: Path) -> CheckResult:
 def _check_published_keys(
     home: Path, identity: Identity, keys: Sequence[SigningKey]
 ) -> list[CheckResult]:
-    """Check that the home has either both keys or neither key of each validator in member files."""
+    """Check that the home's node key and consensus key belong to the same validator.
+
+    The member files list both keys of each validator. A home that has only one of a validator's two
+    keys fails the check. ``keys`` are the home's consensus keys.
+    """
     own_keys = {key.public_key.hex() for key in keys}
     for member in read_members(member_paths(home)):
         for validator in member.validators:
@@ -222,12 +227,12 @@ def _check_published_keys(
 def _ask_running_node(
     session: Session, config: NodeConfig, identity: Identity
 ) -> tuple[Json | None, list[Json]]:
-    """Return the status and the peers of the home's node, or None and no peers if it is stopped."""
+    """Ask this home's node for its status and peers. Return ``(None, [])`` if it is stopped."""
     use_own_node(session, config)  # Points the session's client at the configured HTTP port.
     try:
         client = session.client()
         status = client.get("/v1/status")
-        if status.get("node_id") != identity.node_id.hex():  # Another node has responded.
+        if status.get("node_id") != identity.node_id.hex():  # Another node uses this port.
             return None, []
         return status, client.get("/v1/peers")["items"]
     except MbiError:
@@ -259,7 +264,7 @@ def _check_port(section: str, host: str, port: int) -> CheckResult:
 
 
 def _check_clock(genesis: Genesis, peer_statuses: Sequence[Json]) -> CheckResult:
-    """Compare the clock with the peers' clocks or, if none has been measured, ask systemd."""
+    """Compare the clock with the peers' clocks. If no offset has been measured, ask systemd."""
     if genesis.time_ms > time.time_ns() // 1_000_000:
         problem = f"the network starts at {time_text(genesis.time_ms)}, which is in the future"
         return CheckResult("clock", f"{problem}; wait, or correct this machine's clock", ok=False)
@@ -304,7 +309,7 @@ def _check_peers(
         advice = "none are listed; add the members' files with `mbi node peers`"
         return [CheckResult("peers", advice, ok=False)]
     connected = {peer["node_id"] for peer in peer_statuses if peer["connected"]}
-    # The TLS context trusts only the node keys that were allowed before it was built.
+    # `allow` must come first, because a TLS context's trusted node keys are fixed when it is built.
     identity.allow(PeerId(bytes.fromhex(peer.node_id)) for peer in others)
     context = identity.client_context()
     expected_chain = chain_id(genesis)
@@ -326,8 +331,8 @@ def _check_peers(
 def _probe(context: ssl.SSLContext, address: str, node_id: str, chain: bytes) -> str | None:
     """Connect to a peer and read its Hello. Return the problem, or None if there is none.
 
-    The probe uses this home's node key. If it sent a Hello too, the peer could take it for a new
-    connection from the running node and close the real one. It therefore only listens.
+    The probe sends no Hello of its own. It uses this home's node key, so the peer could otherwise
+    mistake the probe for the node itself, and close its existing connection to the node.
     """
     host, port = split_host_port(address)
     wrong_key = (

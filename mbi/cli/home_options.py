@@ -21,7 +21,7 @@ home_option = click.option(
 
 
 def setup_options(command: Command) -> Command:
-    """Add the parameters that supply a node's home, its genesis, and files that list its peers."""
+    """Add ``--home``, ``--genesis``, ``--chain-id`` and the member files to a command."""
     options = [
         home_option,
         click.option(

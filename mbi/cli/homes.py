@@ -62,7 +62,7 @@ def load_config_and_keys(home: Path) -> tuple[NodeConfig, tuple[SigningKey, ...]
 
 
 def read_genesis_file(path: Path) -> Genesis:
-    """Read and validate a genesis file. An error names the file."""
+    """Read and validate a genesis file. Error messages include the path."""
     return _parse_genesis_file(path, read_file(path, GENESIS_BYTES_MAX))
 
 
@@ -91,7 +91,7 @@ def install_genesis(
         The home's genesis, and its chain id in hex.
 
     Raises:
-        UsageError: The chain id differs from the expected one or from that of the home's genesis.
+        UsageError: The chain id is not ``expected_id``, or the home already has another genesis.
     """
     target = home / "genesis.json"
     content = b"" if file is None else read_file(file, GENESIS_BYTES_MAX)
@@ -99,7 +99,7 @@ def install_genesis(
     genesis_id = chain_id(genesis).hex()
     if expected_id is not None and expected_id != genesis_id:
         raise UsageError(f"{file or target} has the chain id {genesis_id}, not {expected_id}")
-    # Without `file`, the home's genesis was read above, so it exists and nothing is copied.
+    # If `file` is None, `target` was read above, so it exists and the empty `content` is unused.
     is_new = not target.exists()
     if is_new:
         create_file(target, content)
@@ -164,7 +164,7 @@ class MemberUpdate:
                     f"{self._directory} has no file of {organisation!r}; "
                     f"its organisations are: {', '.join(self.before) or 'none'}"
                 )
-        # The keys of this dictionary name the files in an error message.
+        # `validate_distinct` uses the label "the file of ..." in its error message.
         validate_distinct({f"the file of {id_}": member for id_, member in self.after.items()})
         node_count = sum(len(member.nodes) for member in self.after.values())
         if node_count > PEERS_MAX:
@@ -176,8 +176,8 @@ class MemberUpdate:
         return [id_ for id_ in ids if self.before.get(id_) != self.after.get(id_)]
 
     def previews(self, config: NodeConfig) -> list[Preview]:
-        """Describe the change to the peers, with one preview for each changed member file."""
-        keys_in_config = {peer.node_id for peer in config.p2p.peers}
+        """Describe how the peers would change, with one preview for each changed member file."""
+        node_keys_in_config = {peer.node_id for peer in config.p2p.peers}
         previews = []
         for organisation in self.changed():
             old_file = self.before.get(organisation)
@@ -192,13 +192,16 @@ class MemberUpdate:
                 elif name not in after:
                     preview.add(f"Node {name} is removed", before[name])
                 else:
-                    pairs = after[name].items()
-                    values = {label: change_text(before[name][label], new) for label, new in pairs}
+                    values = {
+                        label: change_text(before[name][label], new_value)
+                        for label, new_value in after[name].items()
+                    }
                     preview.add(f"Node {name}", values)
-            # A key that leaves the member file can still connect if config.toml lists it too.
-            kept_keys = {values["node key"] for values in after.values()}
+            # A node key that is removed from the member file is still accepted if config.toml
+            # lists it too.
+            kept_node_keys = {values["node key"] for values in after.values()}
             for name, values in before.items():
-                if values["node key"] in keys_in_config - kept_keys:
+                if values["node key"] in node_keys_in_config - kept_node_keys:
                     preview.warnings.append(
                         f"the old key of {name} is also in p2p.peers; to revoke it, remove it from "
                         "config.toml and send the node SIGHUP"

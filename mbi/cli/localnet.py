@@ -150,7 +150,7 @@ localnet.add_command(advance)
     "--containers",
     is_flag=True,
     help="Configure each node for its own container, with the node's name as host name. "
-    "A matching network that already exists in DIRECTORY is kept.",
+    "If DIRECTORY already contains a network with the same nodes and seed, it is kept.",
 )
 def init(
     session: Session,
@@ -212,8 +212,8 @@ def compose(
     This writes docker-compose.yml, and the matching Prometheus targets in
     deploy/monitoring/targets.json. Docker creates the keys when it first starts the network.
 
-    The first observer publishes its API on the port after --port, and further observers are ten
-    ports apart. Without observers, the first validator publishes its API.
+    The first observer's API is published on the host at --port plus 1, the second observer's at
+    --port plus 11, and so on. Without observers, the first validator's API is published instead.
 
     \b
     Example:
@@ -357,8 +357,8 @@ def _stop_kill_or_pause_node(
     else:
         if new_state == "killed":
             processes.send_signal(node, signal.SIGKILL)
-        # This stops a running node gracefully. After SIGKILL, it only waits for the process to exit
-        # and removes its pid file.
+        # `_stop_nodes` stops a running node gracefully. If the node was just killed, the call only
+        # waits for the process to exit and removes the pid file.
         _stop_nodes(session, [node])
     document = {"name": node.name, "state": new_state, "pid": process.pid}
     session.output.result(document, f"node {node.name} {new_state}")
@@ -426,7 +426,7 @@ def _stop_nodes(session: Session, nodes: Sequence[NodeEntry]) -> list[str]:
 
 
 def _print_status(session: Session, network: LocalNetwork, *, is_stream: bool = False) -> None:
-    """Print a table of the nodes, or JSON with ``--json``. ``is_stream`` puts that on one line."""
+    """Print the nodes as a table, or as JSON with ``--json`` (on one line if ``is_stream``)."""
     output = session.output
     statuses = processes.node_statuses(network.nodes)
     document = {

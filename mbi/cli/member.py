@@ -70,7 +70,7 @@ from p2p.addresses import PORT_MAX, split_host_port
 
 PASSPHRASE_FILE: Final = "keys/passphrase"
 PASSPHRASE_BYTES: Final = 24
-"""Randomness in the generated passphrase of a validator key."""
+"""Number of random bytes in the generated passphrase of a validator key."""
 
 CONFIG_TEMPLATE: Final = """\
 # The settings of one node. Section 2 of the operating guide describes all of them.
@@ -110,8 +110,9 @@ passphrase_file = "{PASSPHRASE_FILE}"
 """
 
 CLASS_NAMES: Final = [asset_class.name.lower() for asset_class in AssetClass]
-"""The classes of licences and powers. A licence lets an organisation act in a class, for example by
-issuing e-money, and a power lets it grant such licences. ``enforcement`` exists only as a power."""
+"""The names of the classes of licences and powers, such as ``e_money``. The ``e_money`` licence
+lets an organisation issue e-money, and the ``e_money`` power lets it grant that licence to others.
+``enforcement`` exists only as a power."""
 
 Command = TypeVar("Command", bound=Callable[..., None])
 
@@ -192,24 +193,24 @@ def member() -> None:
     multiple=True,
     type=click.Choice(CLASS_NAMES),
     metavar="CLASS",
-    help="A licence class that it regulates; `membership` lets it admit organisations. "
-    f"Repeatable. One of: {', '.join(CLASS_NAMES)}.",
+    help="A licence class that the organisation regulates. With `membership`, it can register "
+    f"other organisations. Repeatable. One of: {', '.join(CLASS_NAMES)}.",
 )
 @click.option(
     "--weight",
     type=click.IntRange(1, WEIGHT_MAX),
     default=1,
-    help="Its relative share of the network's throughput.",
+    help="The organisation's relative share of the network's throughput.",
 )
-@click.option("--node-name", help="The name of its first node.  [default: ORGANISATION-1]")
+@click.option("--node-name", help="The name of the first node.  [default: ORGANISATION-1]")
 @_node_options
 @click.option("--out", type=PATH, help="The member file to create.  [default: ORGANISATION.toml]")
 @click.option("--unencrypted", is_flag=True, help="Store the admin key without a passphrase.")
 def new(session: Session, /, organisation_id: str, **options: Any) -> None:
     r"""Create an organisation's admin key, first node and member file.
 
-    The admin key is stored as ORGANISATION-admin among your own keys, not in the node's home. If
-    that key exists, it is used. The node's home gets its keys and a config.toml.
+    The admin key is stored as ORGANISATION-admin among your own keys, not in the node's home. An
+    existing key with that name is reused. The node's keys and config.toml are written to its home.
 
     \b
     Example:
@@ -300,8 +301,8 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
     r"""Give a validator a new consensus key.
 
     The new key is stored in keys/validator-next.pem, and its public key is written to the member
-    file. Running the command again keeps that key. When the validators have approved the change,
-    the node switches to the new key without a restart.
+    file. Running the command again does not generate another key. Next, propose the change with
+    `mbi network`. Once it is approved and submitted, the node switches keys without a restart.
 
     --finish asks the node whether the new key is in use. If so, the command moves the new key to
     keys/validator.pem, and keeps the old key under another name.
@@ -323,13 +324,15 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
         if finish:
             raise UsageError(f"{next_path} does not exist, so no rotation is in progress")
         write_key(next_path, _new_seed(), passphrase)
-    next_key = SigningKey(read_key(next_path, passphrase)).public_key.hex()
+    next_public_key = SigningKey(read_key(next_path, passphrase)).public_key.hex()
     if finish:
-        _require_key_in_use(session, config, node_key, next_key)
+        _require_key_in_use(session, config, node_key, next_public_key)
         _promote_next_key(session, home)
         return
     validators = tuple(
-        replace(validator, consensus_key=next_key) if validator.node_key == node_key else validator
+        replace(validator, consensus_key=next_public_key)
+        if validator.node_key == node_key
+        else validator
         for validator in before.validators
     )
     content = replace(before, validators=validators)
@@ -485,7 +488,11 @@ def _config_text(name: str, options: NodeOptions) -> str:
 
 
 def _listen_host(public_host: str) -> str:
-    """Choose the host to listen on. The public address may belong to a router, not this machine."""
+    """Choose the address to listen on, given the host at which other nodes reach this node.
+
+    The public host may be a router that forwards the port, so this machine may be unable to listen
+    on it. The node therefore listens on all addresses, unless the host is a loopback address.
+    """
     try:
         address = ip_address("127.0.0.1" if public_host == "localhost" else public_host)
     except ValueError:  # It is a host name, not an IP address.
@@ -501,10 +508,10 @@ def _listen_host(public_host: str) -> str:
 
 
 def _update_member_file_in_home(home: Path, content: Member, node_key: str) -> None:
-    """Copy a validator's entry from ``content`` to the member file stored in its own home.
+    """Update a validator's entry in the copy of the member file that is in the validator's home.
 
-    ``mbi doctor`` compares the home's keys with that file, and would report a mismatch once the old
-    key is retired. A file in a read-only directory is left as it is.
+    ``mbi doctor`` compares the home's keys with that copy. Without the update, it would report a
+    mismatch once the old key is retired. A copy in a read-only directory is left as it is.
     """
     entry = next(validator for validator in content.validators if validator.node_key == node_key)
     for path in member_paths(home):
@@ -517,7 +524,7 @@ def _update_member_file_in_home(home: Path, content: Member, node_key: str) -> N
 def _require_key_in_use(
     session: Session, config: NodeConfig, node_key: str, consensus_key: str
 ) -> None:
-    """Raise unless the validator's own node has switched to a validator set with this key."""
+    """Raise unless the node with ``node_key`` reports that it now votes with ``consensus_key``."""
     use_own_node(session, config)
     client = session.client()
     consensus = client.get("/v1/consensus")

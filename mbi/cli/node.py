@@ -1,8 +1,8 @@
 """``mbi node``: run and inspect a single node.
 
 A node's *home* is the directory that holds its configuration, genesis file, keys and database.
-A *member file* lists the addresses and public keys of one organisation's nodes. The node connects
-to the nodes in the member files in its home.
+A *member file* lists the addresses and public keys of one organisation's nodes. A home contains
+copies of the member files, and the nodes that they list are the node's peers.
 
 Several imports are inside functions, so that a command loads only the modules that it needs.
 """
@@ -38,9 +38,9 @@ def start(_: Session, home: Path) -> None:
     Ctrl-C or SIGTERM stops the node within five seconds. Settings are read from config.toml in the
     home directory. Environment variables such as MBI_HTTP__PORT override them.
 
-    The exit code is 1 after a failure that a restart may cure, and 2 after one that needs an
-    operator, such as a bad configuration, a corrupt database, or an earlier halt because the node
-    detected a safety violation.
+    Exit code 1 means that a restart may fix the failure. Exit code 2 means that an operator must
+    act: for example, the configuration is invalid, the database is corrupt, or the node has halted
+    because it detected a safety violation.
 
     \b
     Example:
@@ -72,9 +72,9 @@ def init(session: Session, /, **options: Any) -> None:
 def rejoin(session: Session, /, **options: Any) -> None:
     """Create a new database for a validator that lost its data.
 
-    After it starts, the validator does not vote until it is certain that a new vote cannot
-    contradict one that it cast before it lost its data. Rejoin only one validator at a time, and
-    wait until it is ready before you rejoin the next one.
+    The validator has forgotten its earlier votes. After it starts, it therefore does not vote until
+    a new vote cannot contradict any of them. Rejoin only one validator at a time, and wait until it
+    is ready before you rejoin the next one.
     """
     _create_database(session, **options, rejoin=True)
 

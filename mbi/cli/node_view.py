@@ -1,12 +1,12 @@
 """Reads facts about the network from a node, for commands that must also work offline.
 
-Building and signing must work on a machine without a network. There, the user supplies the chain
-id and the decimals of assets, and every other fact is reported as unknown. Values that the user
-supplies are called *stated*.
+Transactions can be built and signed on a machine that cannot reach a node. The user then *states*
+the chain id with ``--chain-id``, and the decimals of assets with ``--asset-decimals``. Every other
+fact is reported as unknown.
 
 The ledger counts amounts in whole *minor units*. An asset's *decimals* say where the decimal point
 goes: with two decimals, 1250 minor units are 12.50. A *title* is an asset for one unique item, such
-as a plot of land. Its id starts with the id of its *register*, the asset that lists such items.
+as a plot of land. A *register* is an asset that lists titles. A title's id is ``REGISTER:NAME``.
 """
 
 from __future__ import annotations
@@ -32,7 +32,8 @@ class NodeView:
 
     Args:
         client: The client of the selected node.
-        chain_id: The value of ``--chain-id``, or None. A node of another chain is not consulted.
+        chain_id: The value of ``--chain-id``, or None. If the node belongs to another chain, the
+            view ignores the node and works offline.
         stated_decimals: The values of ``--asset-decimals``, by asset id.
     """
 
@@ -94,14 +95,14 @@ class NodeView:
         if self.status is None or not self.status["dev"]:
             return 0
         # A node could lie about being on a development network in order to supply a false time.
-        # `Client.now` checks that claim against the client's chain id, so that id must be the one
-        # that this view uses.
+        # `Client.now` detects this lie by checking the node's genesis against the client's chain
+        # id. That check protects this view only if the client and the view use the same chain id.
         if self._client.chain_id() != self.status["chain_id"]:
             raise Unreachable(f"node {self._client.url} has changed its chain; try again")
         return to_time_ms(self._client.now(), "the node's time") - time.time_ns() // 1_000_000
 
     def get(self, path: str) -> Json | None:
-        """Return the node's response, or None if the command is offline or nothing is found."""
+        """Return the node's response, or None if the command is offline or the status is 404."""
         if self.status is not None and path not in self._responses:
             try:
                 self._responses[path] = self._client.get(path)
@@ -113,7 +114,7 @@ class NodeView:
 
     @property
     def window_ms(self) -> int:
-        """How long before its expiry a transaction becomes valid.
+        """The network's validity window: a transaction is valid for this long before it expires.
 
         Offline, this is the highest value that the protocol allows.
         """
@@ -154,7 +155,7 @@ class NodeView:
         )
 
     def amount_text(self, amount: int, asset: str) -> str:
-        """Format minor units as an amount of an asset, and mark decimals that are not verified."""
+        """Format minor units as a decimal amount. Add a note if the decimals are only assumed."""
         decimals = self.decimals(asset)
         if decimals is None:
             return f"{amount} minor units of {asset} (its decimals are unknown)"

@@ -109,7 +109,7 @@ class FieldOption(click.Option):
 
     def __init__(self, operation_type: type[Operation], option: OptionField) -> None:
         # The usual flag omits the suffix "-ms", as in --until. The field's full name, --until-ms,
-        # is accepted too. For other fields the two are equal, and `fromkeys` drops the duplicate.
+        # is accepted too. Without that suffix the flags are equal, and `fromkeys` keeps only one.
         field_flag = f"--{option.name.replace('_', '-')}"
         flags = dict.fromkeys([option.flag, field_flag])
         placeholder, _ = _describe_format(option.field.type)
@@ -125,11 +125,11 @@ class FieldOption(click.Option):
 
 def example_options(operation_type: type[Operation]) -> list[str]:
     """Return the options of an operation's example command, each with its quoted value."""
-    own_values = OPERATION_EXAMPLE_VALUES.get(name_of(operation_type), {})
+    operation_values = OPERATION_EXAMPLE_VALUES.get(name_of(operation_type), {})
     return [
         f"{option.flag} {_example_value(operation_type, option)}"
         for option in option_fields(operation_type)
-        if option.is_required or option.name in own_values
+        if option.is_required or option.name in operation_values
     ]
 
 
@@ -145,7 +145,7 @@ def example_paragraph(command: str, operation_type: type[Operation], last_option
     for option in [*example_options(operation_type), last_options]:
         if len(lines[-1]) + len(option) > EXAMPLE_WIDTH:
             lines[-1] += " \\"
-            lines.append("     ")
+            lines.append("     ")  # The indentation of a continuation line.
         lines[-1] += f" {option}"
     # click does not rewrap a paragraph that starts with a backspace character.
     return "\n".join(["\b", "Example:", *lines])
@@ -159,9 +159,8 @@ def _example_value(operation_type: type[Operation], option: OptionField) -> str:
 def _describe_option(operation_type: type[Operation], option: OptionField) -> str:
     """Return an option's help text: the field's docstring, the accepted format and an example."""
     meaning = _field_docstrings(option.owner)[option.field.name].replace("``", "`")
-    # The docstrings describe the JSON form, which has null, true, false and integer amounts in
-    # minor units. Reword them for the command line, which has omitted options, yes, no and decimal
-    # amounts.
+    # The docstrings describe the JSON form, so reword them for the command line. There, null is an
+    # omitted option, true and false are yes and no, and amounts are decimals, not minor units.
     meaning = meaning.replace(", in minor units", "").replace("True to", "Yes to")
     meaning = meaning.replace("False to", "No to").replace("Otherwise null", "Otherwise omit it")
     meaning = meaning.replace("an amount of 1250 means 12.50", "the smallest amount is 0.01")

@@ -13,8 +13,8 @@ own fields. Values have these forms:
 * The word ``none`` leaves an optional value empty.
 
 Any other value is written as in the HTTP API's JSON. Lists and structures can be written as JSON
-too, unless they contain amounts: JSON counts *minor units* (10050 for 100.50), so the same digits
-would mean different amounts in the two forms.
+too, unless they contain amounts. JSON counts amounts in *minor units* (10050 for 100.50), so the
+same digits would mean one amount in JSON and another in an ordinary option.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ class OptionField(NamedTuple):
 
     @property
     def flag(self) -> str:
-        """The option as the user types it. A time also accepts dates, so ``_ms`` is dropped."""
+        """The option as the user types it. ``_ms`` is dropped, because a time can be a date too."""
         return "--" + self.name.removesuffix("_ms").replace("_", "-")
 
 
@@ -107,8 +107,9 @@ def option_fields(operation_type: type[Operation]) -> Iterator[OptionField]:
 def _nested_options(field: FieldInfo) -> list[OptionField]:
     """Return the options for a field that is a structure.
 
-    If the whole structure is optional, the field's name becomes a prefix of these options. Click
-    never requires them; :func:`_parse_nested` reports the ones that are missing.
+    If the whole structure is optional, the field's name becomes a prefix of these options, as in
+    ``--sandbox-supply-max``. None of the options is marked as required for click. Instead,
+    :func:`_parse_nested` reports the missing ones.
     """
     structure = base_type(field.type)
     prefix = f"{field.name}_" if _is_optional(field.type) else ""
@@ -123,14 +124,15 @@ def _is_optional(annotation: Any) -> bool:
 
 
 def parse_operation(
-    session: Session, operation_type: type[Operation], texts: Mapping[str, str | None]
+    session: Session, operation_type: type[Operation], option_texts: Mapping[str, str | None]
 ) -> Operation:
     """Build an operation from command-line values, and validate it.
 
     Args:
         session: Used to look up key names, the time, and the decimals of assets.
         operation_type: The type to build.
-        texts: The text of each of the :func:`option_fields` by name, or None if it was omitted.
+        option_texts: The text that the user gave for each option, by ``OptionField.name``. The
+            value is None for an omitted option.
 
     Returns:
         The operation.
@@ -140,17 +142,18 @@ def parse_operation(
         MbiError: An amount or a time is malformed, an asset's decimals are unknown, or an option
             that depends on another one is missing.
     """
-    asset = asset_of(operation_type, texts)
+    asset = asset_of(operation_type, option_texts)
     values: dict[str, Any] = {}
     parser = _ValueParser(session, asset)
     for field in structs.fields(operation_type):
         if is_structure(base_type(field.type)):
             if operation_type is CreateAsset:
-                # The asset does not exist yet, so its decimals cannot be looked up. They come from
-                # the field `decimals`, which is declared before the policy.
+                # This field is the new asset's policy, which contains amounts. The asset does not
+                # exist yet, so its decimals cannot be looked up. They come from the field
+                # `decimals`, which is declared earlier and has already been parsed.
                 parser = _ValueParser(session, asset, decimals=values["decimals"])
-            values[field.name] = _parse_nested(parser, operation_type, field, texts)
-        elif (text := texts[field.name]) is None:
+            values[field.name] = _parse_nested(parser, operation_type, field, option_texts)
+        elif (text := option_texts[field.name]) is None:
             # `keys` is declared before the thresholds, so it has already been parsed.
             if field.name in THRESHOLD_FIELDS and len(values["keys"]) > 1:
                 raise UsageError(
@@ -159,7 +162,8 @@ def parse_operation(
             if field.required:  # The ledger declares no default, so use the CLI's default or None.
                 values[field.name] = OPTION_DEFAULTS.get(field.name)
         elif (operation_type, field.name, text) == (FreezeAccount, "until_ms", "0"):
-            # Other times must be in the future, but an end time of 0 lifts the account's freeze.
+            # `--until 0` lifts the account's freeze. The parser would reject 0, because it accepts
+            # only future times.
             values[field.name] = 0
         else:
             flag = OptionField(field.name, operation_type, field, is_required=False).flag
@@ -174,14 +178,15 @@ def _parse_nested(
     parser: _ValueParser,
     operation_type: type[Operation],
     field: FieldInfo,
-    texts: Mapping[str, str | None],
+    option_texts: Mapping[str, str | None],
 ) -> Wire | None:
     """Build a structure inside an operation from the options of its fields."""
     structure: type[Wire] = base_type(field.type)
     options = _nested_options(field)
-    field_texts = {option.field.name: texts[option.name] for option in options}
-    omitted = [option for option in options if texts[option.name] is None]
-    if _is_optional(field.type) and omitted == options:
+    field_texts = {option.field.name: option_texts[option.name] for option in options}
+    omitted = [option for option in options if option_texts[option.name] is None]
+    are_all_omitted = omitted == options
+    if _is_optional(field.type) and are_all_omitted:
         return None
     if missing := [option.flag for option in omitted if option.field.required]:
         raise UsageError(f"a {field.name} also needs {' and '.join(missing)}")
@@ -192,8 +197,8 @@ def _parse_nested(
         if (text := field_texts[option.field.name]) is not None
     }
     if operation_type is SetAsset and omitted:
-        # The operation replaces the whole policy, so a default would silently lift a restriction.
-        # An omitted option therefore keeps the value that the asset has now.
+        # The operation replaces the asset's whole policy. Using the default for an omitted option
+        # could silently lift a restriction, so the asset's current value is used instead.
         return structs.replace(_current_policy(parser, omitted), **values)
     return structure(**values)
 
