@@ -1,6 +1,6 @@
 """Client-side errors, and the exit code of the ``mbi`` command for each error.
 
-An error without a number has the exit code of its parent::
+The numbers in this tree are the exit codes. An error without one has the code of its parent::
 
     MbiError                    an expected failure; the command prints it without a traceback
     ├── UsageError           2  the arguments or the configuration are invalid
@@ -154,19 +154,22 @@ class TransactionError(OperationFailed):
 
 
 class TransactionRejected(TransactionError):
-    """The node did not accept the transaction, or it expired before it got into a block."""
+    """The transaction was not accepted by the node, or expired before it got into a block."""
 
     code = "transaction_rejected"
 
 
 class TransactionFailed(TransactionError):
-    """The transaction is in a final block, but broke a rule. Its idempotency key stays unused."""
+    """The transaction is in a final block, but broke a rule. Its idempotency key can be reused."""
 
     code = "transaction_failed"
 
 
 class IdempotencyConflict(TransactionError):
-    """The idempotency key was used for a different request, in transaction ``transaction_id``."""
+    """The idempotency key was already used for a different request.
+
+    ``transaction_id`` identifies the transaction of that earlier request.
+    """
 
     code = "idempotency_conflict"
 
@@ -188,7 +191,7 @@ def command_line(*arguments: object) -> str:
 
 
 def _program() -> list[str]:
-    """Return the shortest way to invoke this program, which may not be on the ``PATH``."""
+    """Return the shortest command that runs ``mbi``, even if it is not on the ``PATH``."""
     if shutil.which("mbi"):
         return ["mbi"]
     script = os.path.abspath(sys.argv[0])

@@ -12,9 +12,10 @@ Json = dict[str, Any]
 
 @dataclass(frozen=True, kw_only=True)
 class Event:
-    """An effect of a final transaction, or another message of the event stream.
+    """One message of a node's event stream, or one event in a receipt.
 
-    The other messages report a new block, the outcome of a transaction, or the state of consensus.
+    A *ledger event* is an effect of a final transaction, such as a transfer. The stream can also
+    report a new block, the outcome of a transaction, or the state of consensus.
     """
 
     cursor: str | None

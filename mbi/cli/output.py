@@ -22,8 +22,8 @@ _CONTROL_CHARACTERS: Final = re.compile(
 )
 """Matches terminal control characters, line breaks, text direction marks and lone surrogates.
 
-They are escaped before printing, because a node or the author of a file could use them to hide
-text or to forge a line of output.
+These characters are escaped before printing, because a malicious node or input file could use them
+to hide text or to forge a line of output.
 """
 ERASE_LINE: Final = "\r\x1b[K"
 """The terminal sequence that moves the cursor to the start of the line and clears the line."""
@@ -121,12 +121,12 @@ class Output:
 def print_line(text: str, *, err: bool = False) -> bool:
     """Print a line to stdout, or to stderr if ``err`` is set, regardless of the output mode.
 
-    If the reader has closed the pipe, as in ``mbi ... | head``, the line is discarded. The command
-    still completes its work, so its exit code reports the real outcome.
+    If the output is a pipe that its reader has closed, as in ``mbi ... | head``, the line is
+    discarded. The command still runs to its end, so its exit code reports the real outcome.
 
     Returns:
-        False for the first line that is discarded. Later lines go to the null device, and so
-        return True like a line that was printed.
+        False if this call found the pipe closed, and otherwise True. A closed pipe is replaced by
+        the null device, so later calls return True again.
     """
     try:
         click.echo(text, err=err, color=False if "NO_COLOR" in os.environ else None)
@@ -157,7 +157,10 @@ def escape_controls(text: str) -> str:
 
 
 def _indent_later_lines(message: str) -> str:
-    """Indent all lines but the first, so that a quoted log cannot be mistaken for other output."""
+    """Indent all lines of a message but the first.
+
+    A message may quote a log, whose lines must not look like the command's own output.
+    """
     return "\n  | ".join(map(escape_controls, message.split("\n")))
 
 

@@ -50,7 +50,7 @@ def pod() -> None:
     "--mounts", type=EXISTING_DIRECTORY, required=True, help="Where the chart mounts its files."
 )
 def prepare(session: Session, name: str, home: Path, mounts: Path) -> None:
-    """Assemble the home of the pod NAME, and create its database if the volume is empty.
+    """Assemble the home of the pod NAME, and create its database if there is none.
 
     The database is restored from a snapshot, or is created empty so that the node fetches the whole
     chain. In both cases a validator starts in quarantine, so it does not vote at once. Only the
@@ -73,8 +73,9 @@ def _create_database(
     settings = own_pod.plan.restore
     sources = _find_sources(session, settings, chain_id)
     founding = own_pod.plan.founding if own_pod.is_validator else None
-    # Claim the first start even if the network is already running. The validator will vote in
-    # either case, so it must not count as a founder if it loses its volume afterwards.
+    # `claim_founding` records this start in Kubernetes, and returns True at most once. It is called
+    # even if the network is already running, because a validator that joins late also votes. If
+    # that validator loses its volume afterwards, it must not count as a founder.
     is_first_start = founding is not None and claim_founding(founding, f"{chain_id}.{node_id}")
     is_network_running = any(status["height"] > 0 for status in sources.values())
     if is_first_start and not is_network_running:
@@ -149,8 +150,9 @@ def _restore_from_any(session: Session, home: Path, urls: list[str], settings: R
 def wait_to_stop(session: Session, home: Path, service: str | None) -> None:
     """Wait while the network needs this validator because another one is not voting.
 
-    Unlike `mbi wait --can-stop`, this returns whenever waiting cannot help: if the node does not
-    respond or vote, if the network has already stopped, or if it is too small to spare a validator.
+    Unlike `mbi wait --can-stop`, this command also ends when waiting cannot help. That is the case
+    if the node does not respond or does not vote, if the network has already stopped, or if the
+    network is too small to spare any validator.
     """
     use_own_node(session, load_config(home, os.environ))
     client = session.client()
@@ -165,7 +167,10 @@ def wait_to_stop(session: Session, home: Path, service: str | None) -> None:
 
 
 def should_keep_running(consensus: Json) -> bool:
-    """Return whether a quorum needs this validator only because another one is not voting.
+    """Return whether a validator should delay its shutdown.
+
+    It should if the network is finalizing blocks, would stop without this validator, and has
+    another validator that is not voting. When the other validator returns, this one may be spared.
 
     Args:
         consensus: The validator's response from ``/v1/consensus``.

@@ -1,8 +1,8 @@
 """Read-only commands that show blocks, validators and ledger records.
 
 A *record* is one value in the ledger's state, such as an account or an asset. The ``list`` and
-``show`` commands for records are generic: they print the fields that the HTTP API returns. To add
-them for a new kind of record, add an entry to ``mbi.cli.catalog.RECORD_COMMANDS``.
+``show`` commands for records are generic: they print the fields that the HTTP API returns. To get
+both commands for a new kind of record, add an entry to ``mbi.cli.catalog.RECORD_COMMANDS``.
 """
 
 from __future__ import annotations
@@ -63,7 +63,10 @@ LIMIT_DEFAULT: Final = 20
 
 
 def _limit_option(command: Callable[..., None]) -> Callable[..., None]:
-    """Add ``--limit`` and ``--all``. The command gets only ``limit``, which is None for all."""
+    """Add the options ``--limit`` and ``--all`` to a command.
+
+    The command receives only the argument ``limit``, which is None if ``--all`` was given.
+    """
 
     @click.option(
         "--limit",
@@ -148,8 +151,8 @@ def attestation_show(session: Session, document: str) -> None:
     r"""Show each organisation's attestation of a document, and whether it is still valid.
 
     Only the file's SHA-256 hash is sent to the node. Any organisation can attest any file, so check
-    which one did. This command trusts the node. To verify an attestation independently, pass its
-    state key to `mbi audit proof --key`.
+    the organisation's name. This command trusts the node. To verify an attestation independently,
+    pass the attestation's state key to `mbi audit proof --key`.
 
     \b
     Example:
@@ -185,7 +188,7 @@ def account_history(session: Session, address: str, limit: int | None) -> None:
 
 
 def _warn_if_pruned(session: Session) -> None:
-    """Warn if the node has deleted old blocks. An archive node keeps all, from height 0."""
+    """Warn if the node has deleted old blocks. If it has not, ``first_height`` is 0."""
     if first_height := session.view.require_node().get("first_height"):
         session.output.warn(
             f"this node has no history before block {first_height}; ask an archive node for that"
@@ -260,9 +263,10 @@ def make_record_group(kind: str) -> click.Group:
 
 
 def _resolve_id(session: Session, path: str, text: str) -> str:
-    """Return the full id for user input, which may be a key name or a shortened hash.
+    """Return the full id of the record that the user's input names.
 
-    A shortened hash is one that was copied from a table, together with its ellipsis.
+    The input is an id, the name of one of the user's key files (for an account), or a shortened
+    hash that was copied from a table together with its ellipsis.
     """
     if path == "/v1/accounts":
         return session.resolve_address(text)

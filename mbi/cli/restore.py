@@ -6,7 +6,7 @@ proof of the *head*, the snapshot's last block, and the other frames are checked
 The proof follows the validator set from the genesis through each *epoch*, a part of the chain with
 fixed validators. Former validators could use their old keys to forge such a proof. If the set has
 changed, the operator therefore supplies a *checkpoint*: the trusted hash of the block that opened
-an epoch, no earlier than the last change.
+an epoch. That epoch must be the one in which the set last changed, or a later one.
 
 The database is built in a *staging directory*, which is renamed when it is complete.
 """
@@ -41,8 +41,8 @@ if TYPE_CHECKING:
 
 SNAPSHOT_PATH: Final = "/v1/snapshot"
 READ_TIMEOUT_S: Final = 60.0
-"""Timeout of each read from the node. Before it sends anything, the node may wait up to 20 s for a
-final block that certifies its state."""
+"""Timeout of each read from the node. It is long because the node may send nothing for up to 20 s,
+while it waits for a final block that certifies its state."""
 BUSY_TIMEOUT_S: Final = 600.0
 """Default time for which the command retries while the node cannot send a snapshot."""
 RETRY_INTERVAL_S: Final = 5.0
@@ -59,10 +59,12 @@ sys.stdin.read()
 fcntl.flock(os.open(os.path.dirname(staging), os.O_RDONLY), fcntl.LOCK_EX)
 shutil.rmtree(staging, ignore_errors=True)
 """
-"""The program of a child process that deletes the staging directory if this process is killed. The
-child blocks on its standard input, a pipe that closes when this process dies. It then takes the
-lock that a running restore holds (:mod:`storage.staging`), so that it cannot delete the directory
-of a restore that has started since."""
+"""The program of a child process that deletes the staging directory if its parent is killed.
+
+The child blocks on its standard input, a pipe that closes when the parent dies. Another restore may
+have started by then and be using the same directory. Every restore holds a lock while it runs
+(:mod:`storage.staging`), so the child waits for that lock before it deletes anything.
+"""
 
 
 class CheckpointRequired(UsageError):
@@ -115,9 +117,10 @@ def restore(
     too. While the node is busy with another snapshot, the command retries for 10 minutes, or for
     the time given with --timeout.
 
-    The database appears only when it is complete. A restored validator starts in quarantine, as
-    after `mbi node rejoin`. A new node can be given its genesis and member files, as with
-    `mbi node init`. Exits with code 5 if the snapshot fails verification.
+    The database appears only when it is complete. A restored validator starts in quarantine, so it
+    does not vote at once, as after `mbi node rejoin`. For a new node, pass the genesis and member
+    files with the same options as for `mbi node init`. Exits with code 5 if the snapshot fails
+    verification.
 
     \b
     Examples:
@@ -166,7 +169,7 @@ def _read_snapshot(session: Session, source: str) -> Iterator[FrameReader]:
 def _verify_head(
     reader: FrameReader, genesis: Genesis, trusted_hashes: dict[Epoch, Digest]
 ) -> ProvenHead:
-    """Verify the snapshot's first frame, which proves its last block and its state root."""
+    """Verify the snapshot's first frame, which proves the head block and the state root."""
     from mbi.cli.audit import PROOF_BYTES_MAX, verify_proof
     from node.snapshots.restore import ProvenHead
 
@@ -200,10 +203,10 @@ def _print_result(
     )
 
 
-def _report_missing_checkpoint(session: Session, epoch: int, is_overridden: bool) -> None:
+def _report_missing_checkpoint(session: Session, epoch: int, trust_validator_changes: bool) -> None:
     """Raise CheckpointRequired, or only warn if the operator has accepted the risk."""
     problem = f"the validator set changed in epoch {epoch}, and no checkpoint confirms that change"
-    if is_overridden:
+    if trust_validator_changes:
         session.output.warn(problem)
         return
     raise CheckpointRequired(
@@ -220,24 +223,28 @@ class _Progress:
         self._output = output
         self._printed_s = time.monotonic()
 
-    def __call__(self, items: str, done: int, total: int) -> None:
+    def __call__(self, label: str, done: int, total: int) -> None:
         now_s = time.monotonic()
         if done == total or now_s >= self._printed_s + PROGRESS_INTERVAL_S:
             self._printed_s = now_s
-            self._output.note(f"{items}: {done:,} of {total:,}")
+            self._output.note(f"{label}: {done:,} of {total:,}")
 
 
 @contextmanager
 def _interrupt_on_signals() -> Iterator[None]:
-    """Treat SIGTERM and a closed terminal like Ctrl-C, so that the home is left as it was."""
-    previous = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGHUP)}
-    for number, handler in previous.items():
+    """Treat SIGTERM and SIGHUP (a closed terminal) like Ctrl-C.
+
+    The signal then raises KeyboardInterrupt, so the cleanup code runs and undoes the restore.
+    """
+    signals = (signal.SIGTERM, signal.SIGHUP)
+    previous_handlers = {number: signal.getsignal(number) for number in signals}
+    for number, handler in previous_handlers.items():
         if handler != signal.SIG_IGN:  # Under `nohup`, the restore must outlive its terminal.
             signal.signal(number, signal.default_int_handler)
     try:
         yield
     finally:
-        for number, handler in previous.items():
+        for number, handler in previous_handlers.items():
             signal.signal(number, handler)
 
 

@@ -3,9 +3,9 @@
 A *holding* is one account's balance of one asset. Part of it can be *locked*, either for a pending
 exchange (a settlement) or by a court order. The rest is *available*.
 
-Each command reads every page of its list. All pages describe the same blocks, even if the chain
-grows in the meantime. Heights, dates and times are passed to the node unchanged, so they mean the
-same as in the HTTP API.
+The node returns a long list in pages, and each command reads all of them. The node computes every
+page for the same block heights as the first, even if the chain grows in the meantime. Heights,
+dates and times are passed to the node unchanged, so they mean the same as in the HTTP API.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from node.files import create_file
 PAGE_ITEMS: Final = 100
 """The largest page that a node serves."""
 PROGRESS_ITEMS: Final = 10_000
-"""A long list reports its progress each time it has read this many items."""
+"""A command prints a progress message each time it has read this many more items."""
 HEIGHT: Final = click.IntRange(min=0)
 
 _height_option = click.option(
@@ -57,8 +57,8 @@ def account_statement(
 ) -> None:
     r"""List every debit and credit of an account with the resulting balance, oldest first.
 
-    ADDRESS is an account address or the name of one of your keys. A time needs its offset, as in
-    2027-01-31T17:00+08:00. The CSV file is written only once the statement is complete.
+    ADDRESS is an account address or the name of one of your keys. A time needs its offset from UTC,
+    as in 2027-01-31T17:00+08:00. The CSV file is written only once the statement is complete.
 
     \b
     Examples:
@@ -138,10 +138,10 @@ def print_balances(session: Session, balances: list[dict[str, Any]]) -> None:
 
 
 def complete_account(session: Session, account: dict[str, Any]) -> None:
-    """Complete the node's response for an account in place.
+    """Fetch the balances and locked amounts that did not fit into the response for an account.
 
-    The response has only the first balances and locked amounts. If there are more, each list is
-    replaced by the whole list.
+    ``account`` is the response from ``/v1/accounts/ADDRESS``. It is changed in place: if its list
+    ``balances`` or ``locked`` is truncated, that list is replaced by the complete one.
     """
     path = f"/v1/accounts/{account['address']}"
     if account["has_more_balances"]:

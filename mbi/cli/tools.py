@@ -68,6 +68,7 @@ def wait(session: Session, ready: bool, height: int | None, can_stop: str | None
             if current_height >= height:
                 session.output.result({"height": current_height}, progress)
                 return
+            # This error is raised only if the deadline passes before the height is reached.
             last_error = OutcomeUnknown(f"{progress}, not {height}, after {timeout_s:g} s")
         except Unreachable as error:  # This includes its subclass NotReady.
             last_error = error
@@ -99,9 +100,10 @@ def doctor(session: Session, home: Path | None) -> None:
     Checks the installed packages, signature verification, disk space, ports, the selected node and
     your key files. Exits with code 1 if a check fails.
 
-    With --home, it checks that node's configuration, genesis, keys, permissions, disk, ports and
-    clock instead of your own. It also connects to each peer, to check that the peer has the
-    expected key and accepts the node. The node may be stopped or running.
+    With --home, the command checks the packages, signature verification and the node in that
+    directory: its configuration, genesis, keys, permissions, disk, ports and clock. The command
+    also connects to each peer, to check that the peer has the expected key and accepts the node.
+    The node may be stopped or running.
     """
     results = [_check_packages(), _check_signature_verification()]
     if home is None:
@@ -120,7 +122,7 @@ def doctor(session: Session, home: Path | None) -> None:
     failed = [result.name for result in results if not result.ok]
     if failed:
         session.output.error(f"{len(failed)} of {len(results)} checks failed: {', '.join(failed)}")
-        # Raising an MbiError here would print a second JSON document.
+        # With --json, an MbiError would be printed as a second JSON document after the checks.
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 

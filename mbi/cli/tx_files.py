@@ -33,8 +33,8 @@ class UnsignedTransaction(Wire, frozen=True):
     operations: Annotated[tuple[AnyOperation, ...], Meta(min_length=1, max_length=OPERATIONS_MAX)]
     memo: str | None = None
     sender: Address | None = None
-    """The sending account. If None, the sender is the account that was registered with the first
-    signing key as its only key."""
+    """The sending account. If None, the address is derived from the first key that signs. It is the
+    address of the account that was registered with that key alone."""
 
 
 def load_file(file: BinaryIO) -> UnsignedTransaction | bytes:
@@ -70,8 +70,8 @@ def write_file(session: Session, document: Json, out: Path | None, summary: Json
         session: The command's session.
         document: The content of the file.
         out: The new file, or None for stdout.
-        summary: More fields for the result that ``--json`` prints after writing to ``out``. They
-            are ignored without ``out``, because stdout then carries the document itself.
+        summary: Fields that ``--json`` prints together with the name of the new file. They are
+            ignored if ``out`` is None, because stdout then carries ``document`` itself.
     """
     if out is not None:
         create_file(out, encode_file(document))

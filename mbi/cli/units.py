@@ -3,8 +3,9 @@
 The ledger counts milliseconds since 1970 and *minor units*, the smallest units of an asset. People
 type and see ISO 8601 times, and decimal amounts such as ``12.50``.
 
-The number of decimals depends on the asset. The last three functions therefore inspect the
-ledger's *structures*, such as operations and records, to find the field that names the asset.
+To convert an amount, the caller needs the number of decimals, which depends on the asset.
+:func:`asset_of` finds that asset in one of the ledger's *structures*, such as an operation or a
+record.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from ledger.values import DAY_MS, UNIX_EPOCH, AssetField, TimeMs, Wire, time_tex
 from mbi.errors import UsageError
 
 PLAUSIBLE_TIMES_MS: Final = range(946_684_800_000, 7_258_118_400_000)
-"""The years 2000 to 2199. A time outside them is a mistake, such as seconds for milliseconds."""
+"""The years 2000 to 2199. A time outside them is a mistake, such as a Unix time in seconds."""
 TIME_FORMATS: Final = (
     "a date (2030-12-31, which ends at midnight UTC), a time with its offset "
     "(2030-12-31T17:00+08:00), or a duration from now (30d, 12h, 10m)"
@@ -97,13 +98,14 @@ def is_structure(value_type: Any) -> bool:
 
 
 def asset_of(structure: type[Wire], values: Mapping[str, Any]) -> str | None:
-    """Return the asset in whose units a structure's amounts are counted, if it names one.
+    """Return the id of the asset to which a structure's amounts refer.
 
-    ``values`` has the structure's values by field name. If the result is None, as for an asset's
-    transfer policy, the caller should use the asset of the enclosing structure.
+    ``values`` has the structure's values by field name. The result is None if the structure has no
+    field for an asset. The caller should then use the asset of the enclosing structure. For
+    example, the limits in a transfer policy refer to the asset that has the policy.
     """
-    # Some records keep fields only in the key under which they are stored. The record of a balance
-    # keeps its asset there, declared as a plain `str`.
+    # A record's `key_only_fields` are part of its database key instead of its value. The asset of a
+    # balance is such a field, and has the type `str` instead of `AssetField`.
     key_types = dict(getattr(structure, "key_only_fields", ()))
     types = {**key_types, **field_types(structure)}
     for name, annotation in types.items():

@@ -2,7 +2,7 @@
 
 The text of the compose file is in ``mbi/assets/docker-compose.template``. This module fills in the
 parts that depend on the nodes. The repository's ``docker-compose.yml`` is the result for the
-default network, so run ``mbi localnet compose`` after you change the template.
+default network. After you change the template, regenerate that file with ``mbi localnet compose``.
 
 A node is *published* if the host can reach its HTTP API. The observers (nodes that do not vote) are
 published. If there are none, the first validator is.
@@ -50,7 +50,8 @@ class _Template(string.Template):
 def find_source(given: Path | None) -> Path:
     """Return the absolute path of the clone from which Compose builds the image.
 
-    Without a given path, this is the current directory or the clone that contains this module.
+    If ``given`` is None, the current directory is tried first, and then the directory that contains
+    this ``mbi`` package.
 
     Raises:
         UsageError: None of these directories is a clone of the project.
@@ -70,8 +71,8 @@ def compose_file(nodes: Sequence[NodeEntry], port: int, seed: str | None, source
 
     Args:
         nodes: The nodes, from :func:`mbi.localnet.network.plan_nodes` for containers.
-        port: The base of the host's ports. The first published node gets ``port + 1``, and each
-            further one ``PORT_STEP`` more.
+        port: The base for the port numbers on the host. The first published node gets ``port + 1``,
+            the second ``port + 1 + PORT_STEP``, and so on.
         seed: Text from which all keys are derived, or None for random keys.
         source: Path of the project's clone, relative to the compose file's directory.
 
@@ -97,7 +98,8 @@ def compose_file(nodes: Sequence[NodeEntry], port: int, seed: str | None, source
         init_options.append(_yaml_literal(f"--seed={seed}"))
         command.append("--seed ...")
 
-    # The path must start with a dot, or Compose would mistake it for the name of a volume.
+    # `context` is Docker's build context: the clone. Its path is also used in mounts, where it must
+    # start with a dot, or Compose would mistake it for the name of a volume.
     context = source if source.partition("/")[0] in (".", "..") else f"./{source}"
     published = observers or [entry_node(nodes)]
     template = (resources.files("mbi") / "assets" / "docker-compose.template").read_text("utf-8")

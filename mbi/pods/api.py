@@ -59,7 +59,8 @@ def request(method: str, path: str, body: Json | None = None) -> Json:
         method=method,
     )
     context = ssl.create_default_context(cafile=SERVICE_ACCOUNT / "ca.crt")
-    # From version 3.13, Python requires extensions that the CA certificates of many clusters lack.
+    # From Python 3.13, strict verification is the default. It requires X.509 extensions that the CA
+    # certificates of many clusters lack, so it is turned off.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     # The empty ProxyHandler ignores the environment's proxy settings.
     opener = urllib.request.build_opener(

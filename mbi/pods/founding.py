@@ -2,13 +2,16 @@
 
 A validator that has lost its Kubernetes volume could contradict its earlier votes. It must start in
 *quarantine*, in which it does not vote until the other validators have reported how far consensus
-has advanced. That needs a running quorum, so a *founder*, one of the first validators of a new
-network, must skip the quarantine. Both kinds of validator have an empty volume.
+has advanced. Those reports need a quorum that is already voting. A *founder*, one of the first
+validators of a new network, must therefore skip the quarantine.
 
-A setting that permits founding is not enough to tell them apart, because the operator may forget to
-turn it off. Each validator therefore adds itself to the *founding record*, a ConfigMap, before it
-creates its database. A validator that finds itself in the record already is not a founder. The
-record could be lost together with the whole cluster, so the permission also has a deadline.
+An empty volume does not show whether a validator is a founder or has lost its data. The operator
+permits founding with a setting of the Helm chart, but may forget to turn that setting off. Each
+validator therefore adds itself to the *founding record*, a ConfigMap, before it creates its
+database. A validator that is already in the record is not a founder.
+
+The record could be lost together with the whole cluster, and every validator would then look like a
+founder again. The permission to found a network therefore also has a deadline.
 """
 
 from __future__ import annotations
@@ -39,7 +42,7 @@ def claim_founding(founding: Founding, validator_id: str) -> bool:
 
     Args:
         founding: The permission from the Helm chart.
-        validator_id: The entry's key, which identifies the chain and the validator.
+        validator_id: The name of the validator's entry. It identifies the chain and the validator.
 
     Returns:
         Whether this call added the entry, which happens at most once for each ``validator_id``.

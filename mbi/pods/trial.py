@@ -27,14 +27,14 @@ from node.members import Member, MemberOrganisation, MemberValidator
 
 
 class TrialFiles(NamedTuple):
-    """The files of a trial network. Each group maps file names to their content."""
+    """The files of a trial network. Each dictionary of files maps names to content."""
 
     network: dict[str, str]
     """The genesis and the member files."""
     accounts: dict[str, str]
     """The keys of the funded accounts and of the organisations' admins."""
     validators: dict[str, dict[str, str]]
-    """The keys of each validator, by its name."""
+    """The key files of each validator, by the validator's name."""
 
 
 def trial_files(validator_count: int, keys: KeySource) -> TrialFiles:
@@ -70,9 +70,9 @@ def store_trial_files(release: str, files: TrialFiles) -> None:
     Raises:
         MbiError: The Kubernetes API failed. The call can be repeated.
     """
-    # Helm did not create these objects, so `helm uninstall` would leave them behind. It does delete
-    # the chart's ConfigMap RELEASE-founding. That is made their owner, so that Kubernetes deletes
-    # them together with it.
+    # Helm does not know the new objects, so `helm uninstall` would leave them behind. Kubernetes
+    # deletes an object when its owner is deleted. The new objects therefore get an owner that Helm
+    # does delete: the chart's ConfigMap RELEASE-founding.
     parent = api.request("GET", f"configmaps/{release}-founding")["metadata"]
     owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": parent["name"], "uid": parent["uid"]}
     objects = [("configmaps", "network", {"data": files.network})]
@@ -89,7 +89,10 @@ def _key_file(keys: KeySource, label: str) -> str:
 
 
 def _member(genesis: Genesis, validator: Validator, keys: KeySource) -> Member:
-    """Describe a validator's organisation, without the validator's host, which the chart sets."""
+    """Return the member file of a validator's organisation.
+
+    The file omits the validator's host name, because the chart sets it.
+    """
     (record,) = (
         record
         for record in genesis.records.values()

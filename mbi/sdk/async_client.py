@@ -42,10 +42,10 @@ from mbi.sdk.transactions import Transaction
 T = TypeVar("T")
 
 REQUESTS_MAX: Final = 32
-"""Limit on concurrent requests, not counting open event streams. A node allows each client 64
-including the streams."""
+"""Limit on concurrent requests, not counting open event streams. By default, a node allows each
+client 64 requests including streams, so this limit leaves 32 for streams."""
 KEEP_ALIVE_S: Final = 10.0
-"""Time for which an unused connection is kept. A node closes it after 15 seconds."""
+"""Time for which an unused connection is kept. It is below the node's idle timeout of 15 s."""
 
 
 class AsyncClient:
@@ -258,14 +258,16 @@ class _Connections:
 
     async def _exchange(self, request: Exchange) -> Response:
         if self._session is None:  # A session can be created only in a running event loop.
-            # `limit=0` turns off aiohttp's own limit, and `ssl=True` selects its default checks.
+            # `limit=0` turns off aiohttp's limit on connections. `ssl=True` selects aiohttp's
+            # default verification of certificates.
             connector = aiohttp.TCPConnector(
                 limit=0, keepalive_timeout=KEEP_ALIVE_S, ssl=self._ssl_context or True
             )
             self._session = aiohttp.ClientSession(connector=connector)
         timeout_s = request.timeout_s
         # aiohttp's timeouts cover connecting and reading, but not sending to a node that does not
-        # read the request. `wait_for` covers that case, and leaves time for both of the others.
+        # read the request. `wait_for` covers that case. Its timeout is doubled, because connecting
+        # and reading may each take `timeout_s`.
         response = await asyncio.wait_for(
             self._session.request(
                 request.method,

@@ -42,7 +42,7 @@ class Client:
             and then the next. A URL may use HTTPS, and may have a path and ``user:password@``.
         chain_id: The id of the expected network, in hex. Pass it in production. Without it, the
             client adopts the chain id of the first node that responds.
-        timeout: The seconds for which a call keeps trying without making progress.
+        timeout: The number of seconds after which a call gives up if it has made no progress.
         retry: If False, each request goes to each node at most once, whether or not the node is
             ready. Only a request that was rate limited is repeated. This suits interactive tools.
         headers: Additional headers for every request, such as a proxy's token.
@@ -91,8 +91,8 @@ class Client:
 
         Args:
             signer: A :class:`mbi.Key`, or another key that implements :class:`mbi.Signer`.
-            *more_signers: Further keys that sign every transaction. They belong to the same
-                account, or to another account that performs an operation as its ``source``.
+            *more_signers: Further keys that sign every transaction. Each belongs to the sending
+                account, or to another account that an operation names in its field ``source``.
             address: The sending account. The default is the account that was registered with
                 ``signer`` as its only key.
         """
@@ -111,17 +111,18 @@ class Client:
     def simulate(self, transaction: Transaction) -> Json:
         """Return what a transaction would do if all its signers had signed and it ran now.
 
-        The node does not receive the transaction's signatures, so it cannot submit it. It does
-        receive the operations, including the validators' approvals in a change of the network.
+        The signatures are not sent, so the node cannot submit the transaction. The operations are
+        sent in full, so the node does see the validators' approvals in a ``ChangeNetwork``.
 
         Returns:
-            The ``would_succeed``, ``code``, ``detail``, ``events`` and ``changes`` of
-            ``POST /v1/transactions/preview``. An expired transaction has the code ``expired``. A
-            transaction whose validity window has not opened yet is treated as valid.
+            The response of ``POST /v1/transactions/preview``, with the fields ``would_succeed``,
+            ``code``, ``detail``, ``events`` and ``changes``. An expired transaction has the code
+            ``expired``. A transaction whose expiry is still too far in the future for a node to
+            accept it is treated as valid.
 
         Raises:
             UsageError: The transaction is for another chain, has an invalid signature, or contains
-                the secret of a hash lock, which the node could use.
+                the secret of a hash lock. The node could use such a secret itself.
         """
         return self._run(simulation.simulate(self._pool, transaction))
 
@@ -329,7 +330,7 @@ class Account:
         return self.send(transfer, memo=memo, idempotency_key=idempotency_key)
 
     def send_many(self, requests: Iterable[Request]) -> list[Receipt | TransactionError]:
-        """Send each request in its own transaction, 500 at a time.
+        """Send each request in its own transaction, with at most 500 transactions in flight.
 
         The requests can be executed in any order, and each succeeds or fails on its own.
 

@@ -24,7 +24,7 @@ class Connections:
         self._idle: _IdleConnections = defaultdict(list)
         """The unused connections, by process id, scheme and host. The process id keeps a forked
         process from using the connections of its parent."""
-        # Close them when this object is garbage collected, in case `close` is never called.
+        # In case `close` is never called, close the connections when this object is collected.
         weakref.finalize(self, _close_all, self._idle)
 
     def close(self) -> None:
@@ -94,7 +94,7 @@ def _read_body(response: HTTPResponse) -> bytes:
         body = response.read(RESPONSE_BYTES_MAX + 1)
         if len(body) > RESPONSE_BYTES_MAX:
             raise HTTPException(f"the response has more than {RESPONSE_BYTES_MAX} bytes")
-        if response.length:  # The number of announced bytes that did not arrive.
+        if response.length:  # The number of bytes that are missing from the Content-Length.
             raise IncompleteRead(body, response.length)
         return body
 
@@ -103,7 +103,8 @@ def _take_usable(idle: list[HTTPConnection]) -> HTTPConnection | None:
     """Remove and return a connection that the server has not closed, if there is one."""
     while True:
         try:
-            connection = idle.pop()  # Testing for an empty list first would race with threads.
+            # `if idle` would not be safe, because another thread could then take the last item.
+            connection = idle.pop()
         except IndexError:
             return None
         # An unused connection becomes readable only when the server closes it.

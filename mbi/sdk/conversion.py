@@ -4,8 +4,9 @@ The classes in :mod:`mbi.ops` hold convenient values, such as decimal amounts an
 objects. They are converted to the protocol's JSON form, which the ledger's own codec then reads and
 validates. The SDK therefore accepts exactly the operations that a node accepts.
 
-Importing :mod:`mbi.ops` takes 25 ms, and the ``mbi`` command does not need it. This module imports
-it, so other modules import either of the two only inside the functions that use them.
+Importing :mod:`mbi.ops` takes 25 ms, which would slow down the start of the ``mbi`` command. Other
+modules therefore import :mod:`mbi.ops` only inside the functions that need it. They import this
+module in the same way, because it imports :mod:`mbi.ops`.
 """
 
 from __future__ import annotations
@@ -15,9 +16,9 @@ from dataclasses import fields, is_dataclass
 from decimal import Decimal
 from typing import Any, Final
 
-from ledger import operation as ledger
 from ledger.idempotency import idempotency_record
 from ledger.json_codec import operation_from_json, validate_asset_ids
+from ledger.operation import Operation as LedgerOperation
 from ledger.transaction import OPERATIONS_MAX
 from ledger.values import TITLE_SEPARATOR, name_of
 from mbi import ops
@@ -28,15 +29,17 @@ _EXPONENT_MAX: Final = 100
 """Limit on the exponent of a Decimal, so that formatting a huge number cannot exhaust memory."""
 
 
-def ledger_operations(request: Request, decimals: Mapping[str, int]) -> list[ledger.Operation]:
-    """Return the operations to sign. If there is an idempotency key, the first one stores it.
+def ledger_operations(request: Request, decimals: Mapping[str, int]) -> list[LedgerOperation]:
+    """Return the ledger operations to sign for a request.
+
+    If the request has an idempotency key, an operation that stores the key is added at the front.
 
     Args:
         request: The request to convert.
         decimals: The decimal places of assets, by asset id.
 
     Raises:
-        DecimalsUnknown: An amount is of an asset that is missing from ``decimals``.
+        DecimalsUnknown: The asset of a decimal amount is missing from ``decimals``.
         UsageError: The request is invalid.
     """
     _validate_shape(request)
@@ -54,8 +57,8 @@ def ledger_operations(request: Request, decimals: Mapping[str, int]) -> list[led
             validate_asset_ids(converted, name)
             operations.append(converted)
         if request.idempotency_key is not None:
-            record = idempotency_record(request.idempotency_key, operations, request.memo)
-            operations.insert(0, record)
+            key_operation = idempotency_record(request.idempotency_key, operations, request.memo)
+            operations.insert(0, key_operation)
     return operations
 
 
@@ -80,8 +83,8 @@ def _structure_to_json(
     Args:
         structure: An operation, or a dataclass that is nested in one.
         path: The structure's name for error messages, such as ``Transfer``.
-        outer_asset: The asset of the enclosing structure. Amounts are of this asset unless the
-            structure has a field ``asset`` of its own.
+        outer_asset: The asset of the enclosing structure. The amounts in ``structure`` refer to
+            this asset, unless ``structure`` has its own field ``asset``.
         decimals: The decimal places of assets, by asset id.
     """
     asset = str(getattr(structure, "asset", outer_asset))

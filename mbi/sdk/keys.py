@@ -38,7 +38,7 @@ class Key(SigningKey):
 
     @classmethod
     def generate(cls) -> Self:
-        """Create a random key. It can transact once an organisation has registered its account."""
+        """Create a random key. To transact with it, have an organisation register its account."""
         return cls(secrets.token_bytes(SEED_BYTES))
 
     @classmethod

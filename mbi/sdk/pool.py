@@ -1,15 +1,16 @@
 """Chooses the node for each HTTP request, and repeats the request if that node fails.
 
-A client uses one node until it fails, and then the next one. Before it uses a node, and every few
-seconds afterwards, it checks that the node serves the right chain and is *ready*: it is up to date,
-and its network can finalize transactions. A network is *paused* if too few validators are online.
+A client uses one node until that node fails, and then the next one. Before it uses a node, and
+every few seconds afterwards, the client checks that the node serves the right chain and is *ready*.
+A node is ready if it is up to date and its network can finalize transactions. If too few validators
+are online, the network is *paused*: a node can then be up to date, but is not ready.
 
 Nodes can be at different heights. Every request therefore names the greatest height that the client
 has seen as ``min_height``, and a node responds only when it has reached that height. A client thus
 reads its own writes, even behind a load balancer.
 
-Functions that return ``Steps`` do no I/O. Read their ``yield from`` as ``await``
-(:mod:`mbi.sdk.steps`).
+Functions that return ``Steps`` are generators that leave all I/O to the client
+(:mod:`mbi.sdk.steps`). Read their ``yield from`` as ``await``.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from mbi.sdk.steps import EVENT_STREAM, JSON, Exchange, NoResponse, Response, Sl
 from mbi.sdk.urls import NodeUrl, Query, parse_node_url, request_target
 
 TIMEOUT_S: Final = 30.0
-"""Default time for which a call keeps trying without making progress."""
+"""Default time after which a call gives up if it has made no progress."""
 TIMEOUT_S_MAX: Final = 30 * 24 * 3600
 """Largest accepted timeout. More than 30 days is certainly a mistake."""
 RESPONSE_TIMEOUT_S: Final = 10.0
@@ -43,6 +44,8 @@ requests, so only this check reveals that it is no longer ready."""
 BACKOFF_FIRST_S: Final = 0.05
 """Pause before a node that has failed is tried again. It doubles with each failure."""
 BACKOFF_S_MAX: Final = 2.0
+_NODES_PER_TIMEOUT: Final = 3
+"""The number of unresponsive nodes that a call must be able to try within its timeout."""
 
 PROBLEM_JSON: Final = "application/problem+json"
 NODE_SPECIFIC_CODES: Final = frozenset({"pruned", "cursor_ahead", "forbidden_origin"})
@@ -119,7 +122,8 @@ class NodePool:
         self.is_development_chain = False
         """Whether the genesis has been verified to describe a development network."""
         self._retry = retry
-        """If False, each node is tried only once, ready or not, unless it reports a rate limit."""
+        """Whether to retry a node that has failed. If False, a node is used even if it is not
+        ready, and a request is sent to it again only after a rate limit error."""
         self._checked_until: dict[NodeUrl, float] = {}
         """The monotonic time until which each node is used without another check of its status."""
 
@@ -140,17 +144,17 @@ class NodePool:
         """
         deadline = call.deadline or time.monotonic() + self.timeout_s
         # The nodes that are still worth trying, each with the earliest time of its next attempt.
-        next_try = dict.fromkeys(self.nodes, 0.0)
+        next_try_s = dict.fromkeys(self.nodes, 0.0)
         backoff_s = dict.fromkeys(self.nodes, BACKOFF_FIRST_S)
         errors: dict[NodeUrl, MbiError] = {}
-        while next_try:
-            node = min(next_try, key=next_try.__getitem__)
+        while next_try_s:
+            node = min(next_try_s, key=next_try_s.__getitem__)
             now = time.monotonic()
-            is_too_late = max(now, next_try[node]) >= deadline
+            is_too_late = max(now, next_try_s[node]) >= deadline
             if is_too_late and errors:  # The first attempt is made even after the deadline.
                 break
-            if next_try[node] > now:
-                yield Sleep(next_try[node] - now)
+            if next_try_s[node] > now:
+                yield Sleep(next_try_s[node] - now)
             try:
                 yield from self._check(node, call, is_first_try=node not in errors)
                 return (yield from self._exchange(node, call))
@@ -158,10 +162,10 @@ class NodePool:
                 errors[node] = failure.error
                 self.avoid(node)
                 if failure.is_permanent or not self._may_repeat(failure.error):
-                    del next_try[node]
+                    del next_try_s[node]
                 else:
                     pause_s = max(failure.retry_after_s, _with_jitter(backoff_s[node]))
-                    next_try[node] = time.monotonic() + pause_s
+                    next_try_s[node] = time.monotonic() + pause_s
                     backoff_s[node] = min(2 * backoff_s[node], BACKOFF_S_MAX)
             if call.was_unanswered and not call.is_repeatable:
                 break
@@ -182,7 +186,8 @@ class NodePool:
 
     def _check(self, node: NodeUrl, call: Call, *, is_first_try: bool) -> Steps[None]:
         """Raise _NodeFailure unless the node serves the right chain and is fit for the call."""
-        # The check is of no use without retries, an expected chain id or another node to prefer.
+        # The status could not change anything if readiness is ignored (no retries), there is no
+        # chain id to compare, and there is no other node to choose.
         has_nothing_to_check = not self._retry and self.chain_id is None and len(self.nodes) == 1
         if has_nothing_to_check or time.monotonic() < self._checked_until.get(node, 0.0):
             return
@@ -202,11 +207,11 @@ class NodePool:
         if status["ready"] or not self._retry:
             self._checked_until[node] = time.monotonic() + CHECK_INTERVAL_S
             return
-        # The node is not ready. A call that does not need a ready node still prefers one, so it
-        # tries the other nodes before it uses this one.
+        # The node is not ready. Even a call that does not need a ready node prefers one. Such a
+        # call skips this node on the first try, and may return to it after trying the others.
         if call.needs_ready_node or can_try_others_first:
             raise _NodeFailure(NotReady(f"node {node} is not ready: {status['reason']}"))
-        # This raises _NodeFailure unless the node is up to date. The network may be paused.
+        # This raises _NodeFailure unless the node is up to date. It accepts a paused network.
         yield from self._exchange(node, Call(path="/readyz/reads"))
 
     def _exchange(self, node: NodeUrl, call: Call) -> Steps[Any]:
@@ -221,8 +226,8 @@ class NodePool:
         return _decode(node, call, result)
 
     def _response_timeout_s(self) -> float:
-        """Return the wait for one response, which leaves time to try up to two other nodes."""
-        share_s = self.timeout_s / min(len(self.nodes), 3)
+        """Return the timeout for one response: a share of the timeout for the whole call."""
+        share_s = self.timeout_s / min(len(self.nodes), _NODES_PER_TIMEOUT)
         return min(share_s, RESPONSE_TIMEOUT_S) if self._retry else share_s
 
 
@@ -285,14 +290,19 @@ def _decode(node: NodeUrl, call: Call, result: Response | NoResponse) -> Any:
             # An internal error may have occurred after the node had acted on the request.
             call.was_unanswered |= result.status == HTTPStatus.INTERNAL_SERVER_ERROR
             raise _problem_error(node, result, problem)
-    # The response is not a node's. The node may still have acted: a proxy may have altered a
-    # successful response, or may report with 502 or 504 that it lost its connection to the node.
+    # No node sends a response like this one, so it probably comes from a proxy. The node may still
+    # have processed the request: the proxy may have altered a successful response, or may be
+    # reporting with 502 or 504 that it lost its connection to the node.
     call.was_unanswered |= is_success or result.status >= HTTPStatus.INTERNAL_SERVER_ERROR
     raise _foreign_response(node, call, result)
 
 
 def _problem_error(node: NodeUrl, response: Response, document: Json) -> ApiProblem | _NodeFailure:
-    """Return a _NodeFailure if another attempt may succeed, or else an error that ends the call."""
+    """Return the exception for a node's error response.
+
+    The exception is a _NodeFailure if another attempt may succeed. Otherwise it is an ApiProblem,
+    which ends the call.
+    """
     problem = ApiProblem(
         status=response.status,
         problem_code=document["code"],

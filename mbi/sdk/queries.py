@@ -1,7 +1,8 @@
 """Reads from the chain: the clock, amounts, receipts and lists.
 
-A *document* is a decoded JSON response of the HTTP API. Functions that return ``Steps`` do no I/O.
-Read their ``yield from`` as ``await`` (:mod:`mbi.sdk.steps`).
+A *document* is a decoded JSON response of the HTTP API. Functions that return ``Steps`` are
+generators that leave all I/O to the client (:mod:`mbi.sdk.steps`). Read their ``yield from`` as
+``await``.
 """
 
 from __future__ import annotations
@@ -33,17 +34,19 @@ from mbi.sdk.urls import Query
 
 PAGE_ITEMS_MAX: Final = 100
 """The largest page that a node returns."""
-PAGE_WORTH_ITEMS_MIN: Final = 20
-"""Number of wanted items that a full page must contain to be worth fetching. For fewer items,
-separate requests cost the node less."""
+_PAGE_MATCHES_MIN: Final = 20
+"""The number of matches below which :func:`latest_transactions` stops reading pages. Fetching fewer
+transactions one by one costs the node less than a full page does."""
 PROOF_WAIT_S: Final = 30.0
-"""Longest time for which a node delays a proof, because the proof needs a block that is not
-final yet."""
+"""Longest time for which a node may delay its response to a request for a proof. The node waits if
+the proof needs a block that is not final yet."""
 VALID_FOR_MS: Final = 300_000
 """The lifetime of a new transaction. Nodes accept an expiry time only if it is within the *validity
-window*, usually the next ten minutes. The middle of it allows for a clock that is fast or slow."""
+window*, usually the next ten minutes. An expiry in the middle of that window is accepted even if
+the client's clock is somewhat fast or slow."""
 CLOCK_TOLERANCE_MS: Final = 2_000
-"""A development node's clock is believed without proof if it is this close to the local clock."""
+"""If a development node's time is this close to the local time, :func:`now_ms` uses it without
+verifying the genesis."""
 
 
 # --- The clock ------------------------------------------------------------------------------------
@@ -74,8 +77,8 @@ def now_ms(pool: NodePool) -> Steps[int]:
 
     The result determines when new transactions expire. By reporting a false time, a malicious node
     could make the client sign a transaction that becomes valid years later. A node's claim to be on
-    a development network is therefore verified: its genesis must say so, and must hash to the
-    chain id.
+    a development network is therefore verified if the two clocks differ: the genesis must have the
+    flag ``dev``, and must hash to the chain id.
     """
     status = yield from pool.get("/v1/status")
     local_ms = time.time_ns() // 1_000_000
@@ -147,8 +150,8 @@ def items(pool: NodePool, path: str, limit: int | None, query: Query) -> Steps[N
     page_query = dict(query)
     count = 0
     while limit is None or count < limit:
-        page_items = PAGE_ITEMS_MAX if limit is None else min(PAGE_ITEMS_MAX, limit - count)
-        page = yield from pool.get(path, limit=page_items, **page_query)
+        page_size = PAGE_ITEMS_MAX if limit is None else min(PAGE_ITEMS_MAX, limit - count)
+        page = yield from pool.get(path, limit=page_size, **page_query)
         for item in page["items"]:
             yield Emit(item)
             count += 1
@@ -188,7 +191,10 @@ def balance(pool: NodePool, address: str, asset: str) -> Steps[Decimal]:
 
 
 def transaction(pool: NodePool, transaction_id: str) -> Steps[Json]:
-    """Return a transaction's document, trying the other nodes if one may have pruned it."""
+    """Return a transaction's document.
+
+    If a node does not know the transaction but has pruned old blocks, the next node is asked.
+    """
     if not isinstance(transaction_id, str) or not re.fullmatch(r"[0-9a-f]{64}", transaction_id):
         raise UsageError(
             f"expected a transaction id of 64 lower-case hex digits, got {transaction_id!r}"
@@ -207,17 +213,18 @@ def latest_transactions(pool: NodePool, address: str, ids: set[str]) -> Steps[di
     """Search an account's latest transactions for some ids, and return the matches by id.
 
     One page of the account's history can replace a hundred requests for single transactions. The
-    search ends when another page is unlikely to save work, so the caller must fetch the rest.
+    search ends when another page is unlikely to contain enough matches. The caller must request
+    the transactions that were not found one by one.
     """
     found: dict[str, Json] = {}
     path = f"/v1/accounts/{address}/transactions"
     cursor = None
-    while len(ids) - len(found) >= PAGE_WORTH_ITEMS_MIN:
+    while len(ids) - len(found) >= _PAGE_MATCHES_MIN:
         page = yield from pool.get(path, limit=PAGE_ITEMS_MAX, cursor=cursor)
         matches = {item["id"]: item for item in page["items"] if item["id"] in ids}
         found |= matches
         cursor = page["next_cursor"]
-        if cursor is None or len(matches) < PAGE_WORTH_ITEMS_MIN:
+        if cursor is None or len(matches) < _PAGE_MATCHES_MIN:
             break
     return found
 
@@ -257,7 +264,7 @@ def to_receipt(document: Json, *, replayed: bool = False) -> Receipt:
 
 
 def to_failure(outcome: Json) -> TransactionFailed:
-    """Convert the outcome of a failed transaction."""
+    """Return the exception for a failed transaction, given the node's report of its outcome."""
     code = outcome["code"]
     message = (
         f"{code}: {outcome['detail']} (transaction {outcome['id']} in block {outcome['height']})"

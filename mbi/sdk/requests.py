@@ -29,9 +29,10 @@ class Request:
     Args:
         *operations: From 1 to 100 operations, or at most 99 with an idempotency key.
         memo: Public text of at most 256 bytes.
-        idempotency_key: A public name for this request, such as an invoice number. An account's
-            requests with the same key take effect at most once, ever. A key has up to 64 letters,
-            digits, dots, slashes and hyphens, and starts with a letter or digit.
+        idempotency_key: A public name for this request, such as an invoice number. Of all requests
+            that an account ever sends with the same idempotency key, at most one takes effect. The
+            key has up to 64 letters, digits, dots, slashes and hyphens, and starts with a letter or
+            digit.
     """
 
     operations: tuple[ops.Operation, ...]
@@ -92,7 +93,7 @@ def minor_units(text: str, decimals: int) -> int:
 
 
 def to_time_ms(moment: object, name: str) -> int:
-    """Convert a time to Unix milliseconds. A :class:`UsageError` calls the argument ``name``."""
+    """Convert a ``datetime`` to Unix milliseconds. ``name`` identifies it in error messages."""
     if not isinstance(moment, datetime) or moment.utcoffset() is None:
         raise UsageError(f"{name}: expected a datetime with a time zone, got {moment!r}")
     return (moment - UNIX_EPOCH) // timedelta(milliseconds=1)
