@@ -35,7 +35,7 @@ START_ATTEMPTS: Final = 3
 """Number of attempts to start a network. An attempt can fail because a parallel test takes a port
 after it was found free, but before the node listens on it."""
 START_TIMEOUT_S: Final = 120.0
-"""Longest wait for the nodes. One starts in about a second, unless the machine is very busy."""
+"""Longest wait for the nodes to start. A node needs about a second, unless the machine is busy."""
 
 
 class Devnet:
@@ -54,7 +54,8 @@ class Devnet:
     urls: list[str]
     """The URLs of the nodes."""
     network: LocalNetwork
-    """The network's folders and nodes, for the functions of :mod:`mbi.localnet.processes`."""
+    """The network's folders and nodes. The functions in :mod:`mbi.localnet.processes` need them
+    to stop or start a node."""
 
     def __init__(self, validators: int = 1) -> None:
         self._validators = validators
@@ -133,7 +134,7 @@ class Devnet:
 
 def _plan_on_free_ports(validators: int) -> tuple[NodeEntry, ...]:
     for _ in range(PORT_CHOICES_MAX):
-        # Parallel tests must choose differently, even if they seed the `random` module.
+        # `secrets` gives parallel tests different ports even if they seed the `random` module.
         nodes = plan_nodes(validators, observers=0, port=secrets.choice(FIRST_PORTS))
         if not taken_ports(nodes):
             return nodes

@@ -29,12 +29,13 @@ _ORIGIN: Final = re.compile(r"[a-z][a-z0-9+.-]*://[a-z0-9_.:\[\]-]+")
 _HOST_NAME: Final = re.compile(r"[a-z0-9_.-]+")
 
 RETENTION_S_MIN: Final = 24 * 3600
-"""Shortest *retention*, which is the time for which a node keeps a block before it prunes it.
-Clients and peers need the recent blocks to recover from an outage."""
+"""Shortest retention on a production network. The *retention* is how long a node keeps a block
+before pruning it. Clients and peers need the recent blocks to recover from an outage."""
 DEV_RETENTION_S_MIN: Final = 15 * 60
 """Shortest retention on a development network. Every node needs the last 11 minutes of blocks to
 detect repeated transactions, so a much shorter retention could not be honoured."""
 RETENTION_S_MAX: Final = 100 * 366 * 24 * 3600
+"""Longest retention: about 100 years."""
 
 Port = Annotated[int, Meta(ge=0, le=PORT_MAX)]
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
@@ -51,9 +52,10 @@ class PeerEntry(Section, frozen=True):
 
     name: Name
     node_id: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
-    """The peer's Ed25519 node key in hex, which identifies it. The name is only a label."""
+    """The peer's public Ed25519 node key in hex. It identifies the peer; ``name`` is a label."""
     address: str | None = None
-    """The peer's ``host:port`` or ``[IPv6]:port``. Without it, only the peer can connect."""
+    """The peer's ``host:port`` or ``[IPv6]:port``. Without an address, this node waits for the
+    peer to open the connection."""
 
     def __post_init__(self) -> None:
         """Reject a malformed address."""
@@ -119,7 +121,7 @@ def _default_port(origin: str) -> str:
 
 
 def _remove_brackets(section: HttpConfig | P2pConfig) -> None:
-    """Change a ``host`` such as ``[::1]`` to ``::1``. Users know the brackets from URLs."""
+    """Change a ``host`` such as ``[::1]``, which is how URLs write IPv6 addresses, to ``::1``."""
     if section.host.startswith("[") and section.host.endswith("]"):
         msgspec.structs.force_setattr(section, "host", section.host[1:-1])
 
@@ -194,16 +196,16 @@ class KeysConfig(Section, frozen=True):
     """The file with the passphrase of ``keys/validator.pem``. Only a development network allows
     that key to be unencrypted."""
     faucet_seed_file: Text | None = None
-    """The file with the hex seed of the key of the faucet, which is the account that hands out test
-    money on a development network."""
+    """The file with the seed of the faucet's private key, in hex. The *faucet* is the account that
+    hands out test money on a development network."""
 
 
 class DevConfig(Section, frozen=True):
     """Settings that are allowed only if the genesis marks the network as a development network."""
 
     clock_file: Text | None = None
-    """The file through which all nodes on one machine share a movable clock. The path is relative
-    to the home directory."""
+    """The file through which all nodes on one machine share a clock that ``POST /dev/clock`` can
+    move forward. The path is relative to the home directory."""
 
 
 class NameConfig(Section, frozen=True):

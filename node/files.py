@@ -58,9 +58,9 @@ def _write(path: Path, content: bytes, mode: int | None, *, may_replace: bool) -
                 file.flush()
                 os.fsync(descriptor)
             if not may_replace:
-                # A rename would overwrite an existing file, so first create an empty one, which
-                # fails if the name is taken. A hard link would check and publish in one step, but
-                # the file systems of USB drives have no hard links.
+                # A rename would overwrite an existing file. So first create an empty file at
+                # `path`, which fails if the name is taken. `os.link` would check the name and put
+                # the content there in one step, but many USB drives do not support hard links.
                 path.touch(exist_ok=False)
             temporary.replace(path)
         finally:

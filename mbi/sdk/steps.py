@@ -28,7 +28,10 @@ class Stream(Protocol):
     """The body of a response that is read piece by piece."""
 
     def read(self) -> Any:
-        """Return the next bytes, or empty bytes if the stream is lost. May be a coroutine."""
+        """Return the next bytes, or empty bytes if the connection has ended or failed.
+
+        In the asyncio client, this method is a coroutine.
+        """
 
     def close(self) -> None:
         """Close the connection."""
@@ -69,7 +72,7 @@ class NoResponse(Struct, frozen=True, kw_only=True):
 
     error: Exception
     was_connected: bool
-    """Whether the connection was established, so that the request may have arrived."""
+    """Whether the connection was established. If it was, the request may have arrived."""
 
 
 class Read(Struct, frozen=True):

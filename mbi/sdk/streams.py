@@ -27,13 +27,14 @@ from mbi.sdk.steps import EVENT_STREAM, RESPONSE_BYTES_MAX, Emit, Read, Sleep, S
 HEARTBEAT_INTERVAL_S: Final = 3.0
 """The interval at which a node sends a heartbeat, which is a message of the type ``alive``."""
 STALL_S: Final = 10.0
-"""Time without a new block after which the reader connects again. A node that has lost its peers
-keeps sending heartbeats, and connecting again finds a node that is ready.
+"""The reader reconnects if its cursor has not moved for this long. A node that has lost its peers
+gets no new blocks but keeps sending heartbeats, so its connection would never fail. When the reader
+reconnects, the pool looks for a node that is ready.
 
-This time is shorter than the interval between the blocks of an idle chain on purpose. That interval
-is a node's setting of up to a day, and waiting for it would delay the change to another node. On an
-idle chain the reader therefore reconnects to the same node at its cursor, which costs a few
-requests and neither loses nor repeats a message that has an id."""
+A healthy but idle chain can also go without a block for longer than this: up to a day, depending on
+the setting ``idle_beat_ms``. Waiting that long would delay the switch away from a faulty node, so
+the reader reconnects on an idle chain too. That costs a few requests, and it neither loses nor
+repeats a message that has an id."""
 RECONNECT_PAUSE_S: Final = 0.1
 """Pause after a connection has ended, so that a failing node cannot cause a busy loop."""
 
@@ -52,8 +53,8 @@ def events(pool: NodePool, topics: Sequence[str], after: str | None) -> Steps[No
 def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
     """Emit an account's deposits forever, from the cursor ``after`` or from the first block."""
     validate_address(address)
-    # An event does not include the memo, so its transaction is fetched. The latest transaction is
-    # kept, because it may contain several deposits.
+    # A deposit includes the memo, which is in the transaction and not in the event. The last
+    # fetched transaction is kept, because the next deposit may come from the same transaction.
     transaction: Json = {"id": None}
     with closing(_Reader(pool, [f"account:{address}"], after)) as reader:
         while True:
@@ -109,6 +110,7 @@ class _Reader:
         self._incomplete = b""
         """The start of a message whose end has not arrived yet."""
         self._messages: deque[bytes] = deque()
+        """The complete messages that ``next_message`` has not returned yet."""
         self._last_progress = 0.0
         """The monotonic time at which the cursor last moved or the connection was opened."""
 
@@ -141,7 +143,8 @@ class _Reader:
         """Return the fields of the next message, and move the cursor to it."""
         deadline = time.monotonic() + self._pool.timeout_s + HEARTBEAT_INTERVAL_S
         while not self._messages:
-            # A connection that fails is closed, and its node is moved to the end of `nodes`.
+            # `_read` closes a failed connection and moves its node to the end of the pool's list.
+            # The error therefore names the last node in that list.
             if self._stream is None and time.monotonic() >= deadline:
                 raise Unreachable(
                     f"the event stream of {self._pool.nodes[-1]} delivers nothing; check that no "

@@ -38,8 +38,8 @@ class Transaction:
     """An immutable transaction, for offline signing and for signing by several parties.
 
     One party calls :meth:`build`. Each signer reads the transaction with :meth:`from_json`, checks
-    its ``sender``, ``operations`` and ``memo``, and calls :meth:`sign`. Any party can then pass it
-    to :meth:`mbi.Client.submit`.
+    its ``sender``, ``operations`` and ``memo``, and calls :meth:`sign`. Any party can then pass the
+    signed transaction to :meth:`mbi.Client.submit`.
     """
 
     def __init__(self, wire: bytes, *, chain_id: str) -> None:
@@ -67,9 +67,9 @@ class Transaction:
             request: The operations. Their amounts must be :class:`mbi.MinorUnits`.
             chain_id: The chain id of the network, in hex.
             sender: The address of the sending account.
-            signers: The public keys of all signers. None can be added or left out later.
+            signers: The public keys of all signers. No signer can be added or removed later.
             until: The expiry time. Nodes accept the transaction only in the last ten minutes before
-                this time. The network's validity window can set another duration.
+                this time. A network can shorten this period with its ``validity_window_ms``.
 
         Returns:
             The transaction, with a random nonce.
@@ -104,8 +104,8 @@ class Transaction:
         if not all(isinstance(key, bytes) for key in public_keys):
             raise UsageError("expected the signers as public keys in bytes, such as key.public_key")
         with as_usage_error():
-            # Without private `keys`, this signs nothing. It lists the `cosigners` as the signers,
-            # and fills their signatures with zeros.
+            # `keys` is empty, so `sign_transaction` signs nothing. It lists the `cosigners` as the
+            # signers, and fills their signatures with zeros.
             wire = sign_transaction(
                 chain_id=Digest(parse_chain_id(chain_id)),
                 sender=parse_address(sender),
@@ -130,7 +130,7 @@ class Transaction:
         return cls(wire, chain_id=chain_id)
 
     def to_json(self) -> str:
-        """Return the file format of ``mbi tx sign``, which the HTTP API accepts too."""
+        """Return the transaction as the JSON that ``mbi tx sign`` writes and the API accepts."""
         return json.dumps({"tx": self.wire.hex()})
 
     def sign(self, signer: Signer) -> Self:

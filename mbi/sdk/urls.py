@@ -57,7 +57,8 @@ def parse_node_url(text: str, headers: Mapping[str, str] | None = None) -> NodeU
             f"node URL {_redact(text)!r} must look like http://127.0.0.1:26101{advice}"
         )
     all_headers = dict(headers or {})
-    # The HTTP libraries would reject such a header too, but their errors show its value.
+    # The HTTP libraries would reject a malformed header too, but their error messages show its
+    # value, which may be a secret.
     for name, value in all_headers.items():
         if not _HEADER_NAME.fullmatch(name) or not _HEADER_VALUE.fullmatch(value):
             raise UsageError("a header must have a plain name and one line of ASCII as its value")
@@ -87,7 +88,7 @@ def _redact(text: str) -> str:
     """Replace the credentials and the query string of a malformed URL by asterisks."""
     text = re.sub(r"(?s)^(\w+://)?.*@", r"\1***@", text)  # From the scheme to the last @.
     text = re.sub(r"(?s)\?.*", "?***", text)  # Everything after the first question mark.
-    # A port that is not a number may be a password whose host was forgotten.
+    # Hide a port that is not a number: the text may be "user:password" without its "@host".
     return re.sub(r"(?s):(?!//|\d+(/|$)).*", ":***", text)
 
 

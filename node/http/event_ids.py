@@ -9,7 +9,7 @@ An id such as ``1a2b3c4d:12-3-0:9f8e7d6c`` has three parts:
 3. The start of the block's hash. A development network keeps its chain id when it is reset, so only
    this part detects a cursor from before the reset.
 
-All parts are the same on every node. They detect mistakes, and do not prevent forgery.
+An item has the same id on every node. Parts 1 and 3 detect mistakes, but do not prevent forgery.
 """
 
 from __future__ import annotations
@@ -74,8 +74,9 @@ def format_event_id(chain_id: bytes, block_hash: bytes, position: Position) -> s
 def event_id_at(node: Node, position: Position) -> str:
     """Return the id of a position in an executed block."""
     if position.is_end_of_block and position.height + 1 == node.chain.first_height:
-        # This is the end of the last pruned block. A stream can start here, because it needs only
-        # later blocks. The next block's header still has the pruned block's hash.
+        # The position is the end of the last pruned block. A stream can start there, because it
+        # needs only later blocks. The id needs the pruned block's hash, which is still available
+        # in the next block's header.
         block_hash = node.chain.require_executed(position.height + 1).header.parent_hash
     else:
         block_hash = node.chain.require_executed(position.height).block_hash
@@ -83,7 +84,7 @@ def event_id_at(node: Node, position: Position) -> str:
 
 
 async def resolve_cursor(node: Node, cursor: str) -> Position:
-    """Return the position that a message id stands for, once this node has its block.
+    """Return the position that a message id stands for. Wait briefly if its block is missing.
 
     Raises:
         InvalidCursor: The id is malformed, or does not belong to this chain.

@@ -53,8 +53,8 @@ class Listener:
         self._loop = asyncio.get_running_loop()
         self._listening_sockets = ExitStack()
         self._turns: FairQueue[Client] = FairQueue()
-        """The clients with waiting connections. The one with the lowest ``used_s``, which is the
-        event loop time charged to it, has the next turn."""
+        """The clients with waiting connections. The client with the lowest ``used_s`` has the next
+        turn. ``used_s`` is the event loop time that has been charged to a client."""
         self._waiting: dict[Client, deque[socket.socket]] = {}
         """The waiting connections of each client in ``_turns``, oldest first."""
         self._waiting_count = 0
@@ -112,8 +112,8 @@ class Listener:
         self._waiting_count += 1
         self._turns.add(client)
         if self._waiting_count > WAITING_MAX:
-            # Ideally the client with the most waiting connections loses one, but finding it is
-            # slow. If this client already had a waiting connection, it loses its oldest instead.
+            # The client with the most waiting connections should lose one, but the search for that
+            # client is slow. As a shortcut, `client` loses one if it has several waiting.
             rejected = client if len(connections) > 1 else self._client_with_most_waiting()
             rejected.used_s += CONNECTION_COST_S
             self._take_oldest(rejected).close()
@@ -128,14 +128,17 @@ class Listener:
             client = self._turns.pop()
             self._turns.on_served(client)
             client.used_s += CONNECTION_COST_S
-            # Queue the client for its next turn. `_take_oldest` undoes this if it has no other
-            # waiting connection.
+            # Queue the client for its next turn. `_take_oldest` undoes this if the client has no
+            # other waiting connection.
             self._turns.add(client)
             self._start(self._take_oldest(client))
         self._next_start = self._loop.call_soon(self._start_waiting) if self._waiting else None
 
     def _take_oldest(self, client: Client) -> socket.socket:
-        """Remove a client's oldest waiting connection, and the client itself if it has no other."""
+        """Remove and return a client's oldest waiting connection.
+
+        If that was the client's last waiting connection, the client leaves the queue.
+        """
         connection = self._waiting[client].popleft()
         self._waiting_count -= 1
         if not self._waiting[client]:

@@ -32,8 +32,8 @@ from storage.chain import HistoryPage
 from storage.schema import Location, Topic
 
 YEAR_2000_MS: Final = 946_684_800_000
-"""The start of the year 2000. A smaller time other than 0 is rejected, because it is almost
-certainly in seconds."""
+"""The start of the year 2000. A smaller number other than 0 is rejected as a time, because the
+client has almost certainly given seconds instead of milliseconds."""
 
 _TIME_FORMATS: Final = (
     "milliseconds since the Unix epoch, an ISO 8601 time with its offset such as "
@@ -73,7 +73,8 @@ EndTime = Annotated[
         f"The end of the period: {_TIME_FORMATS}. A time is excluded, and a date is included.",
     ),
 ]
-# A moment is included, so a date stands for the last millisecond of that day.
+# A moment selects the last block at or before it. To include the whole day, a date stands for the
+# day's last millisecond.
 Moment = Annotated[
     int,
     Parser(
@@ -101,14 +102,15 @@ def pin_block(
 ) -> tuple[AsOf, bytes | None]:
     """Choose the block whose state all pages of a list show.
 
-    The first page chooses the block. The caller starts each cursor's position with that block's
-    height, so that later pages show the same block.
+    The first page chooses the block. A cursor contains a *position*: the bytes that say where the
+    next page starts. The caller must put the block's height at the start of each position, so that
+    later pages show the same block.
 
     Args:
         node: The running node.
         page: The requested page. Its cursor takes precedence over the other arguments.
         height: The requested height, if any.
-        at_ms: The requested time, if any. Without either, the latest block is chosen.
+        at_ms: The requested time, if any. Without a height or a time, the latest block is chosen.
 
     Returns:
         The block, and the part of the cursor's position that follows the height. That part
@@ -157,14 +159,14 @@ def _height_at(node: Node, time_ms: int) -> int:
             )
         # The time lies between this node's latest block and now. That block is the right answer
         # only if the node is not missing any later blocks.
-        _require_current(node)
+        _require_up_to_date(node)
     height = _first_height_from(node, time_ms + 1) - 1
     if height < 0:
         raise NotFound(f"the chain began later, at {time_text(node.chain.first_time_ms)}")
     return height
 
 
-def _require_current(node: Node) -> None:
+def _require_up_to_date(node: Node) -> None:
     """Raise NotReady if the chain may have blocks that this node lacks."""
     reason = node.readiness.reason
     if reason is not None:
@@ -213,8 +215,9 @@ def period_heights(
         HistoryPruned: A bound is before the first retained block.
     """
     _validate_bounds(from_ms, to_ms, from_height, to_height)
-    # A period cannot start in the future, because an account statement shows the balance at the
-    # start. It can start at the next block, so that a client can poll for new statement lines.
+    # An account statement shows the balance at the start of its period. A future balance is not
+    # known, so a period cannot start in the future. As an exception, `from_height` may be the next
+    # block, so that a client can poll for new statement lines.
     if from_ms is not None and is_in_future(node, from_ms):
         raise InvalidParameter(f"from: {time_text(from_ms)} has not passed yet")
     if from_height is not None and from_height > node.progress.height + 1:
@@ -222,7 +225,8 @@ def period_heights(
     chain = node.chain
     earliest_bound_ms = to_ms if from_ms is None else from_ms
     if earliest_bound_ms is not None and earliest_bound_ms < chain.first_time_ms:
-        # A time before the first retained block is an error only if earlier blocks were pruned.
+        # A time before the first retained block is an error only if earlier blocks were pruned,
+        # which is the case if block 0 is missing.
         chain.require_retained(0)
 
     start = chain.first_height if from_ms is None else _first_height_from(node, from_ms)
@@ -233,7 +237,7 @@ def period_heights(
     if to_ms is not None:
         ends_between_head_and_now = chain.head().header.time_ms < to_ms <= now_ms()
         if ends_between_head_and_now:
-            _require_current(node)
+            _require_up_to_date(node)
         stop = _first_height_from(node, to_ms)
     if to_height is not None:
         require_reached(node, to_height)
@@ -243,7 +247,7 @@ def period_heights(
 
 
 def not_in_history(node: Node, detail: str) -> NotFound:
-    """Return the error for an unknown id or hash, which says where the node's history begins."""
+    """Return the error for an unknown id or hash. The error tells where the history begins."""
     chain = node.chain
     if chain.first_height > 0:
         detail += (
@@ -283,11 +287,12 @@ def history_in_period(
     Raises:
         HistoryPruned: Blocks that the page would list have been pruned since the previous page.
     """
-    # Only a list in ascending order leaves old blocks behind. Once it has passed them, they may be
-    # pruned without harm.
+    # In descending order, the oldest blocks are listed last, so the whole period must be retained.
+    # In ascending order, it does not matter if blocks from earlier pages have been pruned.
     lowest_needed = heights.start if after is None or page.newest_first else after.height
     node.chain.require_retained(lowest_needed)
-    # The first page starts from a location just outside the period.
+    # `history` lists the locations that follow `after`, so the first page sets `after` to a
+    # location just outside the period.
     if after is None and page.newest_first:
         after = Location(Height(heights.stop), index=0)
     elif after is None and heights.start > 0:

@@ -64,8 +64,8 @@ from storage.schema import Topic
 from storage.totals import total_at
 
 SCAN_HOLDINGS_MAX: Final = 200
-"""Maximum number of holdings examined for one page of balances. The holdings that the filter by
-asset type skips count too."""
+"""Maximum number of holdings examined for one page of balances. A holding counts even if it is
+left out because it has the wrong asset type."""
 
 AssetType = Literal["fungible", "title"]
 
@@ -180,9 +180,9 @@ async def account(node: Node, address: Address) -> AccountDetail:
 
 
 async def _wait_durable(node: Node) -> None:
-    """Wait until the block that produced the current state is stored.
+    """Wait until the latest executed block is stored.
 
-    Only then do the indexes in the database agree with the state.
+    Until then, the state in memory is ahead of the indexes in the database.
     """
     # `state.height` is the latest executed block, and `progress.height` is the latest stored one.
     while node.state.height > node.progress.height:
@@ -215,7 +215,7 @@ async def account_balances(
     require_account(node, address)
     as_of, after = pin_block(node, page, height, at)
     if asset is None:
-        asset_page = page._replace(after=after)  # The same page, without the height in its cursor.
+        asset_page = page._replace(after=after)  # `after` has no height, only an asset id.
         asset_ids, last_id = await _find_held_assets(node, address, asset_page, asset_type=type)
     elif type is None:
         asset_ids = [require_asset(node, asset).id]
@@ -244,13 +244,14 @@ async def _find_held_assets(
             return asset_ids, None
         asset_id = key.removeprefix(prefix).decode()
         register, separator, _reference = asset_id.partition(TITLE_SEPARATOR)
-        is_wanted = asset_type in (None, "title" if separator else "fungible")
+        is_title = bool(separator)
+        is_wanted = asset_type in (None, "title" if is_title else "fungible")
         if is_wanted and len(asset_ids) == page.limit:
-            break
+            break  # This asset belongs on the next page.
         after = asset_id.encode()
         if is_wanted:
             asset_ids.append(asset_id)
-        elif separator:
+        elif is_title:
             # The titles of a register are adjacent, so one step skips all of them. Their common
             # prefix sorts before them all, and the prefix followed by 0xff sorts after them all.
             title_prefix = (register + separator).encode()
@@ -335,7 +336,8 @@ def _locked_amounts(
     last_id = None if after is None else after[:DIGEST_BYTES]
     topic = Topic.account(address)
     later_ids = related_ids(node.home.store, topic, last_id, descending=page.descending)
-    # The previous page may have ended between two legs, so its last settlement is read again.
+    # The previous page may have listed only some legs of its last settlement, so read that
+    # settlement again.
     settlement_ids = later_ids if last_id is None else chain([last_id], later_ids)
     for settlement_id in settlement_ids:
         settlement = node.state.record(Settlement.key(settlement_id))
@@ -380,7 +382,7 @@ async def account_transactions(
     """
     topic = history_topic(node, address, asset)
     heights = period_heights(node, from_ms=from_, to_ms=to, from_height=None, to_height=None)
-    position = decode_position(page, count=2)  # The height and index of the last one listed.
+    position = decode_position(page, count=2)  # The last listed transaction's height and index.
     after = None if position is None else cursor_location(*position)
     history = history_in_period(node, topic, heights, after, page)
     items: list[Transaction] = []

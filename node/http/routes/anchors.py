@@ -58,10 +58,11 @@ async def find_anchor(node: Node, address: Address, reference: Reference) -> Anc
     record = node.state.record(Anchor.key(address, reference))
     if not isinstance(record, Anchor):
         raise NotFound(f"{format_address(address)} has no anchor with the reference {reference}")
-    # The state already includes blocks that are still being written, and the anchor's may be one.
+    # The state includes blocks that are still being written to the database. The anchor's block may
+    # be one of them, so wait until they are stored.
     await wait_for_height(node, node.state.height)
-    # The record holds only the time of its block. Find that block, and then the transaction in it
-    # that emitted the anchor's event.
+    # The record has the time of its block, but no height or transaction id. Find the block by its
+    # time, and then the transaction that emitted the anchor's event.
     height = _height_at(node, record.time_ms)
     transaction = None
     if height is not None:

@@ -2,8 +2,8 @@
 
 A *register* is an asset that lists unique items, such as plots of land, and a *title* is one such
 item. A title is stored as an asset with the id ``REGISTER:REFERENCE``, so the titles of a register
-are adjacent in the list of assets. One register can have millions of them. The list can therefore
-leave the titles out, or show those of one register.
+are adjacent in the list of assets. One register can have millions of titles. A client can therefore
+list the assets without any titles, or list only the titles of one register.
 """
 
 from __future__ import annotations

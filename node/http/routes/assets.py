@@ -69,9 +69,12 @@ async def holders(
 ) -> Page[Holder]:
     """List the holders of an asset as of one block, ordered by the bytes of their addresses.
 
-    All pages refer to the same block, so they add up to the supply even while trading goes on. An
-    amount that is locked in a settlement counts for the paying account until it is delivered.
-    Former holders are skipped, so a page can be short or empty even though more pages follow.
+    All pages refer to the same block, so their amounts add up to the supply even while trading goes
+    on. An amount that is locked in a settlement counts for the paying account until it is
+    delivered.
+
+    The node examines a limited number of accounts per page, and skips those that hold nothing. A
+    page can therefore be short or empty even though more pages follow.
 
     Args:
         id: The id of an asset or title.

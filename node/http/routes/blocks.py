@@ -113,15 +113,16 @@ class Certificate(ResponseModel):
     """The signatures of a quorum of validators, which prove that a block is final."""
 
     height: Height
-    """The height of the signed block. This is normally the requested block. If the requested block
-    has no certificate of its own, it is the first later block that has one."""
+    """The height of the signed block, which is normally the requested block. If the requested block
+    has no certificate of its own, the signed block is the first later block that has one."""
     block_hash: Digest
     """The hash of the signed block."""
     epoch: int
     view: int
     """The view (one validator's turn to propose) in which the validators voted."""
     parent_view: int
-    """The view of the signed block's parent. The signatures cover it, so a verifier needs it."""
+    """The view of the signed block's parent. A verifier needs this number, because it is part of
+    the signed message."""
     validators: tuple[Signer, ...]
     """All validators of the epoch, in the order of the validator set."""
 
@@ -254,17 +255,17 @@ async def block_transactions(
     """
     # The cursor holds the block's height and the number of transactions already listed. Without the
     # height, the pages of `latest` would come from different blocks. The first page has no cursor.
-    reference, listed = decode_position(page, count=2) or (block, 0)
+    reference, offset = decode_position(page, count=2) or (block, 0)
     executed = _require_executed(node, reference)
     count = executed.header.transaction_count
     indices = range(count)[::-1] if page.newest_first else range(count)
     items = []
-    for item in final_transactions(node, executed.height, indices[listed : listed + page.limit]):
+    for item in final_transactions(node, executed.height, indices[offset : offset + page.limit]):
         items.append(item)
         if is_page_full(items, page):
             break
-    listed += len(items)
-    return Page(items, encode_position(executed.height, listed) if listed < count else None)
+    offset += len(items)
+    return Page(items, encode_position(executed.height, offset) if offset < count else None)
 
 
 @get("/v1/blocks/{block}/ids")
@@ -363,7 +364,7 @@ def _require_executed(node: Node, reference: int | Digest | None) -> ExecutedBlo
 
 
 def _epoch_validators(node: Node, signed: Header | messages.Certificate) -> Sequence[Validator]:
-    """Return the validators of an epoch. Its headers and certificates refer to them by index."""
+    """Return the validators of a header's or certificate's epoch, ordered by validator index."""
     record = node.state.epoch(signed.epoch)
     if record is None:
         raise InvariantViolation("state_epoch", f"the state has no epoch {signed.epoch}")
@@ -371,7 +372,7 @@ def _epoch_validators(node: Node, signed: Header | messages.Certificate) -> Sequ
 
 
 def _find_certificate(node: Node, height: Height) -> Certificate | None:
-    """Return the first certificate at or after a height. The genesis block needs none."""
+    """Return the first certificate at or after a height. For the genesis block, return None."""
     found = node.chain.first_certified_at_or_after(height) if height > 0 else None
     if found is None:
         return None

@@ -81,12 +81,13 @@ async def move_clock(node: Node, request: web.Request, body: ClockRequest) -> Cl
 async def _wait_for_empty_block(node: Node, request: web.Request) -> None:
     """Cause a block that changes no state, and wait until the next block is executed.
 
-    An idle network rarely makes blocks. To cause one, this signs a transaction with the key of the
-    faucet, the account that hands out test money. The transaction expires at the time of the latest
-    block, so no later block can include it, and its operation does not matter. A transaction counts
-    as expired only once a later block is final, so the validators produce an empty one.
+    An idle network rarely makes blocks, so this function submits a transaction that expires at the
+    time of the latest block. No later block can include that transaction, so its operation does not
+    matter. However, it stays in the mempools until a block with a later time is final, and the
+    validators produce an empty block in order to drop it.
 
-    A node without the faucet's key has to wait for a block that has another cause.
+    The sender is the faucet, the account that hands out test money. A node without the faucet's key
+    submits nothing, and only waits for the next block.
     """
     head = node.chain.head()
     faucet_key = node.home.faucet_key()

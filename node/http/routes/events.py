@@ -1,9 +1,10 @@
 """The event stream, which sends new blocks, transactions and events as Server-Sent Events.
 
-Every item has a position (height, transaction index, event index) that is the same on every node.
-Each stream reads from the stored chain and remembers only its position. Nothing is queued for a
-client, so a slow client occupies little memory, and a client that reconnects to any node can
-continue from its last position. Section 9.2 of the HTML standard defines Server-Sent Events (SSE).
+Every block, transaction and event has a *position* (height, transaction index, event index) that is
+the same on every node. Each stream reads from the stored chain and remembers only its position.
+Nothing is queued for a client, so a slow client occupies little memory, and a client that
+reconnects to any node can continue from its last position. Section 9.2 of the HTML standard defines
+Server-Sent Events (SSE).
 
 A stream's position says how far it has read. In place of an index, a position can have ``NO_INDEX``
 (the default), which sorts before all indices, or ``END_INDEX``, which sorts after them::
@@ -55,7 +56,7 @@ from storage.errors import HistoryPruned
 from storage.schema import Location, Topic
 
 LAG_BLOCKS_MAX: Final = 256
-"""Maximum lag in blocks. A stream that reaches this lag sends a ``lagged`` message and ends. The
+"""Maximum lag in blocks. A stream that exceeds this lag sends a ``lagged`` message and ends. The
 limit applies only after the stream has caught up with the latest block once."""
 POLL_INTERVAL_S: Final = 1.0
 """Interval at which an idle stream checks whether the state of consensus has changed."""
@@ -65,7 +66,7 @@ lost connection. An SSE comment would not work: it has no id, and browsers hide 
 CACHE_BYTES_MAX: Final = 16 * 1024 * 1024
 """Memory for the cache of encoded slices. It holds a full block, or minutes of a quiet chain."""
 ITEM_OVERHEAD_BYTES: Final = 800
-"""Estimated memory of a cached item in addition to its message: mostly its set of topics."""
+"""Estimated memory of a cached FeedItem without its message. Most of it is the set of topics."""
 SLICE_BYTES: Final = 48 * 1024
 """Target size of a slice's encoded messages: about thirty payments."""
 
@@ -106,7 +107,8 @@ class FeedSlice(NamedTuple):
 
     items: list[FeedItem]
     end: Position
-    """The position after the slice's last transaction, or after the block for its last slice."""
+    """The position after the slice's last transaction. A block's last slice has the position after
+    the whole block instead."""
 
     def memory_bytes(self) -> int:
         """Estimate the memory that the slice occupies."""
@@ -156,9 +158,9 @@ async def events(
 
     The type of a message is `block`, `transaction`, `consensus`, or the type of a ledger event. The
     data of a ledger event includes its `transaction` and `height`. The stream also sends an `alive`
-    message at the start and then every 3 seconds. Its `height` is the last block that the stream
-    has covered completely. A client that falls too far behind receives a `lagged` message with a
-    `resume_from` cursor, and the stream ends.
+    message at the start and then every 3 seconds. The `height` in that message is the last block
+    that the stream has covered completely. A client that falls too far behind receives a `lagged`
+    message with a `resume_from` cursor, and the stream ends.
 
     All messages except `consensus` have an `id`. Reconnect with the last id that you received, and
     no message is lost or repeated. A node that does not have the block of that id yet waits up to 5
@@ -172,7 +174,7 @@ async def events(
     """
     if cursor is not None and after_height is not None:
         raise InvalidParameter("give either cursor or after_height, but not both")
-    # A browser reconnects with the original URL, and adds this header.
+    # A browser reconnects with the original URL, whose cursor is outdated, and adds this header.
     cursor = request.headers.get("Last-Event-ID") or cursor
     if cursor is not None:
         start = await resolve_cursor(node, cursor)
@@ -215,9 +217,9 @@ async def _stream_messages(
 ) -> AsyncIterator[bytes]:
     """Yield the messages after a position. The stream ends only if the client lags too far.
 
-    ``after`` also advances past the items that match no topic, and each ``alive`` message carries
-    it as its id. If a client whose topics rarely match reconnects with that id, the node does not
-    have to scan those items again.
+    ``after`` tracks how far the stream has read, including the items that match no topic. The id of
+    each ``alive`` message is made from ``after``. If a client reconnects with that id, the node
+    does not have to scan the skipped items again.
     """
     index_topics = _index_topics(topics)
     has_caught_up = False
@@ -246,8 +248,9 @@ async def _stream_messages(
             yield _encode_message(cursor, "lagged", {"resume_from": cursor})
             return
         else:
-            # A stream that is catching up uses the index to skip transactions. For the latest block
-            # it reads every slice instead, because all streams share these through the cache.
+            # A stream that is catching up uses the index to skip transactions. In the latest block,
+            # it reads every slice instead. That is cheap, because all streams share the cached
+            # slices of that block.
             if index_topics and blocks_behind > 1:
                 after = _skip_to_next_match(node, after, index_topics)
             if after.completed_height < node.progress.height:
@@ -257,9 +260,10 @@ async def _stream_messages(
 
 
 def _index_topics(topics: frozenset[str]) -> list[Topic]:
-    """Return the topics as keys of the history index, which lists the transactions of each topic.
+    """Convert a stream's topics to keys of the history index.
 
-    The result is empty if any topic is not indexed. The stream cannot skip anything in that case.
+    That index lists the transactions of each topic. The result is empty if any topic is not
+    indexed, because the stream cannot skip any transaction in that case.
     """
     keys = []
     for topic in topics:
@@ -320,8 +324,8 @@ class Feed:
     def read(self, after: Position, topics: frozenset[str]) -> tuple[bytes, Position]:
         """Read one step past a position: the message of the next block, or the next slice.
 
-        Only the messages are returned, so a stream that waits for a slow client does not keep the
-        whole slice in memory.
+        The result has the selected messages instead of the FeedSlice, so a stream that waits for a
+        slow client does not keep the whole slice in memory.
 
         Args:
             after: Items up to and including this position are left out. The position must lie
@@ -338,8 +342,9 @@ class Feed:
             needs_transactions = not topics <= {"blocks", "consensus"}
             return message, Position(height, NO_INDEX if needs_transactions else END_INDEX)
 
-        # Read an unfinished transaction again, because it may have further events. At the start of
-        # a block, `after.transaction` is NO_INDEX, which is negative, so reading starts at 0.
+        # If `after` lies inside a transaction, read that transaction again, because it may have
+        # further events. At the start of a block, `after.transaction` is NO_INDEX, which is
+        # negative, so reading starts at 0.
         is_transaction_finished = after.event == END_INDEX
         index = after.transaction + 1 if is_transaction_finished else max(after.transaction, 0)
         start = Position(after.height, index)
