@@ -1,9 +1,11 @@
 """Runs a node as an operating-system process: start-up, signals and shutdown.
 
 SIGTERM and SIGINT stop the process within :data:`SHUTDOWN_TIMEOUT_S`. SIGHUP reloads the list of
-peers, and so does a change to the member files. An unexpected error in any task stops the process
-with a non-zero exit code and a last line on standard error that gives the reason. A supervisor,
-such as systemd, should restart the process unless the code is :data:`EXIT_NEEDS_OPERATOR`.
+peers. So does a change to the *member files*, which list the nodes of each member organisation.
+
+An unexpected error in any task stops the process with a non-zero exit code, and the last line on
+standard error gives the reason. A supervisor, such as systemd, should restart the process unless
+the exit code is :data:`EXIT_NEEDS_OPERATOR`.
 """
 
 from __future__ import annotations
@@ -47,9 +49,11 @@ EXIT_FAILED: Final = 1
 EXIT_NEEDS_OPERATOR: Final = 2
 """The exit code after a failure that a restart cannot cure. A supervisor must not restart."""
 INCURABLE_CAUSES: Final = frozenset({"store_corrupt", "write_failed", "protocol_version"})
-"""The error codes for which a running node exits with :data:`EXIT_NEEDS_OPERATOR`. A failed write
-is among them because the operating system may still serve the unwritten data from its cache. A
-restarted node would then not notice that the data is missing from the disk."""
+"""The error codes for which a running node exits with :data:`EXIT_NEEDS_OPERATOR`.
+
+``protocol_version`` means that the network has moved to a version that this software does not
+support. After ``write_failed``, the operating system may still serve the unwritten data from its
+cache, so a restarted node would not notice that the data is missing from the disk."""
 
 log = logging.getLogger("process")
 
@@ -65,12 +69,12 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
         The exit code: 0 after a stop signal, and otherwise the result of :func:`exit_code_for`.
 
     Raises:
-        NodeError: The configuration, the home directory or a key file is unusable, or the node has
-            halted in an earlier run.
+        NodeError: The configuration, the home directory or a key file is unusable, or the node
+            halted in an earlier run because it detected a safety violation.
         StorageError: The database cannot be opened or read.
     """
-    # Read the parent's id first. Loading a large state takes seconds, and if the parent exited in
-    # that time, `getppid` would return the process that has adopted this one.
+    # Read the parent's process id first. Loading a large state takes seconds, and if the parent
+    # exited in that time, `getppid` would return the process that has adopted this one.
     parent_id = os.getppid() if environment.get(EXIT_WITH_PARENT) == "1" else None
     config = load_config(home, environment)
     configure_logging(config.log, config.name)
@@ -121,7 +125,10 @@ def _error_code(error: BaseException) -> str:
 
 
 def _share_clock(path: Path) -> None:
-    """Use the clock offset in a file, by which a development network moves all nodes' clocks."""
+    """Shift this node's clock by the offset in a file.
+
+    The nodes of a development network share the file, so that their clocks can be moved together.
+    """
     try:
         use_clock_file(path)
     except (OSError, ValueError) as error:
@@ -134,7 +141,7 @@ def _share_clock(path: Path) -> None:
 async def _serve(node: Node, environment: Mapping[str, str], parent_id: int | None = None) -> None:
     """Run the node and its HTTP server until a stop is requested, and then close the node.
 
-    If ``parent_id`` is given, the exit of that process also requests a stop.
+    If ``parent_id`` is given, the node also stops when the process with that id exits.
     """
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
@@ -186,8 +193,8 @@ async def _watch_members(node: Node, environment: Mapping[str, str]) -> None:
 
     A file's version is its inode number and change time, so a replaced file counts as changed too.
     """
-    # This is empty at first, so the first poll reloads the files. That catches any change that was
-    # made while the node was starting.
+    # No versions are known at first, so the first poll always reloads the files. That catches any
+    # change that was made while the node was starting.
     loaded_versions: dict[Path, tuple[int, int]] = {}
     while True:
         await asyncio.sleep(MEMBERS_POLL_S)
@@ -210,7 +217,7 @@ async def _stop_with_parent(parent_id: int, stop: asyncio.Event) -> None:
 
 
 def _root_cause(error: BaseException) -> BaseException:
-    """Return the first exception in nested groups, which is the one that cancelled the rest."""
+    """Return the first exception in nested groups. It caused the other tasks to be cancelled."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     return error

@@ -1,8 +1,12 @@
 """The background task that prunes a node's history to the configured retention (ADR 0045).
 
 The *retention* is the age up to which blocks are kept. A block's age is measured by the timestamps
-of the chain, not by the local clock. The task shares the event loop with consensus, so it works in
-short slices of time with pauses between them. ``storage.pruning`` describes the steps.
+of the chain, not by the local clock. The task first raises the *first retained height*, and then
+deletes the blocks below it. Those that are not deleted yet are the *backlog*. ``storage.pruning``
+describes the steps in detail.
+
+The task shares the event loop with consensus, so it works in short slices of time with pauses
+between them.
 """
 
 from __future__ import annotations
@@ -42,14 +46,15 @@ class Pruning:
         self._retention_s = retention_s
         self._store = core.database.store
         self._pruner = Pruner(self._store, core.chain)
-        # A compaction takes seconds, so it must not run in the thread that writes the votes.
+        # A LevelDB compaction frees the space of deleted keys. It takes seconds, so it gets its own
+        # thread instead of delaying the writer, which also saves this validator's votes.
         self._compactor = Worker(core.cpu_timers, stage="write")
 
     async def run(self) -> None:
         """Prune at start-up, and then after every ``SPAN_HEIGHTS`` blocks, until cancelled.
 
-        The first retained height is always a multiple of ``SPAN_HEIGHTS``, so it rises in steps of
-        that size.
+        The first retained height is always a multiple of ``SPAN_HEIGHTS``, so pruning more often
+        would rarely find anything to delete.
         """
         progress = self._core.progress
         while True:
@@ -76,9 +81,9 @@ class Pruning:
         if self._retention_s is None:
             return
         chain = self._core.chain
-        # The head's header contains the state root of a slightly earlier height, which is the
-        # latest height for which a snapshot can be proven. Ages are measured from that height, so
-        # that this node keeps all the blocks that such a snapshot needs.
+        # The latest header contains the state root of a slightly earlier block, `certified_height`.
+        # No later state can be proven yet, so a snapshot may be taken at that height. Ages are
+        # measured from there, so that this node keeps all the blocks that the snapshot would need.
         certified_height = chain.head().header.executed_height
         first_height = chain.first_required_height(certified_height, self._retention_s * 1000)
         if first_height > chain.first_height:

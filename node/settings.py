@@ -48,5 +48,5 @@ def parse_settings(document: dict[str, Any], kind: type[T], source: str) -> T:
         # The conversion is not strict, because numbers from the environment arrive as strings.
         return msgspec.convert(document, kind, strict=False)
     except msgspec.ValidationError as error:
-        # msgspec writes a key as "$.http.port". Show it as "http.port".
+        # msgspec names a setting as "$.http.port". Show it as "http.port".
         raise ConfigError(f"{source}: {str(error).replace('$.', '')}") from error

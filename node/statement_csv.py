@@ -1,8 +1,9 @@
 """The CSV form of a statement, which both the node and the ``mbi`` command write.
 
 A statement has one *line* for each debit or credit of an account. The API returns the lines in
-*pages* (``/v1/accounts/{address}/statement``), and the functions here take their JSON form. A file
-consists of :data:`HEADING`, one row per line, and a last row that marks the file as complete.
+*pages* (``/v1/accounts/{address}/statement``), and the functions here take lines and pages as
+decoded JSON. A file consists of :data:`HEADING`, one row per line, and a last row that marks the
+file as complete.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ COLUMNS: Final = (
 )
 
 HEADING: Final = "\ufeff" + ",".join(COLUMNS) + "\r\n"
-"""The first row. Without the byte order mark, Excel would read the file in a legacy encoding."""
+"""The first row. It starts with a byte order mark, without which Excel would not read UTF-8."""
 
 _FORMULA_START: Final = re.compile(r"""(^|;)(?=[\s"]*[=+\-@\uff1d\uff0b\uff0d\uff20])""")
 """Matches where a spreadsheet could see a cell that starts with =, +, - or @, and run it as a
@@ -65,7 +66,7 @@ def format_end(first_page: Mapping[str, Any], line_count: int) -> str:
 
 
 def describe_period(page: Mapping[str, Any]) -> str:
-    """Return sentences that give a statement's range of blocks and its balances at both ends."""
+    """Describe a statement's range of blocks, and its opening and closing balances, in words."""
     text = "Period: no blocks."
     if page["from_height"] <= page["to_height"]:
         text = f"Period: blocks {page['from_height']} to {page['to_height']}."

@@ -4,10 +4,10 @@ A node's identity is an Ed25519 key, and the public key is its node id. TLS need
 each node signs one for its own key whenever it starts. That certificate never expires.
 
 Python's ``ssl`` module has no callback for verifying a certificate, so each allowed peer is treated
-as its own certificate authority. A peer's certificate names an issuer that is derived from its node
-id. For each allowed node id, this node loads a *trust anchor*: a certificate with that issuer's
-name and the peer's public key. OpenSSL does not check the signature on a trust anchor, so this node
-can build the anchor from the public key alone, and sign it with its own key.
+as its own certificate authority. The issuer name in a peer's certificate is derived from the peer's
+node id. For each allowed peer, this node loads a *trust anchor*: a certificate that binds that
+issuer name to the peer's public key. OpenSSL does not check the signature on a trust anchor, so
+this node can build the anchor from the peer's public key alone, and sign it with the local key.
 
 TLS thus rejects strangers before any of their data reaches the message parser. However, an allowed
 peer, being an authority, could sign a certificate for some other key. The node must therefore still
@@ -39,7 +39,9 @@ VALID_UNTIL: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 
 
 class Identity:
-    """A node key, and the TLS contexts that present it and accept only the allowed peers.
+    """A node key, and the TLS contexts that authenticate with it.
+
+    The contexts accept only the peers that were passed to :meth:`allow`.
 
     Args:
         seed: The 32-byte seed of the Ed25519 node key.
@@ -88,8 +90,8 @@ class Identity:
         for node_id in self._allowed:
             context.load_verify_locations(cadata=self._trust_anchor(node_id))
         private_key = self._key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-        with _as_path(self._own_certificate()) as certificate, _as_path(private_key) as key:
-            context.load_cert_chain(certificate, key)
+        with _as_path(self._own_certificate()) as cert_path, _as_path(private_key) as key_path:
+            context.load_cert_chain(cert_path, key_path)
         return context
 
     def _own_certificate(self) -> bytes:
@@ -150,10 +152,11 @@ def _name(node_id: PeerId, unit: str) -> x509.Name:
 
 @contextmanager
 def _as_path(content: bytes) -> Iterator[str]:
-    """Provide a path from which ``content`` can be read once. It must fit into a pipe's buffer.
+    """Provide a path from which ``content`` can be read once.
 
-    The ``ssl`` module loads keys only from paths. A pipe keeps the private key off the disk, and
-    works on a read-only file system.
+    The ``ssl`` module loads keys only from paths. This path refers to a pipe, which keeps the
+    private key off the disk and works on a read-only file system. The content must fit into the
+    pipe's buffer, because it is written before anything reads it.
     """
     read_end, write_end = os.pipe()
     try:

@@ -7,15 +7,16 @@ Pruning has three steps, and a crash may interrupt it at any point:
 2. :meth:`Pruner.delete_steps` deletes those blocks in order, with their receipts and index entries.
    Each batch also records the height up to which the deletion is complete.
 3. LevelDB deletes a key by writing a marker, and frees the space only when a compaction merges the
-   marker with the value. That may never happen by itself, so :meth:`Pruner.compaction_ranges`
-   selects ranges of keys for the caller to compact.
+   marker with the value. LevelDB may never start that compaction by itself, so
+   :meth:`Pruner.compaction_ranges` selects ranges of keys for the caller to compact.
 
 The genesis block and the boundary blocks (the last block of each epoch) are *permanent*: they are
 never deleted. *Garbage* is the disk space that deleted values still occupy.
 
 The index in ``storage.index`` finds transactions by *topic*, such as an account or an asset. It has
 one entry per topic and *span*, which is a run of ``SPAN_HEIGHTS`` blocks. A span is *full* once it
-has ``SPAN_TOPICS_MAX`` topics. Each of its remaining blocks then has entries of its own.
+has ``SPAN_TOPICS_MAX`` topics. Each of its remaining blocks then has entries of its own. The key of
+an entry is the topic followed by a height: the span's first height, or that single block's height.
 """
 
 from __future__ import annotations
@@ -56,8 +57,8 @@ if TYPE_CHECKING:
     from storage.schema import ExecutedBlock
 
 BATCH_TRANSACTIONS: Final = 1_000
-"""Number of deleted transactions after which no further block is added to a batch. Votes are
-written by the same thread, so a larger batch would delay them."""
+"""Once a batch deletes this many transactions, no further block is added to it. The thread that
+writes the batch also writes the consensus votes, so a larger batch would delay the votes."""
 BATCH_BLOCKS_MAX: Final = 256
 """Limit on the blocks that one batch deletes. It applies to long runs of empty blocks."""
 
@@ -74,8 +75,9 @@ _PREFIXES_BY_HASH: Final = (BLOCK_HEIGHT_PREFIX, TRANSACTION_PREFIX, ACCOUNT_TOP
 """The key prefixes that are followed by a hash or an address instead of a height. Their pruned keys
 are scattered among the retained ones, so no single range covers them."""
 _SWEEP_POSITIONS: Final = 2**16
-"""Number of positions in a *sweep*, which compacts all keys under ``_PREFIXES_BY_HASH``, one slice
-after another. A key's position is the value of the two bytes after its prefix."""
+"""The keys under ``_PREFIXES_BY_HASH`` are compacted by a *sweep*, which passes over all of them,
+one slice at a time, and then starts again. A key's *position* in the sweep is the value of the two
+bytes after its prefix. This is the number of possible positions."""
 
 KeyRange = tuple[bytes, bytes]
 
@@ -89,8 +91,8 @@ class Pruner:
         self._next_height = decode_height(store.get(DELETED_HEIGHT_KEY) or encode_height(0))
         """The lowest height whose deletion has not been added to a batch."""
         self._span_topics: set[bytes] | None = None
-        """The topics whose entries for the current span are already deleted. It is None if the span
-        is full, or if this process began to prune in the middle of the span."""
+        """The topics whose entries are already deleted, in the span that is being pruned. It is
+        None if that span is full, or if this process began to prune in the middle of the span."""
         self._sweep_position = 0
 
     @property
@@ -104,7 +106,7 @@ class Pruner:
         The iterator yields after each block and each 16 transactions, so that the caller can pause.
         The caller must exhaust the iterator and write the batch before it calls this again.
         """
-        transactions = 0
+        transaction_count = 0
         for _ in range(min(self.backlog, BATCH_BLOCKS_MAX)):
             height = self._next_height
             block = EXECUTED.get(self._store, encode_height(height))
@@ -115,13 +117,14 @@ class Pruner:
             if not is_permanent(block.header):
                 yield from self._delete_transactions(batch, block)
                 self._delete_block(batch, block)
-            # A page of the history tree holds the leaves of ARITY blocks, and goes with the last.
+            # A page of the history tree holds the leaves of ARITY blocks. It is deleted together
+            # with the last of those blocks.
             if height % ARITY == ARITY - 1:
                 self._delete_history_page(batch, height // ARITY)
             self._next_height = Height(height + 1)
             batch.put(DELETED_HEIGHT_KEY, encode_height(self._next_height))
-            transactions += block.header.transaction_count
-            if transactions >= BATCH_TRANSACTIONS:
+            transaction_count += block.header.transaction_count
+            if transaction_count >= BATCH_TRANSACTIONS:
                 return
             yield
 
@@ -135,15 +138,15 @@ class Pruner:
             self._span_topics = None
         # Transactions and receipts are both stored in chunks of 16, so the two scans line up.
         bodies = BODIES.scan(self._store, height_key + block.block_hash, next_key)
-        chunks = RECEIPTS.scan(self._store, height_key, next_key)
-        for (chunk_key, chunk), (body_key, wires) in zip(chunks, bodies, strict=False):
+        receipt_chunks = RECEIPTS.scan(self._store, height_key, next_key)
+        for (chunk_key, chunk), (body_key, wires) in zip(receipt_chunks, bodies, strict=False):
             batch.delete(BODIES.prefix + body_key)
             batch.delete(RECEIPTS.prefix + chunk_key)
             for receipt in chunk.receipts:
                 batch.delete(TRANSACTION_PREFIX + receipt.transaction_id)
             # `storage.totals` keeps a row for each supply or locked amount that the block changed.
-            for total in changes_in_receipts(chunk.receipts):
-                batch.delete(total + height_key)
+            for total_prefix in changes_in_receipts(chunk.receipts):
+                batch.delete(total_prefix + height_key)
             self._delete_index_entries(batch, block.height, topics_of(wires, chunk.receipts))
             yield
         batch.delete(CHUNK_DIGESTS.prefix + height_key)
@@ -177,7 +180,8 @@ class Pruner:
         """Delete a page of 16 leaves from the history tree, the Merkle tree over all blocks.
 
         The page is kept if one of its blocks is permanent, because that block's proof needs it. The
-        pages above the leaves (level 0) are always kept. They take about three bytes per block.
+        leaves are level 0 of the tree. The pages of the higher levels are always kept, and take
+        about three bytes per block.
         """
         start = encode_height(page_number * ARITY)
         stop = encode_height((page_number + 1) * ARITY)
@@ -195,21 +199,21 @@ class Pruner:
             pruned_end = table.prefix + encode_height(self._next_height)
             garbage_bytes = self._store.disk_bytes(table.prefix, pruned_end)
             table_bytes = self._store.disk_bytes(table.prefix, prefix_end(table.prefix))
-            due_bytes = min(table_bytes // GARBAGE_DIVISOR, GARBAGE_BYTES_MAX)
-            if garbage_bytes < max(due_bytes, GARBAGE_BYTES_MIN):
+            threshold_bytes = min(table_bytes // GARBAGE_DIVISOR, GARBAGE_BYTES_MAX)
+            if garbage_bytes < max(threshold_bytes, GARBAGE_BYTES_MIN):
                 continue
             ranges.append((table.prefix, pruned_end))
-            if table is RECEIPTS:  # This table sets the pace of the sweep.
+            if table is RECEIPTS:  # The sweep advances whenever this table is compacted.
                 ranges += self._sweep(share=garbage_bytes / table_bytes)
         return ranges
 
     def _sweep(self, share: float) -> list[KeyRange]:
-        """Return the next slice of the keys that are ordered by hash.
+        """Return the next slice of the sweep, as one range for each of ``_PREFIXES_BY_HASH``.
 
         The garbage among these keys cannot be measured, so the receipts serve as an estimate.
-        ``share`` is the fraction of the receipts table that is being freed. These fractions add up
-        to about 1 in the time for which a block is retained. Each slice covers twice its fraction,
-        so all keys are compacted about twice in that time.
+        ``share`` is the fraction of the receipts table that is being freed, and the slice covers
+        twice that fraction of the positions. The whole receipts table is replaced once in the time
+        for which a block is retained, so the sweep completes about two passes in that time.
         """
         start = self._sweep_position
         stop = start + ceil(2 * share * _SWEEP_POSITIONS)

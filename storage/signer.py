@@ -14,8 +14,9 @@ database, holds a copy of the count. Each signing write has three steps:
 
 After a crash, the database's count therefore equals the marker's or is one higher. Any other
 difference, a missing marker, or the marker of another database means that votes may be lost. The
-validator then enters *quarantine*: it does not vote until a quorum of the other validators has
-reported the current view (the quarantine rule RS2 in protocol section 8.12).
+validator then enters *quarantine* (rule RS2 in protocol section 8.12). It does not vote until a
+quorum of the other validators has reported the current view. From those reports, it can determine a
+view in which it cannot have voted before.
 
 If the database and the marker are both restored from the same backup, their counts agree, and the
 check cannot detect the loss. ADR 0008 explains the design.
@@ -50,8 +51,8 @@ if TYPE_CHECKING:
     from storage.kv import Batch, KeyValueStore
 
 MARKER_BYTES: Final = 256
-"""Size of the marker file, which is padded with spaces. It fits into one sector, and a disk writes
-a sector atomically, so the file can be overwritten in place."""
+"""Size of the marker file, which is padded with spaces. The file fits into one sector, and a disk
+writes a sector atomically, so the file can safely be overwritten in place."""
 
 REJOIN_REASON: Final = "the database was recreated, so earlier votes may be lost"
 """The reason for the quarantine after ``mbi node rejoin`` or ``mbi node restore``."""
@@ -106,7 +107,8 @@ class SignerSession:
 
         Returns:
             A function that writes the new count to the marker. Call it after the batch is written
-            and before the votes are sent. It waits for the disk and may raise ``WriteError``.
+            and before the votes are sent. The function waits for the disk, and may raise
+            ``WriteError``.
         """
         self._identity = _put_identity(batch, self._identity, self._identity.signing_writes + 1)
         return partial(write_marker, self._marker_path, self._identity)
@@ -124,7 +126,7 @@ def create_database(
     *,
     rejoin: bool,
 ) -> None:
-    """Create a database that holds the genesis block, and its signer marker.
+    """Create a database with the genesis block, and write the database's signer marker.
 
     Args:
         path: Directory for the database. It must be empty or absent.
@@ -136,8 +138,8 @@ def create_database(
             the validator starts in quarantine.
 
     Raises:
-        OpenError: ``path`` is not empty or not writable, a restore is running, or a marker exists
-            and ``rejoin`` is false. No data was changed.
+        OpenError: ``path`` is not empty or not writable, a restore from a snapshot is running,
+            or a marker exists and ``rejoin`` is false. No data was changed.
         WriteError: A write failed.
     """
     delete_unfinished_database(path)
@@ -160,10 +162,10 @@ def create_database(
 
 @contextmanager
 def staged_database(path: Path, marker_path: Path, chain_id: Digest) -> Iterator[LevelDBStore]:
-    """Build a database beside its final directory, and rename it when the ``with`` block succeeds.
+    """Build a database in a staging directory, and move it to ``path`` when it is complete.
 
-    After an error, the unfinished database is deleted. :mod:`storage.staging` explains what happens
-    if the process is killed.
+    The database is complete when the ``with`` block ends without an error. After an error, it is
+    deleted. :mod:`storage.staging` explains what happens if the process is killed.
 
     Args:
         path: Directory for the finished database. It must be empty or absent.
@@ -225,10 +227,10 @@ def open_database(
         chain_id: Id of the network to which the database must belong.
 
     Returns:
-        The open store, which the caller must close, and the session for this run.
+        The open store, which the caller must close, and the ``SignerSession`` for this run.
 
     Raises:
-        StorageError: A restore is running. See also :meth:`LevelDBStore.open` and
+        StorageError: A restore from a snapshot is running. See also :meth:`LevelDBStore.open` and
             :func:`begin_session`.
     """
     delete_unfinished_database(path)
@@ -278,7 +280,7 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
 
     Updating the marker erases the evidence of a mismatch. The reason for a quarantine is therefore
     recorded in the database first, so that the quarantine survives a crash.
-    :meth:`storage.votes.VoteStore.persist` removes that record when the quarantine ends.
+    :meth:`storage.votes.VoteStore.persist` deletes the reason when the quarantine ends.
 
     Args:
         store: The open database.
@@ -313,8 +315,8 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
     write_marker(marker_path, identity, sync_directory=True)
     # The quarantine may also have begun in an earlier run, so read the reason from the database.
     stored_reason = store.get(QUARANTINE_KEY)
-    quarantine = None if stored_reason is None else stored_reason.decode()
-    return SignerSession(marker_path, identity, quarantine)
+    reason = None if stored_reason is None else stored_reason.decode()
+    return SignerSession(marker_path, identity, reason)
 
 
 def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:
@@ -396,12 +398,12 @@ def write_marker(path: Path, identity: DatabaseIdentity, *, sync_directory: bool
     marker = Marker(store_id=identity.store_id.hex(), signing_writes=identity.signing_writes)
     content = msgspec.json.encode(marker).ljust(MARKER_BYTES - 1) + b"\n"
     try:
-        file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o644)
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT, 0o644)
         try:
-            os.pwrite(file, content, 0)
-            os.fsync(file)
+            os.pwrite(descriptor, content, 0)
+            os.fsync(descriptor)
         finally:
-            os.close(file)
+            os.close(descriptor)
         if sync_directory:
             sync_path(path.parent)
     except OSError as error:

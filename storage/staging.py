@@ -1,12 +1,16 @@
 """Manages the *staging directory*, in which a restore builds a database from a snapshot (ADR 0045).
 
-An unfinished database can be as large as a finished one, so it must not be left behind. A restore
-that fails deletes the directory itself. In case the restore is killed, ``mbi node restore`` starts
-a child process that then deletes the directory. If both processes die, as in a power failure, the
-next command that creates or opens the database deletes it.
+An unfinished database can be as large as a finished one, so it must not be left behind. There are
+three ways in which the staging directory is deleted:
 
-A running restore holds an ``flock`` on the parent of the staging directory. Any other process takes
-that lock before it deletes the directory, so it cannot delete the work of a running restore.
+* If the restore fails with an error, it deletes the directory before it exits.
+* If the restore is killed, a child process deletes the directory. ``mbi node restore`` starts that
+  process in advance.
+* If both processes die, as in a power failure, the next command that creates or opens the database
+  deletes the directory.
+
+A running restore holds an ``flock`` on the parent of the staging directory. Any other process must
+take that lock before deleting the staging directory, so a running restore never loses its files.
 """
 
 from __future__ import annotations

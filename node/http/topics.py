@@ -2,7 +2,7 @@
 
 The topics here have the form ``KIND:ID``, such as ``asset:issuer/MYR``. A misspelled topic would
 select nothing, and to the client that would look like a chain without activity. A topic is
-therefore rejected unless its id is well formed. The object that it names need not exist yet.
+therefore rejected unless its id is well formed. The id may name an object that does not exist yet.
 """
 
 from __future__ import annotations
@@ -44,5 +44,5 @@ ID_VALIDATORS: Final[dict[str, Callable[[str], None]]] = {
     "settlement": _validate_hash,
     "event": _validate_event_type,
 }
-"""The function that validates the id in a topic ``KIND:ID``, by kind. It raises a LedgerError or
-ValueError unless an object of that kind can have the id."""
+"""Maps the ``KIND`` of a topic to the function that validates its ``ID``. Each function raises a
+LedgerError or ValueError if the id is malformed."""

@@ -41,14 +41,21 @@ class WireField(ResponseModel):
     """The name of the field in the JSON form."""
     type: dict[str, Any]
     """The type of the field. Its `kind` is `address`, `bytes`, `decimal`, `integer`, `text`,
-    `boolean`, `choice`, `list`, `record` or `union`. A decimal is an integer that the JSON form
-    writes as a string. A choice is an enum, whose `names` map to numbers. A list has an `item`
-    type. The kind `record` means any nested struct, not only a state record, and has `fields`. A
-    union has `members`, each of which is encoded as its `tag` followed by its `fields`. If
-    `optional` is true, the value can be nil. A field with a `default` can be omitted from the JSON
-    form. Numbers have a `minimum` and a `maximum`, which are strings for a decimal. Bytes, text and
-    lists have a `min_length` and a `max_length`, which for text counts UTF-8 bytes. Text with the
-    `format` `asset_id` is the id of an asset or title."""
+    `boolean`, `choice`, `list`, `record` or `union`.
+
+    A `decimal` is an integer that the JSON form writes as a string. A `choice` is an enum, and its
+    `names` maps each name to a number. Text whose `format` is `asset_id` is the id of an asset or
+    title.
+
+    A `list` has an `item` type. A `record` is any nested struct, not only a state record, and has
+    `fields`. A `union` has `members`, each of which is encoded as its `tag` followed by its
+    `fields`.
+
+    Numbers have a `minimum` and a `maximum`, which are strings for a `decimal`. Bytes, text and
+    lists have a `min_length` and a `max_length`. The length of text is counted in UTF-8 bytes.
+
+    If `optional` is true, the value can be nil. A field with a `default` can be omitted from the
+    JSON form."""
     description: str
 
 
@@ -56,7 +63,8 @@ class WireStruct(ResponseModel):
     """The encoding of one type of operation, event or state record."""
 
     tag: int
-    """The first element of an operation's or event's array, or the first byte of a record's key."""
+    """The number that identifies the type. For an operation or an event, it is the first element of
+    the array. For a state record, it is the first byte of the record's key."""
     description: str
     fields: tuple[WireField, ...]
     """The fields in the order of their encoding."""
@@ -98,7 +106,7 @@ def _describe_fields(struct_type: type[Struct]) -> dict[str, dict[str, Any]]:
     annotations = field_types(struct_type)
     described = {name: _describe_type(annotation) for name, annotation in annotations.items()}
     for field in fields(struct_type):
-        # A default is declared either as a value or as a factory. NODEFAULT marks the absent ones.
+        # A default is declared as a value or as a factory. Without one, both are NODEFAULT.
         default = field.default if field.default_factory is NODEFAULT else field.default_factory()
         if default is not NODEFAULT:
             json_default = codec_for(annotations[field.name]).write(default)
@@ -130,7 +138,8 @@ def _describe_type(annotation: Any, limits: Meta = _NO_LIMITS) -> dict[str, Any]
         return _describe_type(*get_args(annotation))  # The arguments are the type and its limits.
     if isinstance(annotation, NewType):
         return _describe_type(annotation.__supertype__, limits)
-    members = union_members(annotation)  # None is left out, so one member means `X | None`.
+    # `union_members` leaves out None, so a single member means that the type is `X | None`.
+    members = union_members(annotation)
     if len(members) == 1:
         return {**_describe_type(members[0]), "optional": True}
     if members:
@@ -142,6 +151,7 @@ def _describe_type(annotation: Any, limits: Meta = _NO_LIMITS) -> dict[str, Any]
     if issubclass(annotation, IntEnum):
         names = {member.name.lower(): member.value for member in annotation}
         return {"kind": "choice", "names": names}
+    # The only remaining case is a nested struct.
     record_fields = [
         {"name": name, "type": field_type}
         for name, field_type in _describe_fields(annotation).items()

@@ -31,9 +31,9 @@ def can_export(core: Core) -> bool:
     """Return whether a snapshot can be taken at this moment. If not, try again after a block."""
     # The state in memory is ahead of the database while an executed block is being written.
     is_between_blocks = core.state.height == core.progress.height
-    # While a change of the validators is pending, a restored node could need any of the sets that
-    # were scheduled in this epoch, but the state holds only the latest one. The wait is short,
-    # because a pending change takes effect within a few blocks.
+    # While a change of the validators is pending, the next blocks may name any validator set that
+    # was scheduled in this epoch. The state holds only the latest set, so a restored node might be
+    # unable to validate those blocks. A pending change takes effect within a few blocks.
     is_change_pending = core.epochs.next_set(core.progress.height) is not None
     return is_between_blocks and not is_change_pending
 
@@ -45,13 +45,15 @@ class Export:
         """Capture the current state."""
         self._prover = prover
         self._captured_record = prover.snapshot_key(ValidatorsRecord.key())
-        """The validators record with its Merkle path. The proof of this one record also proves the
-        state root, against which the receiver checks all the other records."""
+        """The state record that lists the validators, with its Merkle path. The proof of this one
+        record also proves the state root, against which the receiver checks all other records."""
         self.height = self._captured_record.height
-        """The height of the block after which the state was captured."""
+        """The snapshot's height. The captured state is the state after this block. It can be below
+        the latest height if the blocks since then have not changed the state."""
         self._store = core.database.store.frozen()
         self._chain = ChainStore(self._store, core.chain_id)
         self._first_height = self._chain.first_required_height(self.height)
+        """The height from which the snapshot contains every block."""
         current_epoch = core.state.validators.epoch
         past_epochs = (core.state.epoch(Epoch(number)) for number in range(current_epoch))
         self._boundary_heights = [epoch.closed_height for epoch in past_epochs if epoch is not None]
@@ -61,9 +63,10 @@ class Export:
     def has_required_blocks(self) -> bool:
         """Whether this node retains all blocks that the snapshot needs.
 
-        On an idle chain, the snapshot's height is a few blocks below the head, so its required
-        blocks also start earlier. A node that was itself just restored from a snapshot may lack
-        those blocks. It can export again once the chain has grown.
+        A snapshot contains the recent blocks up to its own height. On an idle chain, that height
+        is a few blocks below the latest one, so the snapshot needs slightly older blocks than the
+        node itself does. A node that was just restored from a snapshot may lack those blocks. It
+        can export once the chain has grown.
         """
         return self._first_height >= self._chain.first_height
 

@@ -4,9 +4,9 @@ A snapshot holds the state after one block, whose height is the *snapshot's heig
 blocks up to that one. The file starts with :data:`SNAPSHOT_TAG`, which is followed by *frames*. A
 frame is a four-byte length followed by one msgpack value.
 
-1. The first frame is a proof file for one state record, the validators record. The record itself
-   matters less than what its proof establishes: that the snapshot's height, its state root and its
-   number of records belong to the chain that starts with the genesis.
+1. The first frame is a proof file for the state record that lists the validators. Its purpose is to
+   prove the snapshot's height, state root and number of records to a receiver that trusts only the
+   genesis.
 2. The second frame is the *first retained height*. From there on, the snapshot has every block.
 3. Each block has a frame, in order of height. Below the first retained height, only the boundary
    blocks (the last block of each epoch) are included.
@@ -35,14 +35,15 @@ this size."""
 FRAME_RECORDS_MAX: Final = 1_024
 """Limit on the state records in a frame, which bounds the memory of the decoded frame."""
 PATH_LEVELS_MAX: Final = 16
-"""Limit on the levels of a Merkle path. With 16 children per node, they cover 2**64 leaves."""
+"""Limit on the levels of a Merkle path. Each tree node has 16 children, so this many levels cover
+2**64 leaves."""
 
 
 class SnapshotBlock(Wire, frozen=True):
-    """A finalized block, the results of its execution, and their path in the history tree.
+    """A finalized block, the results of its execution, and a Merkle path that proves both.
 
-    The *history tree* is a Merkle tree with one leaf per block, which commits to the block's hash,
-    its receipts and the state root after it.
+    The path is in the *history tree*, which has one leaf per block. A leaf commits to the block's
+    hash, its receipts and the state root after the block.
     """
 
     block: bytes
@@ -51,10 +52,11 @@ class SnapshotBlock(Wire, frozen=True):
     """The block's finalization, or None if the block became final only through a descendant."""
     receipts: Annotated[list[Raw], Meta(max_length=BLOCK_TRANSACTIONS_MAX)]
     balances: Annotated[list[Raw], Meta(max_length=BLOCK_TRANSACTIONS_MAX)]
-    """For each receipt, the balance after each of its debits and credits (``ledger.movements``)."""
+    """One encoded list per receipt. It has the account's balance after each debit or credit of the
+    transaction (``ledger.movements``)."""
     state_root: Digest
     path: Annotated[tuple[bytes, ...], Meta(max_length=PATH_LEVELS_MAX)]
-    """The block's Merkle path in the history tree that ends at the snapshot's height."""
+    """The block's Merkle path in the history tree, as the tree was at the snapshot's height."""
 
 
 def frame(payload: bytes) -> bytes:

@@ -1,8 +1,9 @@
 """Fetches missing transactions and blocks from peers.
 
 A ``Fetch`` (``node.sync.fetches``) is a state machine without I/O that decides which peer to ask
-and when to retry. This module runs each one on the event loop and the real network. Fetched blocks
-go into the *pool*, which holds the blocks that are not executed yet.
+and when to retry. This module runs each fetch on the event loop and the real network. Fetched
+blocks go into the *pool*, which holds the blocks that are not executed yet. The pool is separate
+from the mempool, which holds transactions.
 """
 
 from __future__ import annotations
@@ -42,15 +43,17 @@ REQUEST_TIMEOUT_S: Final = REQUEST_TIMEOUT_MS / 1000
 
 
 @dataclass(slots=True, eq=False)
-class _ProposalWork:
+class _ProposalCall:
     """A running call of :meth:`Fetcher.fetch_transactions`."""
 
     request: RequestVerification
     is_abandoned: bool = False
     timeout: asyncio.Timeout | None = None
-    """A timeout without a deadline, which :meth:`Fetcher.abandon_proposal` makes expire in order to
-    interrupt the call. It is None during the initial wait for gossip. That wait is not interrupted,
-    because admission must finish the transactions that it has begun to validate."""
+    """The means of interrupting the call. The timeout starts without a deadline, and
+    :meth:`Fetcher.abandon_proposal` sets the deadline to the current time.
+
+    It is None during the initial wait for gossip. That wait must not be interrupted, because
+    ``Admission`` validates transactions during the wait and has to finish them."""
 
 
 class Fetcher:
@@ -81,11 +84,11 @@ class Fetcher:
         self._spawn = spawn
         self._charging = charging
         self.pruned_peers: set[PeerId] = set()
-        """The connected peers whose last response showed that they have pruned the blocks that this
-        node needs next."""
+        """The connected peers that have pruned (deleted) the blocks that this node needs next. Each
+        peer's latest ``ChainResponse`` decides whether it is in the set."""
         self._chain_fetch: ChainFetch | None = None
         """The latest chain fetch, which may be done."""
-        self._proposals: list[_ProposalWork] = []
+        self._proposal_calls: list[_ProposalCall] = []
         """The running calls of :meth:`fetch_transactions`."""
         self._response_processed = asyncio.Event()
         """Event that wakes all waiting fetches when a response has been processed. Each time the
@@ -106,20 +109,21 @@ class Fetcher:
 
         Raises:
             LedgerError: A transaction is malformed or has an invalid signature. The block commits
-                to its hash, so the block is invalid regardless of which peer sent the transaction.
+                to the transaction's wire hash, which covers the signatures. The block is therefore
+                invalid, regardless of which peer sent the transaction.
         """
-        work = _ProposalWork(request)
-        self._proposals.append(work)
+        call = _ProposalCall(request)
+        self._proposal_calls.append(call)
         try:
             await self._admission.wait_until_pending(missing.values(), GOSSIP_GRACE_S)
-            if work.is_abandoned:
+            if call.is_abandoned:
                 return {}
-            async with asyncio.timeout(None) as work.timeout:
+            async with asyncio.timeout(None) as call.timeout:
                 return await self._fetch_and_verify(request, missing)
         except TimeoutError:  # The proposal was abandoned.
             return {}
         finally:
-            self._proposals.remove(work)
+            self._proposal_calls.remove(call)
 
     def abandon_proposal(self, view: View, *, unless: Digest) -> RequestVerification | None:
         """End the call of :meth:`fetch_transactions` for the proposal of a view.
@@ -129,15 +133,15 @@ class Fetcher:
             unless: The hash of a block that is still needed, even if it was proposed in that view.
 
         Returns:
-            The request to validate the abandoned proposal, or None if no call was ended.
+            The ``request`` argument of the call that was ended, or None if no call was ended.
         """
-        for work in self._proposals:
-            is_unwanted = work.request.header.view == view and work.request.block_hash != unless
-            if is_unwanted and not work.is_abandoned:
-                work.is_abandoned = True
-                if work.timeout is not None:
-                    work.timeout.reschedule(asyncio.get_running_loop().time())
-                return work.request
+        for call in self._proposal_calls:
+            is_unwanted = call.request.header.view == view and call.request.block_hash != unless
+            if is_unwanted and not call.is_abandoned:
+                call.is_abandoned = True
+                if call.timeout is not None:
+                    call.timeout.reschedule(asyncio.get_running_loop().time())
+                return call.request
         return None
 
     async def _fetch_and_verify(
@@ -151,14 +155,14 @@ class Fetcher:
         return found | {transaction.wire_hash: transaction for transaction in fetched}
 
     async def fetch_block(self, request: FetchBlock) -> None:
-        """Fetch one block by its hash, add it to the pool and notify the engine."""
+        """Fetch one block by its hash, add it to the pool and notify the consensus engine."""
         await self._run(BlockFetch(self._context, request, _monotonic_ms()))
 
     async def fetch_chain(self, request: FetchChain) -> None:
-        """Fetch final blocks from height ``request.first``, as far as peers can prove them.
+        """Fetch blocks from height ``request.first`` on, as far as peers can prove them final.
 
-        One chain fetch runs at a time. If the request has a ``target``, which is a certificate
-        proving that later blocks exist, the new fetch replaces the running one. A request without a
+        One chain fetch runs at a time. A request's ``target`` is a certificate that proves that
+        later blocks exist. A request with a target replaces the running fetch. A request without a
         target relies only on a peer's claim to be ahead, and is ignored while a fetch is running.
         """
         running = self._chain_fetch
@@ -187,7 +191,7 @@ class Fetcher:
         except RequestError:
             response = None
         if isinstance(request.message, GetChain) and isinstance(response, ChainResponse):
-            # A peer that has reached the requested height, but sends no block, has pruned it.
+            # A peer that has reached the requested height omits the block only if it is pruned.
             has_pruned = not response.blocks and response.head >= request.message.first
             if has_pruned:
                 self.pruned_peers.add(peer)

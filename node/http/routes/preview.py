@@ -51,9 +51,9 @@ async def preview_transaction(node: Node, request: web.Request, body: bytes) -> 
     """Show what a transaction would change, without needing its signatures.
 
     The transaction is executed on the current state as if all its signers had signed, and its
-    effects are discarded. Its signatures, its expiry time and any public keys in its operations
-    are not checked. Replace each signature with 64 zero bytes, so that the node receives nothing
-    that it could submit.
+    effects are discarded. The node does not check the signatures, the expiry time or any public
+    keys in the operations. Replace each signature with 64 zero bytes, so that the node cannot
+    submit the transaction.
 
     Args:
         body: The transaction, either wrapped in JSON or as raw bytes.
@@ -72,12 +72,12 @@ async def preview_transaction(node: Node, request: web.Request, body: bytes) -> 
         return Preview(**asdict(duplicate), changes=[])
     receipt, detail, writes = simulate_changes(node.state, transaction, now_ms())
     simulation = to_simulation(node, transaction, receipt, detail)
-    # Read the current records before the next await. After it, a new block may have changed the
-    # state that the simulation started from.
-    records = [(key, node.state.record(key), after) for key, after in writes.items()]
-    request[CONNECTION].reserve(DECODED_SIZE_FACTOR * len(encode(records)))
+    # Read the current records now. During the next await, a new block could change the state that
+    # the simulation started from.
+    versions = [(key, node.state.record(key), after) for key, after in writes.items()]
+    request[CONNECTION].reserve(DECODED_SIZE_FACTOR * len(encode(versions)))
     changes = []
-    for index, (key, before, after) in enumerate(records):
+    for index, (key, before, after) in enumerate(versions):
         if index % RECORDS_PER_TURN == 0:
             await asyncio.sleep(0)
         if before != after:

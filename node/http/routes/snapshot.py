@@ -1,10 +1,11 @@
 """The route from which ``mbi node restore`` downloads a snapshot (protocol section 11).
 
-A snapshot is a file with the state and the recent blocks, from which a new node can start. It can
-be verified only once a later final block header *certifies* that state by containing its root.
+A snapshot is a file with the state and the recent blocks, from which a new node can start. The
+file can be verified only once the state is *certified*, which means that the header of a later
+final block contains the state's Merkle root.
 
 The *export*, which reads and sends the file, runs on the same event loop as consensus. It therefore
-works in short slices, and pauses after each.
+works in short slices of time, and pauses after each.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ from node.snapshots.export import Export, can_export
 MEDIA_TYPE: Final = "application/octet-stream"
 
 CERTIFICATION_TIMEOUT_S: Final = 20.0
-"""Longest wait for a height at which a snapshot can be taken, and for a header that certifies it.
-Both normally take a fraction of a second."""
+"""Longest total wait until the state can be captured and has then been certified. Both steps
+normally take a fraction of a second."""
 RETRY_AFTER_S: Final = 5
 SLICE_S: Final = 0.001
 """Length of one slice of work. It limits how long the export delays votes and payments."""
@@ -35,10 +36,10 @@ PAUSE_FACTOR: Final = 3
 """Length of a pause as a multiple of the preceding work. The export thus takes at most a quarter of
 the event loop's time, even for a client that is exempt from the CPU limits."""
 IDLE_PAUSE_FACTOR: Final = 1
-"""The same factor while the node has no pending transactions that the export could delay."""
+"""Replaces ``PAUSE_FACTOR`` while there are no pending transactions that the export could delay."""
 LAG_FACTOR: Final = 8
-"""A pause that ends late shows that the node or its machine is busy. The next pause is extended by
-this multiple of that lag, which leaves more time for payments."""
+"""The *lag* is the time by which a pause ends late. It shows that the node or its machine is busy,
+so the next pause is extended by this multiple of the lag. That leaves more time for payments."""
 TIMER_RESOLUTION_S: Final = 0.001
 """The event loop's timers can be this late on an idle node, so this much lag is ignored."""
 EXTENSION_S_MAX: Final = 0.03
@@ -47,10 +48,11 @@ READ_BYTES_PER_S_MIN: Final = 256 * 1024
 """Lowest average rate at which a client must read. An export locks out other clients and keeps the
 database from freeing disk space, so a client must not be able to prolong it at will."""
 READ_GRACE_S: Final = 60.0
-"""Time by which a client may fall behind that rate."""
+"""Time by which a client may fall behind ``READ_BYTES_PER_S_MIN``."""
 
 EXPORT_LOCK: Final = web.AppKey[asyncio.Lock]("export_lock")
-"""The key of the lock that is held while a snapshot is being sent. Requests never wait for it."""
+"""The key under which the aiohttp application stores the export lock. The lock is held while a
+snapshot is being sent, and a second request is rejected instead of waiting."""
 
 
 @get("/v1/snapshot", media_type=MEDIA_TYPE)
@@ -89,7 +91,8 @@ async def snapshot(node: Node, request: web.Request) -> web.StreamResponse:
 async def _prepare_export(node: Node, cleanup: ExitStack) -> Iterator[bytes]:
     """Capture the state, wait until a header certifies it, and return the parts of the file.
 
-    The parts are read lazily from a view of the database, which stays open until ``cleanup`` exits.
+    The parts are read lazily from a frozen view of the database, which no later write changes. The
+    view stays open until ``cleanup`` exits.
     """
     try:
         async with asyncio.timeout(CERTIFICATION_TIMEOUT_S):
@@ -119,7 +122,7 @@ async def _send(
     """
     lag_s = 0.0
     # The time for which the client may still keep the export waiting. Each slice adds the time that
-    # it takes to read at the lowest allowed rate, and each write subtracts the time that it took.
+    # its data needs at READ_BYTES_PER_S_MIN, and subtracts the time that sending actually took.
     allowed_wait_s = READ_GRACE_S
     while True:
         started_s = perf_counter()

@@ -70,7 +70,7 @@ class StatementLine(ResponseModel):
     transaction_id: Digest
     kind: MovementKind
     """`lock` moves an amount into a settlement or under a court order. `delivery` pays a locked
-    amount to its receiver, and `release` returns it to the account that it came from."""
+    amount to its receiver, and `release` returns a locked amount to its owner."""
     asset: str
     decimals: int
     """The number of decimal places of the asset."""
@@ -79,38 +79,40 @@ class StatementLine(ResponseModel):
     balance: Amount
     """The account's available balance of this asset after the movement, in minor units."""
     counterparty: Address | None
-    """The account that paid or received the amount. It is the issuer for a `mint`, the intended
-    receiver for a `lock`, and null for a `burn` or a `release`."""
+    """The other account in the movement. It is the issuer for a `mint`, the intended receiver for a
+    `lock`, and null for a `burn` or a `release`."""
     counterparty_name: str | None
     """The counterparty's display name, if it has one."""
     memo: str | None
     """The memo of the transaction."""
     settlement: Digest | None
-    """The id of the settlement or court order of a `lock`, a `delivery` or a `release`."""
+    """For a `lock`, a `delivery` or a `release`, the id of the settlement or court order."""
 
 
 class StatementSummary(ResponseModel):
     """The period that all pages of a statement cover together."""
 
     from_height: int
-    """The first height of the period. If the request has no start, this is the first retained
-    height, which can rise from one page to the next on a node that prunes its history."""
+    """The first height of the period. If the request gives neither `from` nor `from_height`,
+    this is the first height that the node retains. On a node that prunes (deletes) its old blocks,
+    that height can rise from one page to the next."""
     to_height: int
     """The last height of the period. It is below `from_height` if the period has no blocks."""
     is_partial: bool
-    """Whether the time in `to` had not passed when the first page was read. The lines and the
-    closing balance then cover only the period up to `to_height`."""
+    """Whether the requested end time, `to`, was still in the future when the first page was read.
+    The lines and the closing balance then cover only the period up to `to_height`."""
     omits_pruned_blocks: bool
-    """Whether the request has no start and this node lacks the blocks before `from_height`. The
-    account may then have earlier lines, which an archive can list."""
+    """Whether the request gives no start for the period, and this node lacks the blocks before
+    `from_height`. The account may then have earlier lines. A node that keeps every block can list
+    them."""
     opening_balance: Amount | None
     """The available balance before the period, in minor units. For a period that starts at height
-    0, it is the balance in the genesis. It is null without the parameter `asset`, and for a period
-    that ended before the chain began."""
+    0, it is the balance in the genesis. It is null if the request names no `asset`, or if the
+    period ended before the chain began."""
     closing_balance: Amount | None
-    """The available balance after the period. It is null if `opening_balance` is."""
+    """The available balance after the period. It is null whenever `opening_balance` is null."""
     decimals: int | None
-    """The number of decimal places of the asset, or null without the parameter `asset`."""
+    """The number of decimal places of the asset, or null if the request names no `asset`."""
 
 
 class _Statement(NamedTuple):
@@ -150,8 +152,8 @@ async def account_statement(
 ) -> Page[StatementLine]:
     """Get the statement of an account: one line per debit or credit, with the resulting balance.
 
-    The newest line comes first by default. All pages end at the same block, `to_height`. Without a
-    start, the statement begins at the first block that this node retains, and
+    The newest line comes first by default. All pages end at the same block, `to_height`. Without
+    `from` or `from_height`, the statement begins at the first block that this node retains, and
     `omits_pruned_blocks` says whether that leaves out earlier blocks.
 
     Args:
@@ -165,7 +167,7 @@ async def account_statement(
     )
     is_partial = to is not None and is_in_future(node, to)
     after = None
-    # A cursor holds the last height of the period, and the position of the last line listed.
+    # A cursor holds the last height of the period, and the `_Position` at which its page ended.
     cursor = decode_position(page, count=4)
     if cursor is not None:
         period_end_height, height, index, line = cursor
@@ -224,11 +226,12 @@ def _summarize(node: Node, statement: _Statement) -> StatementSummary:
 async def _read_lines(
     node: Node, statement: _Statement, after: _Position | None, page: PageRequest
 ) -> tuple[list[StatementLine], _Position | None]:
-    """Return the lines of one page, and the position for the next page if there is one.
+    """Return the lines of one page, and the position at which it ends (None for the last page).
 
     A page has at most ``page.limit`` lines, and also examines at most that many new transactions.
-    It can therefore be short even though more pages follow, if some of these transactions changed
-    none of the account's balances. That cannot happen in the statement of a single asset.
+    If some of these transactions changed none of the account's balances, the page can be short even
+    though more pages follow. The statement of a single asset has no such short pages, because its
+    topic lists only the transactions that changed the balance.
     """
     after_location = None if after is None else after.location
     history = history_in_period(node, statement.topic, statement.heights, after_location, page)
@@ -255,7 +258,7 @@ def _transaction_lines(
 ) -> Iterable[StatementLine]:
     """Yield the statement's lines from one transaction, in the page's order.
 
-    They start after the line with the number ``after_line``, or at the beginning if that is None.
+    If ``after_line`` is not None, only the lines that follow that line number are yielded.
     """
     block = node.chain.require_executed(location.height)
     wire, receipt, balances = node.chain.transaction(block, location.index)
@@ -315,8 +318,8 @@ async def account_statement_csv(
 
     The file is UTF-8 with a byte order mark. Text that a spreadsheet would run as a formula gets an
     apostrophe in front. The last row has the kind `end`, and states the number of lines and the
-    blocks that they cover. A file without that row is incomplete. If the node cannot finish the
-    file, it also breaks the connection, so that the download fails.
+    range of blocks. A file without that row is incomplete. If the node cannot finish the file, it
+    also breaks the connection, so that the download fails.
 
     Args:
         asset: List only the movements of this asset or title.
@@ -359,7 +362,7 @@ async def account_statement_csv(
 async def _csv_pieces(node: Node, statement: _Statement, order: str) -> AsyncIterator[str]:
     """Yield the text of a CSV file: the heading, the lines page by page, and the last row."""
     summary = serializer_for(StatementSummary)(_summarize(node, statement))
-    # With this, the last row can say whether the node has pruned the blocks before the period.
+    # The last row needs `first_height` to say whether the blocks before the period are pruned.
     summary["first_height"] = node.chain.first_height
     yield statement_csv.HEADING
     page = PageRequest(limit=PAGE_ITEMS_MAX, order=order)

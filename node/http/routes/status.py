@@ -59,7 +59,7 @@ class Status(ResponseModel):
     first_time_ms: TimeMs
     """The time of the block at `first_height`."""
     network_height: Height
-    """The height of the chain, as far as this node has evidence for it. It is greater than `height`
+    """This node's estimate of the height that the network has reached. It is greater than `height`
     while the node catches up."""
     state: State
     """The state of this node in one word. `/v1/consensus` explains the values."""
@@ -116,7 +116,7 @@ async def genesis(node: Node, request: web.Request) -> dict[str, Any]:
 
 
 def _read_chunk(path: Path, offset: int) -> bytes:
-    """Read a part of a file. It is reopened each time, so slow clients do not keep files open."""
+    """Read one chunk. The file is reopened for each chunk, so slow clients keep no files open."""
     with path.open("rb") as file:
         file.seek(offset)
         return file.read(GENESIS_CHUNK_BYTES)
@@ -143,15 +143,15 @@ class ReadinessReport(ResponseModel):
 async def readiness(node: Node) -> ReadinessReport:
     """Readiness probe. Returns 200 if a transaction submitted now can become final.
 
-    If this node is a validator, it must also be able to vote. If any check fails, the response has
-    status 503, and its problem document includes the `checks`.
+    A validator is ready only if it can also vote. If any check fails, the response has status 503,
+    and the error in its body includes the `checks`.
     """
     return _require_passed(node.readiness.assess().checks)
 
 
 @get("/readyz/reads")
 async def read_readiness(node: Node) -> ReadinessReport:
-    """Readiness probe for queries. Returns 200 if this node's data is current.
+    """Readiness probe for queries. Returns 200 if this node's data is up to date.
 
     Unlike `/readyz`, it also succeeds while the network has no quorum. It fails with status 503
     while the node is starting, far behind or halted, or has been cut off from the validators for
@@ -185,8 +185,8 @@ class Mempool(ResponseModel):
     transactions: int
     """The number of pending transactions."""
     weight: int
-    """The total weight of the pending transactions. A transaction's weight measures the work that
-    it can cause."""
+    """The total weight of the pending transactions. Weight is a measure of how much processing
+    a transaction can require."""
     weight_max: int
     """The largest total weight that the mempool can hold."""
     bytes: int
@@ -237,8 +237,8 @@ class Peer(ResponseModel):
     """Points that the peer has received for protocol violations. Too many lead to a ban."""
     banned_seconds: float
     """The remaining time of a ban, or 0 if the peer is not banned. A banned validator stays
-    connected, so that its votes still arrive. Only the transactions and the evidence of misconduct
-    that it relays are ignored."""
+    connected, so that its votes still arrive. This node ignores only two kinds of messages from it:
+    transactions, and evidence that a validator has signed conflicting votes."""
     bytes_in: int
     """The number of bytes received from the peer."""
     bytes_out: int
@@ -284,8 +284,8 @@ class StatisticsPoint(ResponseModel):
     block_interval_ms: int | None
     """The mean time between blocks, or null if the interval had no block."""
     finality_ms: int | None
-    """The mean time from a transaction's arrival at this node to its execution, or null if there
-    were no such transactions."""
+    """The mean time from a transaction's arrival at this node to its execution. It is null if
+    none of the transactions executed in the interval had been pending on this node."""
 
 
 class Statistics(ResponseModel):
@@ -306,7 +306,7 @@ async def statistics(node: Node) -> Statistics:
 
 
 def _statistics_point(sample: Sample, current_time_ms: TimeMs) -> StatisticsPoint:
-    # A past interval counts in full, and the current one counts up to now.
+    # Rates use the full length of a past interval, but only the elapsed part of the current one.
     since_start_ms = current_time_ms - sample.time_ms
     elapsed_ms = min(SAMPLE_INTERVAL_MS, max(_ELAPSED_MS_MIN, since_start_ms))
     finality_ms = None
