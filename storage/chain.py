@@ -163,8 +163,9 @@ class ChainStore:
         self.first_height = decode_height(store.get(FIRST_HEIGHT_KEY) or encode_height(0))
         """The first retained height, a multiple of ``SPAN_HEIGHTS``. It is 0 on an archive."""
         self._cached_first: ExecutedBlock | None = None
-        self._cached_head: tuple[bytes, ExecutedBlock] | None = None
-        """The encoded height and the record of the head, as they were last read."""
+        self._cached_head: ExecutedBlock | None = None
+        self._last_added_height: Height | None = None
+        """The height of the last executed block that was added to a batch, written or not."""
         self._topic_index: TopicIndex | None = None
         self._block_hashes_by_height: dict[int, set[Digest]] = {}
         """Hashes of the stored blocks, for each height whose abandoned blocks are not deleted
@@ -240,12 +241,18 @@ class ChainStore:
 
     def head(self) -> ExecutedBlock:
         """Return the last executed block, which is the genesis block on a new node."""
+        # Every request asks for the head, so the database is read only if it may have a later one.
+        head = self._cached_head
+        if head is not None and head.height == self._last_added_height:
+            return head
         data = self._store.get(HEAD_KEY)
         if data is None:
             raise self._corrupt("the head", "it is missing")
-        if self._cached_head is None or self._cached_head[0] != data:
-            self._cached_head = data, self.require_executed(decode_height(data))
-        return self._cached_head[1]
+        height = decode_height(data)
+        if head is None or head.height != height:
+            head = self.require_executed(height)
+            self._cached_head = head
+        return head
 
     def executed(self, height: int) -> ExecutedBlock | None:
         """Return the header and roots of the block at a height, or None if it is absent.
@@ -430,7 +437,7 @@ class ChainStore:
         self.require_retained(height + 1)
         # The writer thread may store a block at any moment. The state is read before the index, so
         # that the index includes every change that the state includes.
-        current = STATE.get(self._store, Holding.key(address, asset))
+        current = StateStore(self._store).get(Holding.key(address, asset))
         if current is None:
             return 0
         end_of_block = Location(Height(height), BLOCK_TRANSACTIONS_MAX - 1)
@@ -619,6 +626,7 @@ class ChainStore:
         )
         EXECUTED.put(batch, encode_height(header.height), executed)
         batch.put(HEAD_KEY, encode_height(header.height))
+        self._last_added_height = header.height
 
     def _delete_abandoned_blocks(self, batch: Batch, height: int) -> None:
         """Delete all blocks at an executed height, except the one that was finalized.
@@ -681,10 +689,19 @@ class StateStore:
 
     def __init__(self, store: KeyValueStore) -> None:
         self._store = store
+        self._cursor = store.cursor()
+
+    def refresh(self) -> None:
+        """Make the blocks that were written so far visible to ``get`` and ``predecessor``.
+
+        Both methods share a cursor, because creating one costs more than a lookup.
+        """
+        self._cursor = self._store.cursor()
 
     def get(self, key: bytes) -> StateRecord | None:
         """Return the record with a key, or None if the key does not exist."""
-        return STATE.get(self._store, key)
+        data = self._cursor.get(STATE.prefix + key)
+        return None if data is None else STATE.decode(self._store, key, data)
 
     def predecessor(self, key: bytes) -> tuple[bytes, StateRecord]:
         """Return the last existing key that sorts at or before ``key``, and its record.
@@ -693,9 +710,11 @@ class StateStore:
             StoreCorrupt: There is no such key, although the sentinel record with the empty key must
                 always exist.
         """
-        for found in STATE.scan(self._store, stop=key + b"\0", reverse=True, limit=1):
-            return found
-        raise StoreCorrupt(self._store.path, "the state", "the sentinel record is missing")
+        full_key, data = self._cursor.at_or_before(STATE.prefix + key)
+        if not full_key.startswith(STATE.prefix):
+            raise StoreCorrupt(self._store.path, "the state", "the sentinel record is missing")
+        found_key = full_key.removeprefix(STATE.prefix)
+        return found_key, STATE.decode(self._store, found_key, data)
 
     def records(self) -> Iterator[tuple[bytes, StateRecord]]:
         """Iterate over all records in ascending order of keys."""

@@ -40,6 +40,16 @@ class Batch(Protocol):
         """Remove a key if it exists."""
 
 
+class Cursor(Protocol):
+    """Looks up single keys. It need not see the batches that are written after its creation."""
+
+    def get(self, key: bytes, /) -> bytes | None:
+        """Return the value of a key, or None if the key does not exist."""
+
+    def at_or_before(self, key: bytes, /) -> tuple[bytes, bytes]:
+        """Return the entry with the greatest key <= ``key``. At worst, that is ``LOWEST_KEY``."""
+
+
 class KeyValueStore(Protocol):
     """An ordered map from bytes to bytes. Reading corrupt data raises ``StoreCorrupt``."""
 
@@ -74,6 +84,13 @@ class KeyValueStore(Protocol):
         Returns:
             An iterator of ``(key, value)`` pairs. It does not see batches that are written after
             its first entry was read.
+        """
+
+    def cursor(self) -> Cursor:
+        """Return a cursor, which makes a series of lookups cheaper than separate scans.
+
+        While the cursor is referenced, the store cannot free the memory and the files that hold the
+        cursor's data. Do not keep it for long.
         """
 
     def frozen(self) -> KeyValueStore:
@@ -201,6 +218,17 @@ class MemoryStore(KeyValueStore):
             keys = takewhile(lambda key: key < stop, self._keys.ascending(start))
         # The entries are copied at once, so that later writes do not affect the iterator.
         return iter([(key, self._values[key]) for key in islice(keys, limit)])
+
+    def cursor(self) -> MemoryStore:
+        """Return the store itself, because its lookups need no preparation."""
+        return self
+
+    def at_or_before(self, key: bytes, /) -> tuple[bytes, bytes]:
+        """Return the entry with the greatest key <= ``key``. At worst, that is ``LOWEST_KEY``."""
+        # Appending a zero byte gives the next possible key, so the bound includes `key`.
+        for found in self._keys.descending(key + b"\0"):
+            return found, self._values[found]
+        return LOWEST_KEY, b""
 
     def frozen(self) -> MemoryStore:
         """Return a copy of the store."""

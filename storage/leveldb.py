@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Final, cast
 from storage.errors import OpenError, StorageError, StoreCorrupt, WriteError, recovery_command
 from storage.files import path_exists
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, Batch, KeyValueStore
-from storage.schema import STATE
 
 # The official binding has no wheels for Python 3.13 and later, so a fork is used (ADR 0033).
 try:
@@ -31,7 +30,7 @@ except ModuleNotFoundError:
     import plyvel_next as plyvel  # type: ignore[no-redef]
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
 WRITE_BUFFER_BYTES_RANGE: Final = range(5 * 1024 * 1024, 10 * 1024 * 1024)
@@ -84,6 +83,50 @@ _DROPPED_RECORDS: Final = re.compile(r"(\d+\.log): dropping \d+ bytes")
 """Pattern of the line in LevelDB's ``LOG`` file that reports corrupt write-ahead log records."""
 _TABLE_LINE: Final = re.compile(rb"^ (\d+):\d+\['(.*)' @ \d+ : \d \.\. '(.*)' @ \d+ : \d\]$", re.M)
 """Pattern of a line of the ``leveldb.sstables`` property: file number, first key and last key."""
+
+
+class LevelDBCursor:
+    """Looks up keys by moving one LevelDB iterator.
+
+    LevelDB's own lookup is faster, but it has a side effect: a table file is compacted after a few
+    hundred lookups have searched it without finding their key. With a million active accounts,
+    those compactions took half of the node's CPU time. An iterator rarely triggers them.
+
+    Because ``LOWEST_KEY`` and ``HIGHEST_KEY`` always exist, the iterator runs past an end of the
+    database only if the database is corrupt. plyvel then raises an error.
+
+    Args:
+        iterator: The iterator, which sees the database as it was when the iterator was created.
+        convert_error: Receives a key and plyvel's error, and returns the error to raise.
+    """
+
+    def __init__(
+        self,
+        iterator: plyvel.RawIterator,
+        convert_error: Callable[[bytes, Exception], StorageError],
+    ) -> None:
+        self._iterator = iterator
+        self._convert_error = convert_error
+
+    def get(self, key: bytes, /) -> bytes | None:
+        """Return the value of a key, or None if the key does not exist."""
+        iterator = self._iterator
+        try:
+            iterator.seek(key)  # This moves to the smallest key >= `key`.
+            return iterator.value() if iterator.key() == key else None
+        except (plyvel.Error, RuntimeError) as error:
+            raise self._convert_error(key, error) from error
+
+    def at_or_before(self, key: bytes, /) -> tuple[bytes, bytes]:
+        """Return the entry with the greatest key <= ``key``. At worst, that is ``LOWEST_KEY``."""
+        iterator = self._iterator
+        try:
+            iterator.seek(key)
+            if iterator.key() != key:
+                iterator.prev()
+            return iterator.item()
+        except (plyvel.Error, RuntimeError) as error:
+            raise self._convert_error(key, error) from error
 
 
 class LevelDBStore(KeyValueStore):
@@ -160,14 +203,6 @@ class LevelDBStore(KeyValueStore):
 
     def get(self, key: bytes, /) -> bytes | None:
         """Return the value of a key, or None if the key does not exist."""
-        if key.startswith(STATE.prefix):
-            # LevelDB compacts a table file after a few hundred point lookups have searched it
-            # without finding their key. With a million active accounts, those compactions took half
-            # of the node's CPU time. Iterators do not trigger them, so the state is read by
-            # iterator.
-            # Appending a zero byte gives the next possible key, so the range holds only `key`.
-            found = list(self.iterate(key, key + b"\0", limit=1))
-            return found[0][1] if found else None
         try:
             return self._reader.get(key, verify_checksums=True)
         except (plyvel.Error, RuntimeError) as error:
@@ -234,6 +269,14 @@ class LevelDBStore(KeyValueStore):
         raise StoreCorrupt(
             self.path, self._describe_tables(start), "the end of a range cannot be read"
         )
+
+    def cursor(self) -> LevelDBCursor:
+        """Return a cursor over the store as it is now. See :meth:`KeyValueStore.cursor`."""
+        try:
+            iterator = self._reader.raw_iterator(verify_checksums=True)
+        except (plyvel.Error, RuntimeError) as error:
+            raise self._read_error(LOWEST_KEY, error) from error
+        return LevelDBCursor(iterator, self._read_error)
 
     def frozen(self) -> LevelDBStore:
         """Return a view for reading that no later write changes. The caller must close it."""

@@ -145,7 +145,7 @@ class Table(Generic[T]):
     def get(self, store: KeyValueStore, key: bytes) -> T | None:
         """Return the record with a key, or None if there is none."""
         data = store.get(self.prefix + key)
-        return None if data is None else self._decode_record(store, key, data)
+        return None if data is None else self.decode(store, key, data)
 
     def scan(
         self,
@@ -172,13 +172,20 @@ class Table(Generic[T]):
         entries = store.iterate(self.prefix + start, end, reverse=reverse, limit=limit)
         for full_key, data in entries:
             key = full_key[len(self.prefix) :]
-            yield key, self._decode_record(store, key, data)
+            yield key, self.decode(store, key, data)
 
     def values(self, store: KeyValueStore) -> Iterator[T]:
         """Iterate over all records in ascending order of keys."""
         return (record for _, record in self.scan(store))
 
-    def _decode_record(self, store: KeyValueStore, key: bytes, data: bytes) -> T:
+    def decode(self, store: KeyValueStore, key: bytes, data: bytes) -> T:
+        """Decode a stored value.
+
+        Args:
+            store: The store that the value was read from. An error names its path.
+            key: The record's key, for an error message.
+            data: The value.
+        """
         try:
             record: T = self._decode(data)
         except msgspec.MsgspecError as error:

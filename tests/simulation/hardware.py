@@ -24,7 +24,7 @@ from ledger.values import encode
 from p2p.errors import P2PError
 from p2p.messages import Message, decode_message
 from storage.errors import StoreCorrupt
-from storage.kv import Batch, KeyValueStore, MemoryBatch
+from storage.kv import LOWEST_KEY, Batch, KeyValueStore, MemoryBatch
 from tests.simulation.checker import Violation
 
 # --- Time -----------------------------------------------------------------------------------------
@@ -284,6 +284,15 @@ class Disk:
         if self.damaged and key in self.damaged:
             raise StoreCorrupt(self.path, f"the record {key[:9].hex()}", "checksum mismatch")
         return self.live.get(key)
+
+    def cursor(self) -> Disk:
+        """Return the disk itself, because its lookups need no preparation."""
+        return self
+
+    def at_or_before(self, key: bytes, /) -> tuple[bytes, bytes]:
+        """Return the entry with the greatest key <= ``key``. At worst, that is ``LOWEST_KEY``."""
+        entries = self.iterate(LOWEST_KEY, key + b"\0", reverse=True, limit=1)
+        return next(entries, (LOWEST_KEY, b""))
 
     def frozen(self) -> KeyValueStore:
         """Fail, because simulated nodes serve no snapshots."""

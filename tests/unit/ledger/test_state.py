@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from itertools import permutations
+from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, call
 
 import msgspec
 import pytest
@@ -18,6 +20,8 @@ from ledger.values import Height, encode
 from mbi.cli.check_proof import ProofRejected
 from node.home import Database
 from storage.chain import StateStore
+from storage.leveldb import LevelDBStore
+from storage.schema import STATE
 from tests.world.chain import Chain, proven_value
 from tests.world.genesis import MYR, address
 from tests.world.operations import pay, register
@@ -139,6 +143,30 @@ def test_the_database_is_read_only_on_cache_misses(
     monkeypatch.setattr(chain.store, "get", get := Mock(wraps=chain.store.get))
     assert all(chain.state.account(address(name)) for name in names)
     assert get.call_count >= 30 if capacity == 10 else not get.called
+
+
+def test_a_new_key_is_looked_up_in_the_database_only_once(
+    chain: Chain, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    key = Account.key(address("newcomer"))
+    monkeypatch.setattr(chain.store, "get", get := Mock(wraps=chain.store.get))
+    assert chain.state.record(key) is None
+    chain.execute(*make_registrations(chain, "newcomer"))
+    assert get.call_args_list.count(call(STATE.prefix + key)) == 1
+
+
+def test_a_stored_block_is_visible_in_leveldb_after_its_pending_writes_are_released(
+    tmp_path: Path,
+) -> None:
+    """Without caches, each read uses a cursor that may have been created before the block."""
+    with closing(LevelDBStore.create(tmp_path, sync_writes=False)) as store:
+        chain = Chain(store=store)
+        set_cache_bytes(chain, 0)
+        key = Account.key(address("newcomer"))
+        assert chain.state.get(key) is None
+        chain.execute(*make_registrations(chain, "newcomer"))
+        assert chain.state.get(key) is not None
+        assert chain.state.prove(key).key == key
 
 
 def test_an_update_yields_after_each_database_read(

@@ -195,6 +195,17 @@ def test_a_stored_block_that_does_not_match_its_hash_is_rejected() -> None:
         list(world.chain.blocks(1, 2))
 
 
+def test_the_head_changes_when_its_batch_is_written_and_not_before() -> None:
+    chain = Chain()
+    chain.blocks(1)
+    step = chain.apply(chain.next_block())
+    with write_batch(chain.store) as batch:
+        assert chain.chain.head().height == 1
+        chain.chain.add_finalized(batch, *step)
+        assert chain.chain.head().height == 1
+    assert chain.chain.head().height == 2
+
+
 def test_a_missing_head_or_sentinel_is_reported_as_corruption() -> None:
     store = MemoryStore()
     with raises_storage_error("store_corrupt", "the head"):

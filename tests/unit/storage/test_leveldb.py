@@ -10,10 +10,12 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
+from random import Random
 
 import pytest
 
 from storage.errors import StoreCorrupt
+from storage.kv import LOWEST_KEY, KeyValueStore, MemoryStore
 from storage.leveldb import (
     WRITE_BUFFER_BYTES_RANGE,
     LevelDBStore,
@@ -153,6 +155,7 @@ def read_all(path: Path, *, reverse: bool = False) -> dict[bytes, bytes]:
     with closing(LevelDBStore.open(path)) as store:
         found = dict(store.iterate(b"\x01", b"\xfe", reverse=reverse))
         assert {key: store.get(key) for key in found} == found
+        assert {key: store.cursor().get(key) for key in found} == found
     return found
 
 
@@ -200,6 +203,9 @@ def test_an_unreadable_table_does_not_appear_empty(tmp_path: Path) -> None:
         for reverse in (False, True):
             with pytest.raises(StoreCorrupt, match=table.name):
                 list(store.iterate(b"k", b"l", reverse=reverse))
+        for look_up in (store.cursor().get, store.cursor().at_or_before):
+            with pytest.raises(StoreCorrupt, match=table.name):
+                look_up(b"k0001")
     with pytest.raises(StoreCorrupt, match=table.name):
         LevelDBStore.open(path)
 
@@ -213,7 +219,7 @@ def test_a_corrupt_state_record_is_reported_instead_of_its_older_value(tmp_path:
         with closing(LevelDBStore.open(path)) as store:
             with write_batch(store) as batch:
                 batch.put(key, value)
-            assert (store.get(key), store.get(key[:-1])) == (value, None)
+            assert (store.cursor().get(key), store.cursor().get(key[:-1])) == (value, None)
     LevelDBStore.open(path).close()  # Opening converts the log into a table file.
     table = max(path.glob("*.ldb"))
     flip_bit(table, table.read_bytes().index(b"latest"), 0)
@@ -221,7 +227,7 @@ def test_a_corrupt_state_record_is_reported_instead_of_its_older_value(tmp_path:
         closing(LevelDBStore.open(path)) as store,
         raises_storage_error("store_corrupt", match=table.name),
     ):
-        store.get(key)
+        store.cursor().get(key)
 
 
 # --- Writing --------------------------------------------------------------------------------------
@@ -276,17 +282,53 @@ def test_reading_the_state_starts_no_compaction(tmp_path: Path) -> None:
     create_two_tables(tmp_path)
     before = sorted(tmp_path.glob("*.ldb"))
     with closing(LevelDBStore.open(tmp_path)) as store:
+        cursor = store.cursor()
         for _ in range(1000):
-            assert (store.get(b"sb"), store.get(b"sbb")) == (b"old" * 2000, None)
+            assert (cursor.get(b"sb"), cursor.get(b"sbb")) == (b"old" * 2000, None)
     assert sorted(tmp_path.glob("*.ldb")) == before
 
 
-def test_a_corrupt_record_does_not_expose_the_value_that_it_replaced(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("method", "key"), [("get", b"sa"), ("at_or_before", b"sa"), ("at_or_before", b"saa")]
+)
+def test_a_corrupt_record_does_not_expose_the_value_that_it_replaced(
+    tmp_path: Path, method: str, key: bytes
+) -> None:
     create_two_tables(tmp_path)
     newest = max(tmp_path.glob("*.ldb"))
     flip_bit(newest, newest.read_bytes().index(b"NEW"), 0)
     with closing(LevelDBStore.open(tmp_path)) as store, pytest.raises(StoreCorrupt):
-        store.get(b"sa")
+        getattr(store.cursor(), method)(key)
+
+
+def test_a_cursor_agrees_with_a_sorted_dictionary(tmp_path: Path) -> None:
+    """Each cursor serves many lookups, so its iterator changes direction repeatedly."""
+    random = Random(1)
+    keys = [b"k%d" % number for number in range(30)]
+    model = {LOWEST_KEY: b""}
+    with closing(LevelDBStore.create(tmp_path, sync_writes=False)) as on_disk:
+        stores: list[KeyValueStore] = [on_disk, MemoryStore()]
+        for _ in range(50):
+            written, deleted = random.sample(keys, 2)
+            model[written] = random.randbytes(2)
+            model.pop(deleted, None)
+            for store in stores:
+                with write_batch(store) as batch:
+                    batch.put(written, model[written])
+                    batch.delete(deleted)
+                cursor = store.cursor()
+                for key in random.sample(keys, 10):
+                    closest = max(other for other in model if other <= key)
+                    assert cursor.at_or_before(key) == (closest, model[closest])
+                    assert cursor.get(key) == model.get(key)
+
+
+def test_a_cursor_of_a_closed_store_raises_a_storage_error(tmp_path: Path) -> None:
+    with closing(LevelDBStore.create(tmp_path)) as store:
+        cursor = store.cursor()
+    for use in (store.cursor, lambda: cursor.get(b"k"), lambda: cursor.at_or_before(b"k")):
+        with raises_storage_error("store_closed"):
+            use()
 
 
 @pytest.mark.parametrize(("database_mib", "factor"), [(0, 1), (256, 1), (768, 3), (10_000, 6)])
