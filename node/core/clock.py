@@ -19,8 +19,7 @@ from __future__ import annotations
 import fcntl
 import mmap
 import time
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Final, Literal, get_args
 
@@ -148,27 +147,35 @@ class CpuTimers:
         A measurement costs a few microseconds, so measure a group of transactions or a whole block,
         never a single transaction.
         """
-        return self._run_stage(stage)
+        return _Measurement(self, stage)
 
     def add(self, stage: Stage, seconds: float) -> None:
         """Add a worker thread's CPU time to the total of a stage."""
         self.seconds[stage] += seconds
 
-    @contextmanager
-    def _run_stage(self, stage: Stage) -> Iterator[None]:
-        outer_stage = self._current_stage
-        if stage == outer_stage:
-            yield
-            return
-        self._switch_to(stage)
-        try:
-            yield
-        finally:
-            self._switch_to(outer_stage)
+    def switch_to(self, stage: Stage | None) -> Stage | None:
+        """Attribute the CPU time from now on to a stage, or to none. Return the previous stage."""
+        previous_stage = self._current_stage
+        if stage != previous_stage:
+            now_s = time.thread_time()
+            if previous_stage is not None:
+                self.seconds[previous_stage] += now_s - self._stage_started_s
+            self._current_stage = stage
+            self._stage_started_s = now_s
+        return previous_stage
 
-    def _switch_to(self, stage: Stage | None) -> None:
-        now_s = time.thread_time()
-        if self._current_stage is not None:
-            self.seconds[self._current_stage] += now_s - self._stage_started_s
-        self._current_stage = stage
-        self._stage_started_s = now_s
+
+class _Measurement:
+    """One ``with`` statement. A class is several times as fast as ``contextlib.contextmanager``."""
+
+    __slots__ = ("_outer_stage", "_stage", "_timers")
+
+    def __init__(self, timers: CpuTimers, stage: Stage) -> None:
+        self._timers = timers
+        self._stage: Stage = stage
+
+    def __enter__(self) -> None:
+        self._outer_stage = self._timers.switch_to(self._stage)
+
+    def __exit__(self, *exception: object) -> None:
+        self._timers.switch_to(self._outer_stage)

@@ -76,7 +76,8 @@ class Metrics:
         )
         self.http_requests: collections.Counter[tuple[str, str]] = collections.Counter()
         """Number of HTTP responses by route pattern and status code. The pattern is ``none`` if no
-        route matched. A plain dictionary is cheaper per request than a Prometheus counter."""
+        route matched, or if the response was decided before routing. A plain dictionary is cheaper
+        per request than a Prometheus counter."""
         self.http_rejected = counter(
             "http_rejected",
             "HTTP requests rejected and connections closed because of a limit, by reason",

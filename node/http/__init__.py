@@ -6,7 +6,7 @@
    ``clients`` determines which client a connection or a request belongs to.
 2. ``limits`` runs the request within the client's CPU budget, which ``budget`` keeps.
 3. ``middleware`` checks the Host and Origin headers, and turns exceptions into the error responses
-   that ``problems`` defines.
+   that ``problems`` defines. A route that streams its response starts it with ``start_stream``.
 4. ``routing`` parses the parameters, calls a function in ``routes``, and serializes its result.
 
 ``openapi`` and ``wire_schema`` generate machine-readable descriptions from the same functions and

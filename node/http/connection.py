@@ -197,8 +197,7 @@ class HttpConnection(asyncio.Protocol):
 
     def _update_memory(self) -> None:
         if self.client.is_trusted:
-            self._table.set_memory(self, 0)
-            return
+            return  # Its memory is not counted.
         size_bytes = self._input_bytes + self._reserved_bytes + self._output_bytes
         if self.is_busy:
             pipelined_bytes = max(0, self._input_bytes - self._request_bytes)

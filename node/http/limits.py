@@ -4,9 +4,8 @@ A client may have only a limited number of requests in progress. Each request ru
 pieces of work that are charged to the client's CPU budget (see ``node.http.budget``). A *scheduler*
 grants the turns. A connection's *job* is the sequence of turns in which its requests run.
 
-``RequestLimiter`` wraps the whole aiohttp application and is not one of its middlewares. aiohttp
-resolves the route and handles ``Expect`` before it calls a middleware, and that work must be
-charged too.
+``RequestLimiter`` wraps ``node.http.middleware`` and the whole aiohttp application, so that the
+work of checking the headers and finding the route is charged too.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from aiohttp import web
 
 from node.core.metrics import Metrics
 from node.http.connection import CONNECTION, ConnectionTable, HttpConnection
-from node.http.problems import BadRequest, Problem, RateLimited, TooManyConnections
+from node.http.problems import Problem, RateLimited, TooManyConnections
 
 QUEUE_WAIT_S_MAX: Final = 5.0
 """Longest wait for a request's first turn. It stays below the usual client timeout of 10 s."""
@@ -31,7 +30,7 @@ HeaderWriter = Callable[[web.BaseRequest, web.StreamResponse], None]
 
 
 class RequestLimiter:
-    """The function that aiohttp calls for each request."""
+    """Applies the limits. aiohttp calls :meth:`handle` for each request."""
 
     def __init__(
         self,
@@ -54,11 +53,12 @@ class RequestLimiter:
         self._metrics = metrics
         self._add_headers = add_headers
 
-    async def __call__(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Respond to a request, or reject it with status 429."""
-        if request.transport is None:
+        transport = request.transport
+        if transport is None:
             raise ConnectionResetError("the client has disconnected")
-        connection = cast("HttpConnection", request.transport.get_protocol())
+        connection = cast("HttpConnection", transport.get_protocol())
         request[CONNECTION] = connection
         connection.begin_request(request)
         try:
@@ -123,10 +123,7 @@ class RequestLimiter:
         return True
 
     async def _respond(self, request: web.BaseRequest) -> web.StreamResponse:
-        try:
-            response = await self._application(request)
-        except web.HTTPException as error:  # aiohttp has rejected the Expect header.
-            response = BadRequest(error.reason).response()
+        response = await self._application(request)
         return await _send(request, response)
 
     async def _reject(self, request: web.BaseRequest, problem: Problem) -> web.StreamResponse:

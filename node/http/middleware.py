@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
 from functools import lru_cache
 from ipaddress import ip_address
-from typing import Final
+from typing import Final, cast
 from urllib.parse import urlsplit
 
 from aiohttp import web
@@ -15,6 +14,7 @@ from aiohttp import web
 from ledger.errors import InvariantViolation, LedgerError
 from node.config import HttpConfig
 from node.http import problems
+from node.http.limits import Handler
 from node.http.problems import COMMON_HEADERS, Problem
 from node.http.routing import HEIGHT_HEADER, NODE
 from node.node import Node
@@ -46,37 +46,58 @@ class _HeadersOnly(Exception):
         self.response = web.Response(status=stream.status, headers=stream.headers)
 
 
-@web.middleware
-async def handle_request(
-    request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
-) -> web.StreamResponse:
-    """Validate the headers, run the route, turn exceptions into responses, and count the result."""
-    node = request.app[NODE]
-    response: web.StreamResponse
-    try:
-        _validate_headers(request, node.home.config.http)
-        if _is_preflight(request):
-            response = web.Response(status=204, headers=COMMON_HEADERS | PREFLIGHT_HEADERS)
-        else:
-            response = await handler(request)
-    except _HeadersOnly as head:
-        response = head.response
-    except ConnectionError:
-        raise  # The client has disconnected, so no response can be sent.
-    except Exception as error:
-        response = _error_response(request.app, error)
-    resource = request.match_info.route.resource
-    route = "none" if resource is None else resource.canonical
-    node.metrics.http_requests[route, str(response.status)] += 1
-    return response
+class Middleware:
+    """Wraps the aiohttp application.
+
+    This is not one of aiohttp's own middlewares, which add several function calls to each request.
+
+    Args:
+        app: The application, which holds the node and ``FATAL_ERROR``.
+        dispatch: Finds the route of a request, and runs it.
+    """
+
+    def __init__(self, app: web.Application, dispatch: Handler) -> None:
+        self._app = app
+        self._node = app[NODE]
+        self._dispatch = dispatch
+
+    async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        """Check the headers, run the route, turn an exception into a response, and count it."""
+        node = self._node
+        resource = None
+        response: web.StreamResponse
+        try:
+            _validate_headers(request, node.home.config.http)
+            if _is_preflight(request):
+                response = web.Response(status=204, headers=COMMON_HEADERS | PREFLIGHT_HEADERS)
+            else:
+                try:
+                    response = await self._dispatch(request)
+                finally:
+                    resource = cast("web.Request", request).match_info.route.resource
+        except _HeadersOnly as head:
+            response = head.response
+        except ConnectionError:
+            raise  # The client has disconnected, so no response can be sent.
+        except Exception as error:
+            response = _error_response(self._app, error)
+        if not response.prepared:  # A stream has already sent its headers.
+            add_headers(node, request, response)
+        route = "none" if resource is None else resource.canonical
+        node.metrics.http_requests[route, str(response.status)] += 1
+        return response
 
 
-async def on_response_prepare(request: web.Request, response: web.StreamResponse) -> None:
-    """Complete the headers of a response or stream. aiohttp calls this before it sends them."""
+async def start_stream(request: web.Request, response: web.StreamResponse) -> None:
+    """Complete and send the headers of a stream. A route calls this instead of ``prepare``.
+
+    For a HEAD request, this ends the route with an exception, which :class:`Middleware` catches.
+    """
     # aiohttp omits the body of a complete response to a HEAD request, but not that of a stream.
-    if request.method == "HEAD" and not isinstance(response, web.Response):
+    if request.method == "HEAD":
         raise _HeadersOnly(response)
     add_headers(request.app[NODE], request, response)
+    await response.prepare(request)
 
 
 def add_headers(node: Node, request: web.BaseRequest, response: web.StreamResponse) -> None:
@@ -99,7 +120,7 @@ def add_headers(node: Node, request: web.BaseRequest, response: web.StreamRespon
         response.headers["Access-Control-Expose-Headers"] = EXPOSED_HEADERS
 
 
-def _is_preflight(request: web.Request) -> bool:
+def _is_preflight(request: web.BaseRequest) -> bool:
     return request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers
 
 
@@ -133,32 +154,33 @@ def _error_response(app: web.Application, error: Exception) -> web.Response:
     return response
 
 
-def _validate_headers(request: web.Request, config: HttpConfig) -> None:
+def _validate_headers(request: web.BaseRequest, config: HttpConfig) -> None:
     """Raise a Problem for a request from another website, or with an unsupported header."""
-    host = request.headers.get("Host", "")
+    headers = request.headers
+    host = headers.get("Host", "")
     if host and not _is_allowed_host(host, config.allowed_hosts):
         raise problems.ForbiddenOrigin(
             f"the host name {host[:ECHOED_CHARACTERS_MAX]!a} is not allowed; use the node's IP "
             "address, or add the name to http.allowed_hosts"
         )
-    origin = request.headers.get("Origin")
+    origin = headers.get("Origin")
     if origin is not None and not _is_allowed_origin(request, origin, config):
         raise problems.ForbiddenOrigin(
             f"requests from pages of {origin[:ECHOED_CHARACTERS_MAX]!a} are not allowed; add "
             "the site to http.allowed_origins"
         )
-    if "Idempotency-Key" in request.headers and request.method == "POST":
+    if "Idempotency-Key" in headers and request.method == "POST":
         raise problems.BadRequest(
             "the Idempotency-Key header would not prevent a second payment, because the key must "
             "be signed; pass idempotency_key in the body of /v1/transactions/prepare instead"
         )
-    if "Content-Encoding" in request.headers:
+    if "Content-Encoding" in headers:
         raise problems.UnsupportedMediaType(
             "compressed bodies are not supported; send the body without Content-Encoding"
         )
 
 
-def _is_allowed_origin(request: web.Request, origin: str, config: HttpConfig) -> bool:
+def _is_allowed_origin(request: web.BaseRequest, origin: str, config: HttpConfig) -> bool:
     """Return whether a browser may send this request on behalf of a page of ``origin``."""
     if origin in config.allowed_origins:
         return True

@@ -49,7 +49,7 @@ async def read_body(request: web.Request) -> bytes:
     # A small body usually arrives with the headers. In that case, skip the timeout, because
     # setting it up would cost more than the read.
     if length is not None and request.content.is_eof():
-        return await request.content.read()
+        return request.content.read_nowait()
     body = bytearray()
     try:
         async with asyncio.timeout(BODY_TIMEOUT_S):

@@ -474,13 +474,17 @@ class Route:
                 parser=Parser(parser_for(Height).parse, MIN_HEIGHT_DESCRIPTION),
                 is_required=False,
             )
+        self._needs_parameters = self.is_paginated or any(
+            parameter.is_required for parameter in self.parameters.values()
+        )
+        """Whether the function needs any parameter even if the request has no query."""
 
     @property
     def is_paginated(self) -> bool:
         """Whether the route takes the pagination parameters."""
         return self._page_argument is not None
 
-    async def handle(self, request: web.Request) -> web.StreamResponse:
+    async def handle(self, node: Node, request: web.Request) -> web.StreamResponse:
         """Parse the request, call the route function, and serialize its result."""
         arguments = self._parse_parameters(request)
         if self.body is not None:
@@ -490,7 +494,6 @@ class Route:
         if self._request_argument is not None:
             arguments[self._request_argument] = request
 
-        node = request.app[NODE]
         if "min_height" in arguments:
             await wait_for_height(node, arguments.pop("min_height"))
         # A new block becomes readable in the database (node.chain) just before node.progress is
@@ -528,6 +531,8 @@ class Route:
 
     def _parse_parameters(self, request: web.Request) -> dict[str, Any]:
         """Return the function arguments that come from the path and the query."""
+        if not (request.query_string or self._needs_parameters):
+            return {}  # This shortcut matters for the submission of single transactions.
         # The query of a web page belongs to the browser. Other sites append to the links they show.
         query: Mapping[str, str] = {} if self.media_type == "text/html" else request.query
         texts = {**query, **request.match_info}

@@ -45,6 +45,7 @@ from node.http.event_ids import (
     require_start_block,
     resolve_cursor,
 )
+from node.http.middleware import start_stream
 from node.http.problems import COMMON_HEADERS, InvalidParameter
 from node.http.routes.blocks import Block, describe_block
 from node.http.routes.consensus import Consensus, consensus
@@ -188,7 +189,7 @@ async def events(
     # X-Accel-Buffering tells a reverse proxy such as nginx to forward each message immediately.
     response = web.StreamResponse(headers=COMMON_HEADERS | {"X-Accel-Buffering": "no"})
     response.content_type = "text/event-stream"
-    await response.prepare(request)
+    await start_stream(request, response)
     task = asyncio.current_task()
     assert task is not None
     feed.streams.add(task)

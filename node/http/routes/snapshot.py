@@ -19,6 +19,7 @@ from typing import Final
 from aiohttp import web
 
 from node.http.connection import CONNECTION, CONNECTION_TABLE
+from node.http.middleware import start_stream
 from node.http.problems import COMMON_HEADERS, SnapshotForbidden, SnapshotUnavailable
 from node.http.routing import get
 from node.node import Node
@@ -80,7 +81,7 @@ async def snapshot(node: Node, request: web.Request) -> web.StreamResponse:
             # X-Accel-Buffering keeps a reverse proxy from copying the whole file to its own disk.
             response = web.StreamResponse(headers=COMMON_HEADERS | {"X-Accel-Buffering": "no"})
             response.content_type = MEDIA_TYPE
-            await response.prepare(request)
+            await start_stream(request, response)
             try:
                 await _send(node, request, response, parts)
             except TimeoutError:  # The client reads too slowly, so close its connection.

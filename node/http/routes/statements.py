@@ -26,6 +26,7 @@ from ledger.values import (
 )
 from node import statement_csv
 from node.http.connection import CONNECTION
+from node.http.middleware import start_stream
 from node.http.periods import (
     EndTime,
     StartTime,
@@ -346,7 +347,7 @@ async def account_statement_csv(
     response = web.StreamResponse(headers=COMMON_HEADERS | {"Content-Disposition": disposition})
     response.content_type = CSV_TYPE
     response.charset = "utf-8"
-    await response.prepare(request)
+    await start_stream(request, response)
     try:
         async for text in _csv_pieces(node, statement, order):
             await response.write(text.encode())

@@ -15,6 +15,7 @@ from node.core.mempool import WEIGHT_MAX
 from node.core.progress import SAMPLE_INTERVAL_MS, Sample
 from node.http.collector import render_metrics
 from node.http.connection import CONNECTION_TABLE
+from node.http.middleware import start_stream
 from node.http.problems import COMMON_HEADERS, NotReady
 from node.http.routing import JSON_TYPE, VERSION, ResponseModel, get
 from node.node import Node
@@ -106,7 +107,7 @@ async def genesis(node: Node, request: web.Request) -> dict[str, Any]:
     response = web.StreamResponse(headers=COMMON_HEADERS)
     response.content_type = JSON_TYPE
     response.content_length = path.stat().st_size
-    await response.prepare(request)
+    await start_stream(request, response)
     for offset in range(0, response.content_length, GENESIS_CHUNK_BYTES):
         await response.write(_read_chunk(path, offset))
         await request.writer.drain()

@@ -20,6 +20,7 @@ from mbi.sdk.client import Client
 from node.http import routing
 from node.http.event_ids import END_INDEX, Position
 from node.http.routes import events
+from node.http.routing import NODE
 from node.http.transaction_models import final_transactions
 from node.readiness import Readiness
 from tests.unit.node.http.conftest import Served
@@ -263,6 +264,7 @@ async def test_stream_yields_to_the_event_loop_after_each_block(topics: frozense
     chain.blocks(9)
     node = make_observer(chain)
     request = make_mocked_request("GET", "/v1/events")
+    request.app[NODE] = node
     feed = request.app[events.FEED] = events.Feed(node)
     with patch.object(feed, "read", wraps=feed.read) as read:
         reading = asyncio.ensure_future(
