@@ -36,8 +36,14 @@ class Movement(NamedTuple):
     amount: int
     """The change in minor units. It is negative for a debit."""
     counterparty: Address | None = None
-    """The other account of a transfer, the issuer of a mint, the intended receiver of a lock, or
-    the giver of a delivery."""
+    """The other account involved, which depends on ``kind``:
+
+    - ``transfer``: the recipient for the debit, and the sender for the credit.
+    - ``mint``: the issuer.
+    - ``lock``: the intended receiver.
+    - ``delivery``: the giver.
+    - ``burn`` and ``release``: None.
+    """
     settlement: Digest | None = None
     """For a lock, a delivery or a release, the id of the settlement or court order."""
 

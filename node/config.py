@@ -32,8 +32,8 @@ RETENTION_S_MIN: Final = 24 * 3600
 """Shortest retention on a production network. The *retention* is how long a node keeps a block
 before pruning it. Clients and peers need the recent blocks to recover from an outage."""
 DEV_RETENTION_S_MIN: Final = 15 * 60
-"""Shortest retention on a development network. Every node needs the last 11 minutes of blocks to
-detect repeated transactions, so a much shorter retention could not be honoured."""
+"""Shortest retention on a development network. It is a little longer than the 11 minutes of blocks
+that every node must keep to detect repeated transactions."""
 RETENTION_S_MAX: Final = 100 * 366 * 24 * 3600
 """Longest retention: about 100 years."""
 
@@ -89,7 +89,8 @@ class HttpConfig(Section, frozen=True):
     connections_max: Annotated[int, Meta(ge=2, le=10_000)] = 1000
     """Limit on open connections. Each needs a file descriptor."""
     client_connections_max: Annotated[int, Meta(ge=1, le=10_000)] = 64
-    """Limit on the requests, including event streams, that one untrusted client has in progress."""
+    """Limit on the requests, including event streams, that one untrusted client has in progress.
+    Despite the name, it counts requests. The client may keep twice as many connections open."""
     buffer_mib: Annotated[int, Meta(ge=4, le=65_536)] = 64
     """Limit on the memory for the requests and unsent responses of untrusted clients."""
 
@@ -204,8 +205,9 @@ class DevConfig(Section, frozen=True):
     """Settings that are allowed only if the genesis marks the network as a development network."""
 
     clock_file: Text | None = None
-    """The file through which all nodes on one machine share a clock that ``POST /dev/clock`` can
-    move forward. The path is relative to the home directory."""
+    """The path of the clock file, relative to the home directory. The file holds an offset that is
+    added to the system time. The nodes of a local network share the file, so ``POST /dev/clock``
+    moves all their clocks forward."""
 
 
 class NameConfig(Section, frozen=True):

@@ -1,7 +1,8 @@
 """Runs a node as an operating-system process: start-up, signals and shutdown.
 
-SIGTERM and SIGINT stop the process within :data:`SHUTDOWN_TIMEOUT_S`. SIGHUP reloads the list of
-peers. So does a change to the *member files*, which list the nodes of each member organisation.
+SIGTERM and SIGINT stop the process within :data:`SHUTDOWN_TIMEOUT_S`. The node reloads its list
+of peers on SIGHUP, and whenever a *member file* changes. Each member file lists the nodes of one
+member organisation.
 
 An unexpected error in any task stops the process with a non-zero exit code, and the last line on
 standard error gives the reason. A supervisor, such as systemd, should restart the process unless
@@ -45,9 +46,9 @@ MEMBERS_POLL_S: Final = 1.0
 """Interval at which the node checks whether its member files have changed."""
 
 EXIT_FAILED: Final = 1
-"""The exit code after a failure that a restart may cure, such as a full disk or a port in use."""
+"""The exit code after a failure that a restart may fix, such as a full disk or a port in use."""
 EXIT_NEEDS_OPERATOR: Final = 2
-"""The exit code after a failure that a restart cannot cure. A supervisor must not restart."""
+"""The exit code after a failure that a restart cannot fix. A supervisor must not restart."""
 INCURABLE_CAUSES: Final = frozenset({"store_corrupt", "write_failed", "protocol_version"})
 """The error codes for which a running node exits with :data:`EXIT_NEEDS_OPERATOR`.
 
@@ -97,18 +98,20 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             runner.run(_serve(node, environment, parent_id))
     except (Exception, BaseExceptionGroup) as error:
-        cause = _root_cause(error)
-        code = _error_code(cause)
-        is_known_failure = isinstance(cause, FatalError | StorageError) or code in INCURABLE_CAUSES
+        root_error = _root_cause(error)
+        code = _error_code(root_error)
+        is_known_failure = (
+            isinstance(root_error, FatalError | StorageError) or code in INCURABLE_CAUSES
+        )
         if not is_known_failure:
-            log.error("task_failed", exc_info=cause)  # Probably a bug, so log the traceback.
-        sys.stderr.write(f"node stopped: {code}: {cause}\n")
-        return exit_code_for(cause)
+            log.error("task_failed", exc_info=root_error)  # Probably a bug, so log the traceback.
+        sys.stderr.write(f"node stopped: {code}: {root_error}\n")
+        return exit_code_for(root_error)
     return 0
 
 
 def exit_code_for(error: BaseException) -> int:
-    """Return the exit code that tells a supervisor whether a restart can cure a failure."""
+    """Return the exit code that tells a supervisor whether a restart can fix a failure."""
     return EXIT_NEEDS_OPERATOR if _error_code(error) in INCURABLE_CAUSES else EXIT_FAILED
 
 
@@ -191,7 +194,8 @@ def _reload_peers(node: Node, environment: Mapping[str, str]) -> None:
 async def _watch_members(node: Node, environment: Mapping[str, str]) -> None:
     """Reload the peers whenever a member file changes, so that removing a peer needs no SIGHUP.
 
-    A file's version is its inode number and change time, so a replaced file counts as changed too.
+    To detect a change, the node compares each file's *version*: its inode number and change time.
+    This detects both a file that was edited and a file that was replaced.
     """
     # No versions are known at first, so the first poll always reloads the files. That catches any
     # change that was made while the node was starting.

@@ -63,7 +63,7 @@ def chamber_sizes(validators: Iterable[Validator]) -> tuple[int, int]:
 
 
 def describe_validator(validator: Validator) -> dict[str, str]:
-    """Return all fields of a validator except its name, by label."""
+    """Map display labels to the values of a validator's fields. The name is left out."""
     return {
         "organisation": validator.organisation,
         "chamber": validator.chamber.name.lower(),
@@ -74,7 +74,7 @@ def describe_validator(validator: Validator) -> dict[str, str]:
 
 def describe_classes(classes: Iterable[AssetClass]) -> str:
     """List asset classes by name, such as those that an organisation has the power to regulate."""
-    return ", ".join(item.name.lower() for item in classes) or "none"
+    return ", ".join(asset_class.name.lower() for asset_class in classes) or "none"
 
 
 def describe_keys(account: Account) -> str:
@@ -86,8 +86,11 @@ def describe_keys(account: Account) -> str:
 def _describe_organisation(genesis: Genesis, organisation: Organisation) -> dict[str, object]:
     admin = genesis.records[Account.key(organisation.admin)]
     assert isinstance(admin, Account)
-    licences = [genesis.records.get(Licence.key(organisation.id, item)) for item in AssetClass]
-    descriptions = [_describe_licence(item) for item in licences if isinstance(item, Licence)]
+    # The entry is None for each class in which the organisation has no licence.
+    records = [
+        genesis.records.get(Licence.key(organisation.id, asset_class)) for asset_class in AssetClass
+    ]
+    descriptions = [_describe_licence(record) for record in records if isinstance(record, Licence)]
     return {
         "name": organisation.name,
         "chamber": organisation.kind.name.lower(),
@@ -108,10 +111,10 @@ def _describe_status(account: Account) -> str:
 
 
 def _describe_licence(licence: Licence) -> str:
-    """Return a licence's class, followed by any terms that differ from a founder's licence.
+    """Return a licence's class, followed by any terms that differ from the defaults.
 
-    A founding organisation is the regulator of its own licence. The licence never expires, has the
-    scope "genesis", and has no sandbox (the limits of a trial licence).
+    The defaults are the terms that ``mbi genesis new`` gives every licence: the holder is its own
+    regulator, the scope is "genesis", and there is no expiry and no sandbox (trial limits).
     """
     details = []
     if licence.regulator != licence.holder:

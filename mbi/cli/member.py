@@ -242,11 +242,11 @@ def new(session: Session, /, organisation_id: str, **options: Any) -> None:
         is_observer=options["is_observer"],
     )
     node = _NewNode(options["node_name"] or f"{organisation_id}-1", node_options)
-    content = node.added_to(Member(organisation))
+    member_data = node.added_to(Member(organisation))
     if not has_admin_key:
         session.keys.add(admin_name, admin_seed, is_encrypted=not options["unencrypted"])
-    node.create_home(publish=lambda: create_file(file, content.encode()))
-    _print_member(session, file, content)
+    node.create_home(publish=lambda: create_file(file, member_data.encode()))
+    _print_member(session, file, member_data)
     session.output.note(f"back up {admin_path} and {node_options.home / 'keys'}")
     session.output.note(f"send {file} to the other members")
 
@@ -264,9 +264,9 @@ def add(session: Session, /, file: Path, name: str, **options: Any) -> None:
       mbi member add bank.toml bank-api --home api --observer
     """
     node = _NewNode(name, NodeOptions(**options))
-    content = node.added_to(read_member(file))
-    node.create_home(publish=lambda: replace_file(file, content.encode()))
-    _print_member(session, file, content)
+    member_data = node.added_to(read_member(file))
+    node.create_home(publish=lambda: replace_file(file, member_data.encode()))
+    _print_member(session, file, member_data)
     session.output.note(f"the operators of its peers accept it with: {_peers_command(file)}")
 
 
@@ -279,15 +279,15 @@ def remove(session: Session, file: Path, name: str) -> None:
     names = [node.name for node in before.nodes]
     if name not in names:
         raise UsageError(f"{file} has no node named {name!r}; its nodes are: {', '.join(names)}")
-    content = replace(
+    member_data = replace(
         before,
         validators=tuple(node for node in before.validators if node.name != name),
         observers=tuple(node for node in before.observers if node.name != name),
     )
-    replace_file(file, content.encode())
-    _print_member(session, file, content)
+    replace_file(file, member_data.encode())
+    _print_member(session, file, member_data)
     session.output.note(f"every operator must now run: {_peers_command(file)}")
-    if content.validators != before.validators:
+    if member_data.validators != before.validators:
         session.output.note(
             f"it stays a validator until this is approved: {_propose_command(file)}"
         )
@@ -335,10 +335,10 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
         else validator
         for validator in before.validators
     )
-    content = replace(before, validators=validators)
-    replace_file(file, content.encode())
-    _update_member_file_in_home(home, content, node_key)
-    _print_member(session, file, content)
+    member_data = replace(before, validators=validators)
+    replace_file(file, member_data.encode())
+    _update_member_file_in_home(home, member_data, node_key)
+    _print_member(session, file, member_data)
     session.output.note(f"back up {next_path}, and then run: {_propose_command(file)}")
 
 
@@ -352,7 +352,7 @@ def show(session: Session, file: Path) -> None:
 @member.command(params=sending_options())
 @_file_argument
 def admit(session: Session, /, file: Path, **send_options: Any) -> None:
-    r"""Register the organisation in a member file on a running network.
+    r"""Register an organisation on a running network, using its member file.
 
     The signer must be the admin of an organisation with the `membership` power. The licences,
     powers, weight and validators in the file are not granted by this command.
@@ -361,18 +361,18 @@ def admit(session: Session, /, file: Path, **send_options: Any) -> None:
     Example:
       mbi member admit bank.toml --from ministry-admin --wait
     """
-    content = read_member(file)
-    organisation = content.ledger_organisation()
+    member_data = read_member(file)
+    organisation = member_data.ledger_organisation()
     operation = RegisterOrganisation(
         source=None,
         organisation=organisation.id,
         name=organisation.name,
         kind=organisation.kind,
-        keys=(KeyWeight(public_key=content.admin_key, weight=1),),
+        keys=(KeyWeight(public_key=member_data.admin_key, weight=1),),
         transfer_threshold=1,
         admin_threshold=1,
     )
-    session.output.note(f"Fingerprint of {file}: {fingerprint(content.digest())}", "bold")
+    session.output.note(f"Fingerprint of {file}: {fingerprint(member_data.digest())}", "bold")
     session.output.note(
         "the organisation starts without licences and powers; see `mbi tx op grant_licence` and "
         "`mbi network propose`"
@@ -507,13 +507,15 @@ def _listen_host(public_host: str) -> str:
 # --- Rotating a key -------------------------------------------------------------------------------
 
 
-def _update_member_file_in_home(home: Path, content: Member, node_key: str) -> None:
+def _update_member_file_in_home(home: Path, member_data: Member, node_key: str) -> None:
     """Update a validator's entry in the copy of the member file that is in the validator's home.
 
     ``mbi doctor`` compares the home's keys with that copy. Without the update, it would report a
     mismatch once the old key is retired. A copy in a read-only directory is left as it is.
     """
-    entry = next(validator for validator in content.validators if validator.node_key == node_key)
+    entry = next(
+        validator for validator in member_data.validators if validator.node_key == node_key
+    )
     for path in member_paths(home):
         stored = read_member(path)
         validators = tuple(entry if old.node_key == node_key else old for old in stored.validators)
@@ -557,9 +559,9 @@ def _promote_next_key(session: Session, home: Path) -> None:
 # --- Output ---------------------------------------------------------------------------------------
 
 
-def _print_member(session: Session, file: Path, content: Member) -> None:
-    organisation = content.organisation
-    preview = Preview(f"Member file {file}", fingerprint(content.digest()))
+def _print_member(session: Session, file: Path, member_data: Member) -> None:
+    organisation = member_data.organisation
+    preview = Preview(f"Member file {file}", fingerprint(member_data.digest()))
     preview.add(
         f"Organisation {organisation.id}",
         {
@@ -571,13 +573,13 @@ def _print_member(session: Session, file: Path, content: Member) -> None:
             "admin key": organisation.admin_key,
         },
     )
-    for node in content.nodes:
+    for node in member_data.nodes:
         values = {"address": node.address or "none", "node key": node.node_key}
         if isinstance(node, MemberValidator):
             preview.add(f"Validator {node.name}", {**values, "consensus key": node.consensus_key})
         else:
             preview.add(f"Observer {node.name}", values)
-    document = msgspec.to_builtins(content)
+    document = msgspec.to_builtins(member_data)
     session.output.document({"file": str(file), "fingerprint": preview.fingerprint, **document})
     for text, style in preview.lines():
         session.output.text(text, style)

@@ -1,12 +1,16 @@
 """Routes for accounts: their keys, their current and past balances, and their transactions.
 
-A *holding* is the state record of one account's balance of one asset. A *title* is an asset that
-represents a unique item, such as a plot of land. Its id is ``REGISTER:REFERENCE``, where the
-register is the asset that lists such items. A *settlement* is an atomic exchange, and each of its
-*legs* moves one amount from a giver to a receiver. The amount is locked until the settlement ends.
-A court order that locks an amount is stored as a settlement too.
+A *holding* is the state record of one account's balance of one asset.
 
-A *position* is the part of a page's cursor that says where the next page starts.
+A *title* represents a unique item, such as a plot of land, and a *register* is a list of titles.
+The ledger stores both as assets. A title's id is ``REGISTER:REFERENCE``.
+
+A *settlement* is an atomic exchange, and each of its *legs* moves one amount from a giver to a
+receiver. Once the giver has affirmed the settlement, the amount is locked until the settlement
+ends. A court order that locks an amount is stored as a settlement too.
+
+A page's cursor contains a *position*, after which the next page starts. A route returns it as
+``Page.last_position``, and receives it in the next request as ``PageRequest.after``.
 
 The loops call ``asyncio.sleep(0)`` to let other tasks run between reads of the database.
 """
@@ -156,8 +160,8 @@ async def account(node: Node, address: Address) -> AccountDetail:
     height = node.progress.height
     first_page = PageRequest(limit=PAGE_ITEMS_MAX)
     locked = _read_locked_amounts(node, address, first_page)
-    asset_ids, next_position = await _find_held_assets(node, address, first_page, asset_type=None)
-    has_more_balances = next_position is not None
+    asset_ids, last_position = await _find_held_assets(node, address, first_page, asset_type=None)
+    has_more_balances = last_position is not None
     if has_more_balances:
         # Other accounts can send so many titles to this one that they fill the first page. Search
         # for the fungible assets separately, so that the account's money is still listed.
@@ -213,9 +217,10 @@ async def account_balances(
         type: Return only the balances of fungible assets, such as money, or only those of titles.
     """
     require_account(node, address)
-    as_of, after = pin_block(node, page, height, at)
+    # The position is the block's height followed by an asset id. `pin_block` splits the two.
+    as_of, after_id = pin_block(node, page, height, at)
     if asset is None:
-        asset_page = page._replace(after=after)  # `after` has no height, only an asset id.
+        asset_page = page._replace(after=after_id)
         asset_ids, last_id = await _find_held_assets(node, address, asset_page, asset_type=type)
     elif type is None:
         asset_ids = [require_asset(node, asset).id]
@@ -252,8 +257,9 @@ async def _find_held_assets(
         if is_wanted:
             asset_ids.append(asset_id)
         elif is_title:
-            # The titles of a register are adjacent, so one step skips all of them. Their common
-            # prefix sorts before them all, and the prefix followed by 0xff sorts after them all.
+            # Skip all titles of this register at once. Their ids share the prefix "REGISTER:". A
+            # descending scan continues below that prefix, and an ascending scan continues above
+            # the prefix followed by 0xff, which is greater than all of these ids.
             title_prefix = (register + separator).encode()
             after = title_prefix if page.descending else title_prefix + b"\xff"
         await asyncio.sleep(0)
@@ -327,8 +333,8 @@ def _locked_amounts(
 ) -> Iterator[tuple[bytes, LockedAmount]]:
     """Yield the amounts that an account has locked, starting after the page's cursor.
 
-    Each amount comes with its position: the settlement id, followed by one byte that numbers the
-    account's locked legs in that settlement.
+    Each amount comes with its position: the settlement id, followed by one byte with the leg's
+    index among the account's locked legs in that settlement.
     """
     after = page.after
     if after is not None and len(after) != DIGEST_BYTES + 1:

@@ -1,8 +1,8 @@
 """Routes for final blocks, their certificates, and the epochs whose validators signed them.
 
 A *certificate* holds the signatures of a quorum of validators on one block. It makes that block and
-all earlier blocks final, so some blocks have no certificate of their own. An *epoch* is a part of
-the chain with a fixed set of validators.
+all earlier blocks final. A block can therefore become final through a later block's certificate,
+without having one of its own. An *epoch* is a part of the chain with a fixed set of validators.
 
 A node may prune (delete) its old blocks. ``node.chain.first_height`` is the first block that it
 retains, and ``node.progress.height`` is the latest block that it has executed and stored.
@@ -135,7 +135,8 @@ class BlockDetail(Block):
     """The canonical msgpack encoding of the header, in hex. The block hash is the SHA-256 hash of
     the domain tag `MBI-HEAD-v1` (padded with zeros to 16 bytes), the chain id and these bytes."""
     history_root: Digest
-    """The Merkle root of the results of all blocks up to and including this one."""
+    """The Merkle root of the history tree, which has one leaf for each block up to and including
+    this one. A leaf covers the block's hash, state root and receipts root."""
     receipts_root: Digest
     """The Merkle root of the receipts of this block's transactions."""
     certificate: Certificate | None
@@ -253,8 +254,9 @@ async def block_transactions(
     Args:
         block: A block height, a block hash, or `latest`.
     """
-    # The cursor holds the block's height and the number of transactions already listed. Without the
-    # height, the pages of `latest` would come from different blocks. The first page has no cursor.
+    # The first page has no cursor, so it starts at offset 0 of the requested block. For later
+    # pages, the cursor holds that block's height and the number of transactions already listed.
+    # The height keeps all pages on the same block, even if `latest` has changed in the meantime.
     reference, offset = decode_position(page, count=2) or (block, 0)
     executed = _require_executed(node, reference)
     count = executed.header.transaction_count

@@ -28,8 +28,8 @@ from node.snapshots.export import Export, can_export
 MEDIA_TYPE: Final = "application/octet-stream"
 
 CERTIFICATION_TIMEOUT_S: Final = 20.0
-"""Longest total wait until the state can be captured and has then been certified. Both steps
-normally take a fraction of a second."""
+"""Timeout for the two waits before a download, together: first until ``can_export`` is true, and
+then until the exported state is certified. Both normally take a fraction of a second."""
 RETRY_AFTER_S: Final = 5
 SLICE_S: Final = 0.001
 """Length of one slice of work. It limits how long the export delays votes and payments."""
@@ -39,8 +39,8 @@ the event loop's time, even for a client that is exempt from the CPU limits."""
 IDLE_PAUSE_FACTOR: Final = 1
 """Replaces ``PAUSE_FACTOR`` while there are no pending transactions that the export could delay."""
 LAG_FACTOR: Final = 8
-"""The *lag* is the time by which a pause ends late. It shows that the node or its machine is busy,
-so the next pause is extended by this multiple of the lag. That leaves more time for payments."""
+"""Extension of a pause as a multiple of the *lag*, which is how late the previous pause ended.
+Lag means that the node or its machine is busy, so the export leaves more time for payments."""
 TIMER_RESOLUTION_S: Final = 0.001
 """The event loop's timers can be this late on an idle node, so this much lag is ignored."""
 EXTENSION_S_MAX: Final = 0.03
@@ -122,27 +122,27 @@ async def _send(
         TimeoutError: The client reads too slowly.
     """
     lag_s = 0.0
-    # The time for which the client may still keep the export waiting. Each slice adds the time that
-    # its data needs at READ_BYTES_PER_S_MIN, and subtracts the time that sending actually took.
-    allowed_wait_s = READ_GRACE_S
+    # The timeout for the next write. It grows by the time that each slice would take to send at
+    # READ_BYTES_PER_S_MIN, and shrinks by the time that sending actually took.
+    write_timeout_s = READ_GRACE_S
     while True:
-        started_s = perf_counter()
+        work_start_s = perf_counter()
         data = bytearray()
         for part in parts:  # This continues where the previous slice stopped.
             data += part
-            if perf_counter() - started_s >= SLICE_S:
+            if perf_counter() - work_start_s >= SLICE_S:
                 break
         if not data:
             return
-        encoded_s = perf_counter()
-        work_s = encoded_s - started_s
-        allowed_wait_s += len(data) / READ_BYTES_PER_S_MIN
-        async with asyncio.timeout(allowed_wait_s):
+        work_end_s = perf_counter()
+        work_s = work_end_s - work_start_s
+        write_timeout_s += len(data) / READ_BYTES_PER_S_MIN
+        async with asyncio.timeout(write_timeout_s):
             await response.write(data)
             await request.writer.drain()  # This bounds the memory that a slow client occupies.
-        allowed_wait_s -= perf_counter() - encoded_s
+        write_timeout_s -= perf_counter() - work_end_s
         factor = PAUSE_FACTOR if len(node.mempool) else IDLE_PAUSE_FACTOR
         pause_s = factor * work_s + min(LAG_FACTOR * lag_s, EXTENSION_S_MAX)
-        resume_s = perf_counter() + pause_s
+        planned_resume_s = perf_counter() + pause_s
         await asyncio.sleep(pause_s)
-        lag_s = max(perf_counter() - resume_s - TIMER_RESOLUTION_S, 0)
+        lag_s = max(perf_counter() - planned_resume_s - TIMER_RESOLUTION_S, 0)
