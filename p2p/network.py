@@ -69,7 +69,10 @@ BATCH_TRANSACTIONS: Final = 1024
 block the receiver's event loop for more than a millisecond."""
 
 BATCH_INTERVAL_S: Final = 0.04
-"""The initial and smallest value of :attr:`Network.batch_interval_s`."""
+"""Minimum time between two sends of gossip batches that are not full. It is shorter than the block
+interval. Under load, this delay gives fewer and larger batches, which wake the peers less often and
+make their batch signature verification cheaper. On an idle network, a transaction is sent without
+delay."""
 
 SENT_BYTE_CPU_S: Final = 1e-8
 """CPU time that a peer is charged for the encryption of each byte that :meth:`Network.send` sends
@@ -157,10 +160,6 @@ class Network:
         """The group of background tasks, or None while the network is not running."""
         self._callback_errors: asyncio.Queue[Exception] = asyncio.Queue()
         """Unexpected exceptions from callbacks. :meth:`run` raises the first of them."""
-        self.batch_interval_s = BATCH_INTERVAL_S
-        """Minimum time between two sends of gossip batches that are not full. A busy node raises
-        it, because fewer and larger batches wake the peers less often and make their signature
-        verification cheaper. On an idle network, a transaction is sent without delay."""
         self._batches: dict[tuple[Peer, ...], _GossipBatch] = {}
         """Buffered gossip, keyed by its recipients."""
         self._batch_timer: asyncio.TimerHandle | None = None
@@ -329,7 +328,7 @@ class Network:
     def gossip(self, wires: Sequence[bytes], *, exclude: Collection[PeerId] = ()) -> None:
         """Send encoded transactions to every connected peer that is not in ``exclude``.
 
-        Transactions are buffered until a batch is full, but for at most :attr:`batch_interval_s`.
+        Transactions are buffered until a batch is full, but for at most :data:`BATCH_INTERVAL_S`.
         """
         peers = self._connected_peers(exclude)
         if not peers:
@@ -343,7 +342,7 @@ class Network:
                 batch = _GossipBatch()
         self._batches[peers] = batch
         if batch.wires and self._batch_timer is None:
-            delay_s = max(0, self._last_flush_s + self.batch_interval_s - monotonic())
+            delay_s = max(0, self._last_flush_s + BATCH_INTERVAL_S - monotonic())
             loop = asyncio.get_running_loop()
             self._batch_timer = loop.call_later(delay_s, self.run_callback, self.flush_gossip)
 

@@ -1,4 +1,4 @@
-"""Chooses the size of this node's proposals, and how long to collect transactions into batches.
+"""Chooses the size of this node's proposals, and how long to collect transactions for them.
 
 **Block size.** A block is notarized only after a quorum has validated its transactions. If that
 takes longer than the view's timeout, the view is nullified (skipped) and the work is repeated, just
@@ -16,10 +16,8 @@ transaction has to wait for that execution.
 transactions. That cost matters only on a busy machine, where blocks are slow to execute. The leader
 therefore waits in proportion to recent execution times before it builds the next block (ADR 0022).
 
-**Gossip interval.** A gossip message has a fixed cost too, for both the sender and the receivers.
-When blocks are further apart, gossip is therefore sent less often.
-
-All three are local choices of a node within the network's limits. They are not protocol rules.
+Size and delay are local choices of the leader within the network's limits. They are not protocol
+rules.
 """
 
 from __future__ import annotations
@@ -37,7 +35,6 @@ from ledger.validators import VoteKind
 from ledger.values import View
 from node.blocks.pool import BlockPool, PoolBlock
 from node.core.shared import Core
-from p2p.network import BATCH_INTERVAL_S
 
 FAST_BLOCK_S: Final = 0.2
 """Time from proposal to notarization below which the size limit may grow."""
@@ -67,9 +64,7 @@ DELAY_S_MAX: Final = 0.45
 """Longest batching delay. The other validators wait 0.8 s for a proposal."""
 IDLE_S: Final = 0.05
 """The batching delay ends when no transaction has arrived for this long, because the clients are
-then probably waiting for this block. This time exceeds the shortest interval of gossip."""
-GOSSIP_INTERVAL_S_MAX: Final = 0.2
-"""Longest interval between gossip batches. A longer one gave no more throughput in measurements."""
+then probably waiting for this block. This time exceeds the interval between gossip batches."""
 
 
 class _TrackedProposal(NamedTuple):
@@ -105,14 +100,6 @@ class Pacing:
         """The weight with which to fill the next block."""
         return min(self._size_limit, self._core.state.parameters.block_weight_max)
 
-    @property
-    def gossip_interval_s(self) -> float:
-        """The minimum time between two gossip batches that are not full."""
-        return min(max(self._batching_delay_s(), BATCH_INTERVAL_S), GOSSIP_INTERVAL_S_MAX)
-
-    def _batching_delay_s(self) -> float:
-        return min(DELAY_S_MAX, DELAY_PER_EXECUTION * fmean(self._execution_times_s))
-
     def delay_s(self, validator_count: int, admission_idle_s: float) -> float:
         """Return how much longer the leader should wait before it builds a block that is not full.
 
@@ -129,8 +116,9 @@ class Pacing:
         # batching delay would only leave it idle.
         if validator_count == 1:
             return interval_left_s
+        batching_s = min(DELAY_S_MAX, DELAY_PER_EXECUTION * fmean(self._execution_times_s))
         # Batching ends when its time is up or when transactions stop arriving, whichever is first.
-        batching_left_s = min(self._batching_delay_s() - elapsed_s, IDLE_S - admission_idle_s)
+        batching_left_s = min(batching_s - elapsed_s, IDLE_S - admission_idle_s)
         return max(interval_left_s, batching_left_s)
 
     def longest_delay_s(self) -> float:

@@ -127,14 +127,6 @@ def test_the_batching_delay_follows_recent_execution_times(leader: Leader) -> No
     ]
 
 
-def test_the_gossip_interval_follows_the_batching_delay_within_limits(leader: Leader) -> None:
-    intervals_s = []
-    for execution_s in (0.001, 0.06, 5.0, 0.001):
-        leader.batching_delay_s(execution_s)
-        intervals_s.append(leader.pacing.gossip_interval_s)
-    assert intervals_s == [0.04, 0.12, 0.2, 0.04]
-
-
 def test_the_batching_delay_is_shorter_than_the_leader_timeout(leader: Leader) -> None:
     assert leader.batching_delay_s(60.0) < Timing().lead_ms / 1000
 
