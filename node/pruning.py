@@ -69,12 +69,24 @@ class Pruning:
             batch = self._store.batch()
             await self._run_with_pauses(self._pruner.delete_steps(batch))
             await self._writer.write(batch)
-            for start, stop in self._pruner.compaction_ranges():
+            ranges = self._pruner.compaction_ranges()
+            for start, stop in ranges:
                 await self._compactor.run(partial(self._store.compact, start, stop))
+            if ranges:
+                await self._delete_replaced_files()
 
     def close(self) -> None:
         """Wait for a running compaction. Call this before the database is closed."""
         self._compactor.close()
+
+    async def _delete_replaced_files(self) -> None:
+        """Delete the files that a compaction has replaced, but that the state's cursor still used.
+
+        LevelDB deletes unused files only at the end of a compaction, and a quiet node may not start
+        another one for hours. The compaction of an empty range is enough.
+        """
+        self._core.database.state_store.refresh()
+        await self._compactor.run(partial(self._store.compact, start=b"", stop=b""))
 
     async def _advance_first_height(self) -> None:
         """Move the first retained height up. The blocks below it become the pruner's backlog."""

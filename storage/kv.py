@@ -90,7 +90,7 @@ class KeyValueStore(Protocol):
         """Return a cursor, which makes a series of lookups cheaper than separate scans.
 
         While the cursor is referenced, the store cannot free the memory and the files that hold the
-        cursor's data. Do not keep it for long.
+        cursor's data. Replace it regularly if the store is being written to.
         """
 
     def frozen(self) -> KeyValueStore:

@@ -137,6 +137,7 @@ def test_a_step_is_bounded_and_compaction_frees_the_disk_space(
             chain.block(*(chain.wire("alice", pay("bob", 1), memo="x" * 256) for _ in range(60)))
         chain.blocks(52)
         store.compact(b"", b"\xff")
+        chain.blocks(1)  # The state's cursor now refers to the table files.
         size_before = table_bytes()
 
         with write_batch(store) as batch:
