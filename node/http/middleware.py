@@ -174,6 +174,9 @@ def _validate_headers(request: web.BaseRequest, config: HttpConfig) -> None:
             "the Idempotency-Key header would not prevent a second payment, because the key must "
             "be signed; pass idempotency_key in the body of /v1/transactions/prepare instead"
         )
+    expectation = headers.get("Expect")
+    if expectation and expectation.lower() != "100-continue":
+        raise problems.BadRequest("the only supported value of the Expect header is 100-continue")
     if "Content-Encoding" in headers:
         raise problems.UnsupportedMediaType(
             "compressed bodies are not supported; send the body without Content-Encoding"

@@ -125,13 +125,14 @@ def test_connection_is_closed_if_the_client_stops_reading(
         GET + b"X: " + b"x" * 20_000 + b"\r\n\r\n",
         GET + b"X: x\r\n" * 100 + b"\r\n",
         GET + b"Expect: miracles\r\nConnection: close\r\n\r\n",
+        GET + b"Expect: \xff\r\nConnection: close\r\n\r\n",
         b"GET /" + b"x" * 20_000 + b" HTTP/1.1\r\n\r\n",
         b"GET /%00%ff HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
         b"POST /v1/status HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
         b"BREW / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
         b"GET / HTTP/1.1\r\nHost: [::1\r\nConnection: close\r\n\r\n",
     ],
-    ids=range(13),
+    ids=range(14),
 )
 def test_malformed_request_logs_no_traceback(
     served: Served, sent: bytes, caplog: pytest.LogCaptureFixture
