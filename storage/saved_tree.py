@@ -24,8 +24,13 @@ LEAVES_FILE: Final = "state-leaves"
 
 def save_tree(directory: Path, tree: DenseTree) -> None:
     """Save a tree's leaves in a database's directory. A failure only slows down the next start."""
-    with suppress(OSError):
-        (directory / LEAVES_FILE).write_bytes(tree.leaves)
+    path = directory / LEAVES_FILE
+    try:
+        path.write_bytes(tree.leaves)
+    except OSError:
+        # On a full disk, the partial file would take space that the restore still needs.
+        with suppress(OSError):
+            path.unlink()
 
 
 def take_tree(directory: Path, state_root: Digest) -> DenseTree | None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import resource
 import shutil
 import subprocess
 import sys
@@ -23,7 +22,7 @@ from storage.leveldb import (
     plyvel,
 )
 from storage.schema import STATE
-from tests.unit.storage.builders import raises_storage_error
+from tests.unit.storage.builders import file_size_limit, raises_storage_error
 from tests.world.chain import write_batch
 
 BATCHES = 12
@@ -231,16 +230,6 @@ def test_a_corrupt_state_record_is_reported_instead_of_its_older_value(tmp_path:
 
 
 # --- Writing --------------------------------------------------------------------------------------
-
-
-@contextmanager
-def file_size_limit(limit_bytes: int) -> Iterator[None]:
-    soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (limit_bytes, hard))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
 
 
 @pytest.mark.parametrize("room_bytes", [1, 100, 5_000, 40_000, 70_000])

@@ -9,6 +9,7 @@ import pytest
 
 from ledger.merkle import DenseTree
 from storage.saved_tree import LEAVES_FILE, save_tree, take_tree
+from tests.unit.storage.builders import file_size_limit
 
 LEAVES = b"".join(sha256(bytes([number])).digest() for number in range(40))
 TREE = DenseTree(bytearray(LEAVES))
@@ -26,4 +27,10 @@ def test_a_saved_tree_is_returned_once(tmp_path: Path) -> None:
 def test_a_damaged_file_is_ignored_and_deleted(tmp_path: Path, content: bytes) -> None:
     (tmp_path / LEAVES_FILE).write_bytes(content)
     assert take_tree(tmp_path, TREE.root) is None
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_partial_file_is_deleted_if_the_disk_is_full(tmp_path: Path) -> None:
+    with file_size_limit(100):
+        save_tree(tmp_path, TREE)
     assert not list(tmp_path.iterdir())
