@@ -241,7 +241,8 @@ class ChainStore:
 
     def head(self) -> ExecutedBlock:
         """Return the last executed block, which is the genesis block on a new node."""
-        # Every request asks for the head, so the database is read only if it may have a later one.
+        # Every request asks for the head. If the cached head is the last block that was added, the
+        # database cannot have a later one, and is not read.
         head = self._cached_head
         if head is not None and head.height == self._last_added_height:
             return head

@@ -103,8 +103,8 @@ level = "info"   # Or "debug", "warning" or "error".
 format = "json"  # Or "console".
 """
 VALIDATOR_CONFIG: Final = f"""
-# The passphrase protects keys/validator.pem only in a copy that lacks the passphrase file. Back up
-# the two separately. Better still, move the file to another volume and give its absolute path here.
+# Anyone who has both keys/validator.pem and the passphrase file can use the key, so back them up
+# separately. Better still, move the passphrase file to another volume and give its full path here.
 [keys]
 passphrase_file = "{PASSPHRASE_FILE}"
 """
@@ -267,7 +267,7 @@ def add(session: Session, /, file: Path, name: str, **options: Any) -> None:
     member_data = node.added_to(read_member(file))
     node.create_home(publish=lambda: replace_file(file, member_data.encode()))
     _print_member(session, file, member_data)
-    session.output.note(f"the operators of its peers accept it with: {_peers_command(file)}")
+    session.output.note(f"the operators of the new node's peers must run: {_peers_command(file)}")
 
 
 @member.command()
@@ -289,7 +289,7 @@ def remove(session: Session, file: Path, name: str) -> None:
     session.output.note(f"every operator must now run: {_peers_command(file)}")
     if member_data.validators != before.validators:
         session.output.note(
-            f"it stays a validator until this is approved: {_propose_command(file)}"
+            f"the node remains a validator until this change is approved: {_propose_command(file)}"
         )
 
 
@@ -538,7 +538,7 @@ def _require_key_in_use(
             return
     raise OperationFailed(
         f"the node at {client.url} does not vote with the new key {consensus_key}, so the old key "
-        "was kept; submit the approved change first, and ask the validator's own node"
+        "was kept; submit the approved change first, and set --node to the validator's own URL"
     )
 
 

@@ -474,10 +474,9 @@ class Route:
                 parser=Parser(parser_for(Height).parse, MIN_HEIGHT_DESCRIPTION),
                 is_required=False,
             )
-        self._needs_parameters = self.is_paginated or any(
-            parameter.is_required for parameter in self.parameters.values()
-        )
-        """Whether the function needs any parameter even if the request has no query."""
+        has_required = any(parameter.is_required for parameter in self.parameters.values())
+        self._needs_parameters = has_required or self.is_paginated or "{" in path
+        """Whether there are parameters to parse or to require even if a request has no query."""
 
     @property
     def is_paginated(self) -> bool:
