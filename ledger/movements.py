@@ -45,7 +45,7 @@ class Movement(NamedTuple):
     - ``burn`` and ``release``: None.
     """
     settlement: Digest | None = None
-    """For a lock, a delivery or a release, the id of the settlement or court order."""
+    """The id of the settlement or court order, if the movement is a lock, delivery or release."""
 
 
 def movements(events: Iterable[Event]) -> list[Movement]:

@@ -87,7 +87,7 @@ class StatementLine(ResponseModel):
     memo: str | None
     """The memo of the transaction."""
     settlement: Digest | None
-    """For a `lock`, a `delivery` or a `release`, the id of the settlement or court order."""
+    """The id of the settlement or court order, in a `lock`, a `delivery` or a `release`."""
 
 
 class StatementSummary(ResponseModel):
