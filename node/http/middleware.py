@@ -73,7 +73,7 @@ class Middleware:
             else:
                 try:
                     response = await self._dispatch(request)
-                finally:
+                finally:  # A request is counted under its route even if the route raises an error.
                     resource = cast("web.Request", request).match_info.route.resource
         except _HeadersOnly as head:
             response = head.response
