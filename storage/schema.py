@@ -283,6 +283,14 @@ class Topic(bytes):
         """Return the topic of an event type, such as ``transferred``."""
         return cls._from_name(_TopicKind.EVENT_TYPE, name)
 
+    def address_and_asset(self) -> tuple[Address, str | None]:
+        """Split the topic of a holding. For the topic of an account, the asset id is None."""
+        name = self.removeprefix(ACCOUNT_TOPIC_PREFIX)
+        suffix = name[ADDRESS_BYTES:]
+        # The asset id is between the first and the last byte of a `holding_suffix`.
+        asset = suffix[1:-1].decode() if suffix else None
+        return Address(name[:ADDRESS_BYTES]), asset
+
     @classmethod
     def _from_name(cls, kind: _TopicKind, name: str) -> Topic:
         value = name.encode()[:TOPIC_BYTES_MAX]
