@@ -75,16 +75,24 @@ class Executor:
         while True:
             await self._queue_changed.wait()
             while self.queue:
-                block, certificate = self.queue.popleft()
-                started_s = time.monotonic()
-                started_cpu_s = self._cpu_s()
-                outcome = await self._execute(block)
-                await self._writer.write(block_batch(self._core, block, outcome, certificate))
-                elapsed_s = time.monotonic() - started_s
-                self._pacing.record_execution(block, elapsed_s, self._cpu_s() - started_cpu_s)
-                with self._core.cpu_timers.measure("execute"):
-                    self._on_executed(block, outcome, certificate)
+                await self._process_next_block()
             self._queue_changed.clear()
+
+    async def _process_next_block(self) -> None:
+        """Execute, write and report the first queued block.
+
+        The block's transactions and receipts are freed when this method returns. Many of them are
+        then still in the CPU cache, which makes freeing them cheaper than it would be later.
+        """
+        block, certificate = self.queue.popleft()
+        started_s = time.monotonic()
+        started_cpu_s = self._cpu_s()
+        outcome = await self._execute(block)
+        await self._writer.write(block_batch(self._core, block, outcome, certificate))
+        elapsed_s = time.monotonic() - started_s
+        self._pacing.record_execution(block, elapsed_s, self._cpu_s() - started_cpu_s)
+        with self._core.cpu_timers.measure("execute"):
+            self._on_executed(block, outcome, certificate)
 
     def _cpu_s(self) -> float:
         """Return the CPU time that this node has spent on executing and writing so far."""

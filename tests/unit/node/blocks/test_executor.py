@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Iterator
 from unittest.mock import patch
 
@@ -20,7 +21,7 @@ from node.blocks.pool import BlockPool, PoolBlock, assemble
 from node.core.threads import Writer
 from tests.world.chain import Chain, make_header
 from tests.world.genesis import make_genesis
-from tests.world.node import make_core, until
+from tests.world.node import make_core, running, until
 from tests.world.operations import pay
 
 SLICES = 4
@@ -35,11 +36,11 @@ class Harness:
         self.writer = Writer(chain.store, self.core.cpu_timers, self.core.metrics)
         self.pacing = Pacing(self.core, BlockPool(lambda *_: False), min_block_interval_ms=0)
         self.executor = Executor(self.core, self.writer, self.pacing, self._on_executed)
-        self._reports: list[tuple[int, int, str]] = []
+        self.reports: list[tuple[int, int, str]] = []
 
     def _on_executed(self, block: PoolBlock, outcome: BlockOutcome, _: Certificate | None) -> None:
         stored_height = self.core.chain.head().height
-        self._reports.append((block.header.height, stored_height, outcome.receipts[0].code))
+        self.reports.append((block.header.height, stored_height, outcome.receipts[0].code))
 
     async def execute(self, count: int) -> list[tuple[int, int, str]]:
         """Execute blocks. Return each one's height, the stored height then, and its first code."""
@@ -50,10 +51,9 @@ class Harness:
             ]
             step = source.add(source.next_block(wires))
             self.executor.enqueue(PoolBlock(step.digest, step.block, source.decoded(wires)), None)
-        running = asyncio.create_task(self.executor.run())
-        await until(lambda: len(self._reports) == count)
-        running.cancel()
-        return self._reports
+        with running(self.executor.run()):
+            await until(lambda: len(self.reports) == count)
+        return self.reports
 
 
 @pytest.fixture
@@ -67,6 +67,19 @@ async def test_blocks_are_reported_in_order_and_after_they_are_stored(harness: H
     assert await harness.execute(2) == [(1, 1, "ok"), (2, 2, "ok")]
     assert not harness.executor.queue
     assert all(harness.core.cpu_timers.seconds[stage] > 0 for stage in ("execute", "tree", "write"))
+
+
+async def test_an_idle_executor_does_not_keep_the_last_block(harness: Harness) -> None:
+    source = Chain()
+    wires = [source.wire("alice", pay("bob", 1))]
+    step = source.add(source.next_block(wires))
+    block = PoolBlock(step.digest, step.block, source.decoded(wires))
+    references = sys.getrefcount(block)
+    harness.executor.enqueue(block, None)
+    with running(harness.executor.run()):
+        await until(lambda: bool(harness.reports))
+        references_when_idle = sys.getrefcount(block)
+    assert references_when_idle == references
 
 
 async def test_pacing_receives_the_execution_time_of_each_block(harness: Harness) -> None:
