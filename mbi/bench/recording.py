@@ -3,7 +3,7 @@
 A *stage* is a period of uninterrupted load. Its statistics are computed for a chosen period:
 
 * Throughput is the number of transactions that *succeeded* in a period, according to their
-  receipts, divided by the period's full length. A network that stalls cannot appear fast.
+  receipts, divided by the period's full length. The length includes any stalls.
 * Latency is the time from when a transaction was *due* (scheduled to be sent) until it was seen in
   a finalized block. The statistics cover the successful transactions that were due in the period.
 
@@ -12,6 +12,9 @@ period just after its end. A transaction that is *on time*, which means that its
 the lowest of the stage, therefore counts in the period in which it was due. This does not apply to
 a period that ends with a *backlog* of late transactions, or to a closed loop, which has no
 schedule. There, each transaction counts in the period in which it was seen.
+
+In an open loop, a period never counts more transactions than were due in it. Otherwise a network
+that stalled earlier, for example during the warm-up, would appear faster than a healthy one.
 """
 
 from __future__ import annotations
@@ -83,9 +86,11 @@ class Recording:
 
     @property
     def window_s(self) -> tuple[float, float]:
-        """The *measurement window*: the load without its first fifth (at most 5 s) of warm-up.
+        """The *measurement window*: the load without its warm-up.
 
-        In an open loop, the window holds a whole number of the intervals between requests.
+        The warm-up is a fifth of the load, rounded down to whole seconds, and at most 5 s. In an
+        open loop that was not aborted, the window holds a whole number of the intervals between
+        requests.
         """
         stage = self.stage
         warm_up_s = min(self.load_s // 5, WARM_UP_S_MAX)
@@ -124,8 +129,16 @@ class Recording:
 
     def count_succeeded(self, start_s: float, end_s: float) -> int:
         """Return the number of successful transactions that count in a period."""
-        if not self.is_on_schedule(end_s):
-            return sum(start_s <= seen_s < end_s for seen_s in self.succeeded_s.values())
+        if self.is_on_schedule(end_s):
+            count = self._count_on_schedule(start_s, end_s)
+        else:
+            count = sum(start_s <= seen_s < end_s for seen_s in self.succeeded_s.values())
+        if self.stage.concurrency is not None:
+            return count
+        return min(count, sum(start_s <= due_s < end_s for due_s in self.due_s.values()))
+
+    def _count_on_schedule(self, start_s: float, end_s: float) -> int:
+        """Count an on-time transaction at its due time, and a late one at the time it was seen."""
         on_time_latency_s = self._on_time_latency_s()
         count = 0
         for number, seen_s in self.succeeded_s.items():
