@@ -95,7 +95,7 @@ def apply_ordinary_payment(
     credit_key = _HOLDING_PREFIX + receiver.address + asset_id
     sender_holding = changed.get(debit_key) or load(debit_key) or EMPTY_HOLDING
     receiver_holding = changed.get(credit_key) or load(credit_key) or EMPTY_HOLDING
-    # Annotations give the balances their type, because calling Amount() would take time.
+    # The balances are annotated instead of wrapped in Amount(), which saves two calls.
     sender_balance: Amount = sender_holding.amount - transfer.amount  # type: ignore[assignment]
     receiver_balance: Amount = receiver_holding.amount + transfer.amount  # type: ignore[assignment]
     if sender_balance < 0 or receiver_balance > AMOUNT_MAX:

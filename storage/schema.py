@@ -98,8 +98,9 @@ SPAN_HEIGHTS: Final = 32
 doubling this number would save only a tenth of the entries, but would double the index's memory
 (10 MB at 1,000 transactions per block) and its rebuild time at startup."""
 SPAN_TOPICS_MAX: Final = 120_000
-"""Number of topics after which a span takes no further block. They use about 30 MB of memory.
-Rebuilding a span must give the same result, so this number is part of the database layout."""
+"""Number of topics after which a span takes no further block. They use about 16 MB of memory for
+payments, and about 36 MB if every transaction registers a title. Rebuilding a span must give the
+same result, so this number is part of the database layout."""
 
 CHUNK_TRANSACTIONS: Final = ARITY
 """Number of transactions that are stored as one value, so that reading one of them does not read
@@ -284,7 +285,10 @@ class Topic(bytes):
         return cls._from_name(_TopicKind.EVENT_TYPE, name)
 
     def address_and_asset(self) -> tuple[Address, str | None]:
-        """Split the topic of a holding. For the topic of an account, the asset id is None."""
+        """Return the address and the asset id in the topic of an account or a holding.
+
+        The asset id is None for an account. Other kinds of topics are not supported.
+        """
         name = self.removeprefix(ACCOUNT_TOPIC_PREFIX)
         suffix = name[ADDRESS_BYTES:]
         # The asset id is between the first and the last byte of a `holding_suffix`.
