@@ -13,8 +13,9 @@ the lowest of the stage, therefore counts in the period in which it was due. Thi
 a period that ends with a *backlog* of late transactions, or to a closed loop, which has no
 schedule. There, each transaction counts in the period in which it was seen.
 
-In an open loop, a period never counts more transactions than were due in it. Otherwise a network
-that stalled earlier, for example during the warm-up, would appear faster than a healthy one.
+In an open loop, a period never counts more transactions than were due in it, except in the time
+series. Otherwise a network that stalled earlier, for example during the warm-up, would appear
+faster than a healthy one.
 """
 
 from __future__ import annotations
@@ -88,9 +89,9 @@ class Recording:
     def window_s(self) -> tuple[float, float]:
         """The *measurement window*: the load without its warm-up.
 
-        The warm-up is a fifth of the load, rounded down to whole seconds, and at most 5 s. In an
-        open loop that was not aborted, the window holds a whole number of the intervals between
-        requests.
+        The warm-up is a fifth of the load's duration, rounded down to whole seconds, and at most
+        5 s. In an open loop that was not aborted, the window holds a whole number of the intervals
+        between requests.
         """
         stage = self.stage
         warm_up_s = min(self.load_s // 5, WARM_UP_S_MAX)
@@ -128,16 +129,19 @@ class Recording:
         return not latencies_s or median(latencies_s) <= self._on_time_latency_s()
 
     def count_succeeded(self, start_s: float, end_s: float) -> int:
-        """Return the number of successful transactions that count in a period."""
+        """Return the number of successful transactions that count in a period.
+
+        In an open loop, this is at most the number of transactions that were due in the period.
+        """
         if self.is_on_schedule(end_s):
-            count = self._count_on_schedule(start_s, end_s)
+            count = self._count_without_backlog(start_s, end_s)
         else:
             count = sum(start_s <= seen_s < end_s for seen_s in self.succeeded_s.values())
         if self.stage.concurrency is not None:
             return count
         return min(count, sum(start_s <= due_s < end_s for due_s in self.due_s.values()))
 
-    def _count_on_schedule(self, start_s: float, end_s: float) -> int:
+    def _count_without_backlog(self, start_s: float, end_s: float) -> int:
         """Count an on-time transaction at its due time, and a late one at the time it was seen."""
         on_time_latency_s = self._on_time_latency_s()
         count = 0

@@ -44,7 +44,7 @@ _at_option = click.option(
 @click.option("--asset", help="List only this asset, with its opening and closing balance.")
 @click.option("--from", "start", metavar="DATE|TIME", help="The first day in UTC, or a time.")
 @click.option(
-    "--to", "end", metavar="DATE|TIME", help="The last day in UTC, or a time, which is excluded."
+    "--to", "end", metavar="DATE|TIME", help="The last day in UTC (included) or a time (excluded)."
 )
 @click.option("--from-height", type=HEIGHT, help="The first block, instead of --from.")
 @click.option("--to-height", type=HEIGHT, help="The last block, instead of --to.")
