@@ -83,7 +83,7 @@ class RecordReader:
         """Return the asset with this id, or None.
 
         A *title* is a unique item, such as a plot of land, that is listed in a *register*. Both are
-        stored as assets. A title is returned with its register's current issuer, policy and terms.
+        stored as assets. A title is returned with its register's current issuer and terms.
         """
         asset: Asset | None = self.record(Asset.prefix + asset_id.encode())
         if asset is None or not asset.is_title:
@@ -105,7 +105,6 @@ def _with_register_settings(title: Asset, register: Asset) -> Asset:
     return replace(
         title,
         issuer=register.issuer,
-        policy=register.policy,
         terms=register.terms,
         encumbrances=tuple(encumbrances),
     )

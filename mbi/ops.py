@@ -158,7 +158,8 @@ class CreateAsset(Operation):
     issuer: str
     """The account that will mint and burn the asset. It must belong to the same organisation."""
     policy: AssetPolicy = field(default_factory=AssetPolicy)
-    """Restrictions on transfers. The default has none. ``set_asset`` can change them later."""
+    """Restrictions on transfers. The default has none. ``set_asset`` can change them later. A
+    register cannot have any."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -578,7 +579,8 @@ class SetAsset(Operation):
     """The account that will mint and burn the asset. It must belong to the same organisation."""
     policy: AssetPolicy
     """The complete new restrictions on transfers. To turn ``holder_authorisation`` off, the
-    organisation needs a full licence that is in force. A sandbox licence is not enough."""
+    organisation needs a full licence that is in force. A sandbox licence is not enough. A register
+    cannot have any restrictions."""
     is_paused: bool
     """Whether the asset can be transferred only to its issuer. A register cannot be paused."""
     terms: Bytes | None

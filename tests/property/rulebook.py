@@ -12,7 +12,7 @@ from hashlib import sha256
 from typing import Any
 
 from msgspec.msgpack import encode
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from ledger.values import name_of
 
@@ -95,7 +95,7 @@ class Rulebook:
         return self.find("account", address)
 
     def asset(self, name: str) -> Any:
-        """Return an asset. A title has the current issuer and policy of its register."""
+        """Return an asset. A title has the current issuer of its register."""
         asset = self.find("asset", name)
         if not asset.is_title:
             return asset
@@ -104,9 +104,7 @@ class Rulebook:
         for document, encumbrance in asset.encumbrances.items():
             if not encumbrance.is_charge and encumbrance.until == NEVER:
                 encumbrances[document] = encumbrance._replace(holder=register.issuer)
-        return asset._replace(
-            issuer=register.issuer, policy=register.policy, encumbrances=encumbrances
-        )
+        return asset._replace(issuer=register.issuer, encumbrances=encumbrances)
 
     def is_frozen(self, account: Any) -> bool:
         return bool(self.now <= account.frozen_until)
@@ -292,7 +290,7 @@ class Rulebook:
         self.admin_of(organisation)
         asset = self.asset(op.asset)
         require(self.account(op.issuer).organisation == organisation, "foreign_issuer")
-        is_restricted = op.is_paused or op.policy.holder_authorisation
+        is_restricted = op.is_paused or any(astuple(op.policy))
         require(asset.kind < LAND or not is_restricted, "wrong_class")
         if asset.policy.holder_authorisation and not op.policy.holder_authorisation:
             require(not self.licence(organisation, asset.kind).sandbox, "sandbox_exceeded")

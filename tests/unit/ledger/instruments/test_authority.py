@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from ledger.errors import GenesisError, InvalidName, InvalidOperation
 from ledger.genesis import validate_genesis
 from ledger.instruments.accounts import AdoptAccount, SetKeys, SetStatus
-from ledger.instruments.assets import AssetChanged, AuthoriseHolder, Burn
+from ledger.instruments.assets import AssetChanged, AuthoriseHolder, Burn, CreateAsset
 from ledger.instruments.governance import SetOrganisation
 from ledger.instruments.organisations import RegisterOrganisation, RevokeLicence, Sandbox
 from ledger.operation import Operation
@@ -133,15 +133,29 @@ def test_a_registrars_own_caveat_passes_to_its_successor(chain: Chain) -> None:
     chain.expect_ok("alice+clerk", pay("bob", 1, LOT))
 
 
-def test_existing_titles_follow_the_policy_of_their_register(chain: Chain) -> None:
-    chain.expect_ok("land", title(alice=1))
-    chain.expect_ok("land", set_asset(LAND, "land", AssetPolicy(memo_required=True)))
-    chain.expect_failure("memo_required", "alice", pay("bob", 1, LOT))
+@pytest.mark.parametrize(
+    "policy",
+    [
+        AssetPolicy(holder_authorisation=True),
+        AssetPolicy(transfer_max=Amount(1)),
+        AssetPolicy(day_max=Amount(1)),
+        AssetPolicy(memo_required=True),
+    ],
+)
+def test_a_register_cannot_have_a_policy(chain: Chain, policy: AssetPolicy) -> None:
+    chain.expect_ok("land", title(alice=2))
+    chain.expect_failure("wrong_class", "land", set_asset(LAND, "land", policy))
+    new_register = CreateAsset(None, "land/NEW", "New", AssetClass.LAND, 0, address("land"), policy)
+    with pytest.raises(InvalidOperation, match="cannot have a policy"):
+        chain.wire("land", new_register)
+    restricted = replace(chain.state.record(Asset.key(LAND)), policy=policy)
+    records = {**chain.genesis.records, restricted.own_key(): restricted}
+    with pytest.raises(GenesisError, match="must not have a policy"):
+        validate_genesis(replace(chain.genesis, records=records))
 
 
-def test_a_register_and_its_titles_cannot_be_paused_or_restricted(chain: Chain) -> None:
+def test_a_register_and_its_titles_cannot_be_paused(chain: Chain) -> None:
     chain.expect_failure("wrong_class", "land", set_asset(LAND, "land", is_paused=True))
-    chain.expect_failure("wrong_class", "land", set_asset(LAND, "land", RESTRICTED))
     with pytest.raises(InvalidName):
         chain.transaction("land", set_asset(LOT, "land", is_paused=True))
 

@@ -7,12 +7,11 @@ from msgspec.structs import replace
 
 from ledger.context import ExecutionContext
 from ledger.errors import InvalidName, InvalidOperation
-from ledger.genesis import asset_records
 from ledger.instruments.accounts import SetStatus
 from ledger.instruments.assets import Burn
 from ledger.instruments.organisations import RevokeLicence
 from ledger.instruments.titles import TitleDischarged, TitleEncumbered
-from ledger.records import AccountStatus, Asset, AssetClass, AssetPolicy
+from ledger.records import AccountStatus, Asset, AssetClass
 from ledger.values import AMOUNT_MAX, Amount, Digest, Height, TimeMs
 from tests.world.chain import Chain
 from tests.world.genesis import LAND, MYR, address, make_economy
@@ -74,17 +73,6 @@ def test_the_first_owners_must_be_registered_and_active(chain: Chain) -> None:
     chain.expect_failure("account_unknown", "land", title("A", alice=1, mallory=1))
     chain.expect_ok("bank", SetStatus(None, address("carol"), AccountStatus.SUSPENDED))
     chain.expect_failure("account_suspended", "land", title("A", carol=1))
-
-
-def test_a_register_from_genesis_may_restrict_the_first_owners_of_its_titles() -> None:
-    genesis = make_economy()
-    register = genesis.records[Asset.key(LAND)]
-    assert isinstance(register, Asset)
-    restricted = replace(register, policy=AssetPolicy(holder_authorisation=True))
-    records = {**genesis.records, **asset_records(restricted, {address("alice"): 0})}
-    chain = Chain(replace(genesis, records=records))
-    chain.expect_failure("holder_not_authorised", "land", title(bob=1))
-    chain.expect_ok("land", title(alice=1))
 
 
 def test_a_registrar_without_a_licence_cannot_register_titles_or_caveats(chain: Chain) -> None:
