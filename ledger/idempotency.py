@@ -48,8 +48,9 @@ def idempotency_record(key: str, operations: Sequence[Operation], memo: str) -> 
         validate_anchor_reference(key)
     except InvalidName as error:
         raise InvalidName(
-            "expected an idempotency key of 1 to 64 letters, digits and the characters . / - that "
-            f"begins with a letter or digit, got {key[:80]!r}"
+            "expected an idempotency key of 1 to 64 letters, digits and the characters . _ : / - "
+            f"that begins with a letter or digit, got {key[:80]!r}; for any other id, use its "
+            "SHA-256 hash in hex"
         ) from error
     request_hash = tagged_hash(REQUEST_TAG, encode((tuple(operations), memo)))
     return AnchorRecord(source=None, reference=key, document=request_hash)

@@ -87,7 +87,7 @@ UINT64_MAX: Final = 2**64 - 1
 ORGANISATION_PATTERN: Final = r"[a-z][a-z0-9-]{1,31}"
 ASSET_CODE_PATTERN: Final = r"[A-Z][A-Z0-9.]{0,11}"
 REFERENCE_BYTES_MAX: Final = 64
-ANCHOR_REFERENCE_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9./-]{0,63}"
+ANCHOR_REFERENCE_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9._:/-]{0,63}"
 """The reference under which an account records (*anchors*) a document's hash. An account can use
 each reference only once. References are compared byte for byte, so ``a1`` and ``A1`` differ."""
 TITLE_REFERENCE_PATTERN: Final = r"[A-Z0-9]( ?[A-Z0-9.()/-])*"

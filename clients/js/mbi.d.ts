@@ -52,7 +52,7 @@ export interface SigningOptions {
 }
 
 export interface SendingOptions extends SigningOptions {
-  /** Public text that matches `[A-Za-z0-9][A-Za-z0-9./-]{0,63}`, such as an invoice number. */
+  /** Public text that matches `[A-Za-z0-9][A-Za-z0-9._:/-]{0,63}`, such as an invoice number. */
   idempotencyKey?: string;
 }
 

@@ -121,7 +121,7 @@ async function validateKey(key) {
 
 const TRANSACTION_VERSION = 1;
 const YEAR_2000_MS = 946_684_800_000;
-const IDEMPOTENCY_KEY = /^[A-Za-z0-9][A-Za-z0-9./-]{0,63}$/;
+const IDEMPOTENCY_KEY = /^[A-Za-z0-9][A-Za-z0-9._:/-]{0,63}$/;
 
 function operationsToWire(schema, operations, countMax = OPERATIONS_MAX) {
   const anyOperation = { kind: "union", members: schema.operations };

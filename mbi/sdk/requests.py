@@ -31,8 +31,8 @@ class Request:
         memo: Public text of at most 256 bytes.
         idempotency_key: A public name for this request, such as an invoice number. Of all requests
             that an account ever sends with the same idempotency key, at most one takes effect. The
-            key has up to 64 letters, digits, dots, slashes and hyphens, and starts with a letter or
-            digit.
+            key has up to 64 letters, digits and the characters ``. _ : / -``, and starts with a
+            letter or digit.
     """
 
     operations: tuple[ops.Operation, ...]

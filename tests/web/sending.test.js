@@ -148,7 +148,7 @@ test("idempotency records match the test vectors", async () => {
 });
 
 test("concurrent and repeated calls with one key pay once, and a changed call conflicts", async () => {
-  const options = { idempotencyKey: "a/../b", memo: "rent" };
+  const options = { idempotencyKey: "urn:order_17/../b", memo: "rent" };
   let receipts;
   const paid = await amountPaidDuring(async () => {
     receipts = await Promise.all(Array.from({ length: 6 }, () => pay(client, "7", options)));

@@ -50,10 +50,10 @@ class PrepareRequest(Struct):
     """A public note."""
     idempotency_key: str | None = None
     """A public name for this request, such as an invoice number: a letter or digit, followed by up
-    to 63 letters, digits and the characters `.`, `/` and `-`. For each sender, only one transaction
-    with this idempotency key can ever succeed, and later ones fail with `anchor_exists`. The key is
-    recorded as an anchor (a hash stored under a name), which takes up one of the 100 operations
-    that a transaction can have."""
+    to 63 letters, digits and the characters `.`, `_`, `:`, `/` and `-`. For each sender, only one
+    transaction with this idempotency key can ever succeed, and later ones fail with
+    `anchor_exists`. The key is recorded as an anchor (a hash stored under a name), which takes up
+    one of the 100 operations that a transaction can have."""
 
 
 class PreparedTransaction(ResponseModel):

@@ -115,7 +115,7 @@ NAIVE = datetime(2030, 1, 1)  # noqa: DTZ001
         (mbi.Request(*[BURN] * 100, idempotency_key="k"), "1 to 99 operations"),
         (mbi.Request([BURN]), "operation from mbi.ops"),  # type: ignore[arg-type]
         (mbi.Request(BURN, idempotency_key=""), "idempotency key"),
-        (mbi.Request(BURN, idempotency_key="a_b"), "idempotency key"),
+        (mbi.Request(BURN, idempotency_key="a+b"), "idempotency key"),
         (mbi.Request(BURN, memo="x" * 257), "256"),
         (mbi.Request(BURN, memo="\ud800"), "Unicode"),
         (mbi.Request(ops.Burn(asset="bank/MYR", amount="1")), "MinorUnits"),

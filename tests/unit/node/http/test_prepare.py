@@ -45,7 +45,9 @@ def test_omitted_fields_get_their_defaults(served: Served) -> None:
     assert served.api.get("/v1/assets/issuer/PTS")["asset"]["policy"]["memo_required"] is False
 
 
-@pytest.mark.parametrize("key", ["invoice-17", "a/../b", "a//b/", "a/."])
+@pytest.mark.parametrize(
+    "key", ["invoice-17", "order_17", "urn:order:17", "gid://shop/17", "a/../b", "a//b/", "a/."]
+)
 def test_idempotency_key_pays_once_and_leads_to_the_payment(served: Served, key: str) -> None:
     request = {"operations": [transfer(served)], "memo": "rent", "idempotency_key": key}
     neighbour = prepare_and_sign(served, "bob", operations=[anchor_of(key)])
