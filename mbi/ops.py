@@ -351,8 +351,12 @@ class CancelSettlement(Operation):
     """The settlement's id. Any party or witness may cancel until all givers have affirmed. After
     that, only a witness, a party that receives without giving, or all parties together may cancel.
     An agency may also cancel while a giver is under a freeze that two agencies ordered. A court
-    order can be lifted only by one of the two agencies that it names. Any account may cancel an
-    expired settlement or order."""
+    order that one agency signed can be lifted by either of the two agencies that it names. Any
+    account may cancel an expired settlement or order."""
+    second: str | None = None
+    """The admin account of another agency, which must also sign. It is needed, and used, only to
+    lift a hold that two agencies signed. Both of them must lift it, but any agency may replace one
+    that has lost its power."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -142,6 +142,7 @@ export interface CancelSettlement {
   type: "cancel_settlement";
   source?: string | null;
   settlement: string;
+  second?: string | null;
 }
 
 export interface RegisterOrganisation {

@@ -2,9 +2,9 @@
 
 Such a *hold* is stored as a settlement (``ledger.instruments.settlements``): a pending transfer
 from the owner to a beneficiary. A second agency, named in the order, can confirm it with
-``affirm_settlement``, which pays the beneficiary. Either agency can lift it with
-``cancel_settlement``. An expired hold is not released automatically, but any account, including the
-owner, can then cancel it.
+``affirm_settlement``, which pays the beneficiary. ``cancel_settlement`` lifts it, which takes both
+agencies if both signed the order, and otherwise either. An expired hold is not released
+automatically, but any account, including the owner, can then cancel it.
 
 Orders are public, and the power of a single agency is limited. A hold that only one agency signs
 expires within three days. For 30 days after such an order, any further hold on the same asset of
@@ -26,8 +26,10 @@ from ledger.instruments.organisations import (
 )
 from ledger.instruments.settlements import (
     SETTLEMENT_MS_MAX,
+    Hold,
     Leg,
     Locked,
+    ProposeSettlement,
     Settlement,
     SettlementOutcome,
     add_settlement,
@@ -122,7 +124,8 @@ class OrderHold(Operation, frozen=True, tag=20):
 
     def apply(self, actor: Account, context: ExecutionContext) -> tuple[Event, ...]:
         context.require_account(self.beneficiary)  # Raises if the account does not exist.
-        if context.has_signed(self.second, as_admin=True):
+        is_joint = context.has_signed(self.second, as_admin=True)
+        if is_joint:
             validate_two_agencies(context, actor, self.second)
             validate_until(context, self.until_ms, SETTLEMENT_MS_MAX)
         else:
@@ -140,7 +143,7 @@ class OrderHold(Operation, frozen=True, tag=20):
         order_id = settlement_id(actor.address, self)
         leg = Leg(giver=self.owner, receiver=self.beneficiary, asset=self.asset, amount=amount)
         # The owner is not in `waiting`, so the amount counts as locked. The settlement is delivered
-        # when the second agency affirms it. As a witness, the ordering agency can cancel it.
+        # when the second agency affirms it.
         order = Settlement(
             outcome=SettlementOutcome.OPEN,
             legs=(leg,),
@@ -150,6 +153,9 @@ class OrderHold(Operation, frozen=True, tag=20):
             until_ms=self.until_ms,
             is_order=True,
             agencies=(actor.organisation, context.require_account(self.second).organisation),
+            hold=Hold(
+                requested=self.amount, document=self.document, basis=self.basis, is_joint=is_joint
+            ),
         )
         add_settlement(context, order_id, order)
         ordered = HoldOrdered(
@@ -167,6 +173,53 @@ class OrderHold(Operation, frozen=True, tag=20):
             amount=amount,
         )
         return ordered, locked
+
+
+def settlement_terms(id_: Digest, settlement: Settlement) -> ProposeSettlement | OrderHold | None:
+    """Rebuild the operation that created an open settlement, and check it against the id.
+
+    This lets a signer check a record from an untrusted source (protocol section 4.6).
+
+    Returns:
+        The operation, whose ``source`` is the account that performed it. None if the record does
+        not match the id, as is the case for every settlement that has ended.
+    """
+    terms = _rebuild_order(settlement) if settlement.is_order else _rebuild_proposal(settlement)
+    if terms is None or terms.source is None or settlement_id(terms.source, terms) != id_:
+        return None
+    return terms
+
+
+def _rebuild_proposal(settlement: Settlement) -> ProposeSettlement | None:
+    if settlement.proposal is None or settlement.hold is not None:
+        return None
+    return ProposeSettlement(
+        source=settlement.proposal.proposer,
+        salt=settlement.proposal.salt,
+        legs=settlement.legs,
+        witnesses=settlement.witnesses,
+        lock=settlement.lock,
+        until_ms=settlement.until_ms,
+    )
+
+
+def _rebuild_order(order: Settlement) -> OrderHold | None:
+    match order:
+        case Settlement(
+            legs=[leg], waiting=[second], witnesses=[agency], lock=None, proposal=None, hold=hold
+        ) if hold is not None and leg.amount <= hold.requested:
+            return OrderHold(
+                source=agency,
+                owner=leg.giver,
+                asset=leg.asset,
+                amount=hold.requested,
+                beneficiary=leg.receiver,
+                second=second,
+                document=hold.document,
+                basis=hold.basis,
+                until_ms=order.until_ms,
+            )
+    return None
 
 
 def _record_single_agency_hold(context: ExecutionContext, owner: Address, asset_id: str) -> None:

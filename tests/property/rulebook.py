@@ -32,7 +32,7 @@ Asset = namedtuple(
 )
 Encumbrance = namedtuple("Encumbrance", "holder is_charge owner until")
 Holding = namedtuple("Holding", "amount is_authorised day sent", defaults=(0, False, 0, 0))
-Settlement = namedtuple("Settlement", "legs waiting witnesses lock until agencies")
+Settlement = namedtuple("Settlement", "legs waiting witnesses lock until agencies is_joint")
 Leg = namedtuple("Leg", "giver receiver asset amount")
 
 operation_name: Callable[[type], str] = cache(name_of)
@@ -412,7 +412,7 @@ class Rulebook:
             self.asset(leg.asset)
         for address in waiting | {leg.receiver for leg in op.legs}:
             self.account(address)
-        name = self.propose(op, op.legs, waiting, op.witnesses, op.lock, op.until_ms, ())
+        name = self.propose(op, op.legs, waiting, op.witnesses, op.lock, op.until_ms, (), False)
         if self.actor_address in waiting - {*op.witnesses}:
             self.affirm(name)
 
@@ -481,7 +481,12 @@ class Rulebook:
 
     def cancel_settlement(self, op: Any) -> None:
         settlement = self.open_settlement(op.settlement)
-        if self.now <= settlement.until and settlement.agencies:
+        if self.now <= settlement.until and settlement.is_joint:
+            require(op.second, "second_agency_missing")
+            self.require_two_agencies(op.second)
+            lifting = {self.actor.organisation, self.account(op.second).organisation}
+            require(set(filter(self.is_agency, settlement.agencies)) <= lifting, "not_party")
+        elif self.now <= settlement.until and settlement.agencies:
             is_own = self.actor.organisation in settlement.agencies
             require(is_own or not any(map(self.is_agency, settlement.agencies)), "not_party")
             self.require_acts_for_agency()
@@ -505,7 +510,8 @@ class Rulebook:
     def order_hold(self, op: Any) -> None:
         self.require_regulator(ENFORCEMENT)
         self.account(op.beneficiary)
-        if self.has_signed_as_admin(self.account(op.second)):
+        is_joint = self.has_signed_as_admin(self.account(op.second))
+        if is_joint:
             self.require_two_agencies(op.second)
             self.require_end_within(366, op.until_ms)
         else:
@@ -518,7 +524,9 @@ class Rulebook:
         self.add(op.owner, op.asset, -amount)
         legs = (Leg(op.owner, op.beneficiary, op.asset, amount),)
         agencies = self.actor.organisation, self.account(op.second).organisation
-        self.propose(op, legs, {op.second}, (self.actor_address,), None, op.until_ms, agencies)
+        self.propose(
+            op, legs, {op.second}, (self.actor_address,), None, op.until_ms, agencies, is_joint
+        )
 
     def freeze_account(self, op: Any) -> None:
         self.require_regulator(ENFORCEMENT)

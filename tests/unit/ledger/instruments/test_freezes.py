@@ -65,6 +65,12 @@ def place_hold(chain: Chain) -> Digest:
     return settlement_id(address("police"), order)
 
 
+def place_single_agency_hold(chain: Chain) -> Digest:
+    order = hold("alice", 100, chain.until())
+    chain.expect_ok("police", order)
+    return settlement_id(address("police"), order)
+
+
 def appoint(chain: Chain, organisation: str, admin: str, *powers: AssetClass) -> None:
     change = SetOrganisation(organisation, 1, powers, address(admin))
     chain.expect_ok("central", chain.sign_change(change))
@@ -276,12 +282,61 @@ def test_freezing_the_successor_does_not_stop_the_validators_from_replacing_an_a
 
 @pytest.mark.parametrize("actor", ["alice", "dave", "alice+dave", "central"])
 def test_the_owner_and_the_beneficiary_cannot_lift_an_order(chain: Chain, actor: str) -> None:
-    chain.expect_failure("not_party", actor, cancel(place_hold(chain)))
+    chain.expect_failure("not_party", actor, cancel(place_single_agency_hold(chain)))
+    chain.expect_failure("power_missing", f"{actor}+court", cancel(place_hold(chain), "court"))
+
+
+@pytest.mark.parametrize(("agency", "other"), [("police", "court"), ("court", "police")])
+def test_a_joint_hold_is_lifted_only_by_both_of_its_agencies(
+    chain: Chain, agency: str, other: str
+) -> None:
+    order = place_hold(chain)
+    appoint(chain, "regulator", "regulator", *ENFORCEMENT)
+    for second in (None, agency, other):
+        chain.expect_failure("second_agency_missing", agency, cancel(order, second))
+    chain.expect_failure("not_party", f"{agency}+regulator", cancel(order, "regulator"))
+    chain.expect_ok(f"{agency}+{other}", cancel(order, other))
+    assert chain.balance("alice") == 1_000
+
+
+def test_a_short_hold_that_both_agencies_signed_is_joint_until_it_expires(chain: Chain) -> None:
+    order = hold("alice", 100, chain.until())
+    chain.expect_ok("police+court", order)
+    lift = cancel(settlement_id(address("police"), order))
+    chain.expect_failure("second_agency_missing", "police", lift, time_ms=order.until_ms)
+    chain.expect_ok("alice", lift, time_ms=order.until_ms + 1)
+
+
+@pytest.mark.parametrize(("remaining", "former"), [("police", "court"), ("court", "police")])
+def test_another_agency_replaces_one_that_has_lost_its_power(
+    chain: Chain, remaining: str, former: str
+) -> None:
+    order = place_hold(chain)
+    appoint(chain, former, former)
+    for substitute in ("regulator", "bank"):
+        appoint(chain, substitute, substitute, *ENFORCEMENT)
+    chain.expect_failure("second_agency_missing", remaining, cancel(order))
+    chain.expect_failure("power_missing", f"{remaining}+{former}", cancel(order, former))
+    chain.expect_failure("not_party", "regulator+bank", cancel(order, "bank"))
+    chain.expect_ok(f"regulator+{remaining}", cancel(order, remaining))
+
+
+def test_lifting_a_joint_hold_takes_two_agencies_even_if_both_have_been_replaced(
+    chain: Chain,
+) -> None:
+    order = place_hold(chain)
+    for former, substitute in (("police", "regulator"), ("court", "bank")):
+        appoint(chain, former, former)
+        appoint(chain, substitute, substitute, *ENFORCEMENT)
+    chain.expect_failure("second_agency_missing", "regulator", cancel(order))
+    chain.expect_ok("regulator+bank", cancel(order, "bank"))
 
 
 @pytest.mark.parametrize("agency", ["police", "court"])
-def test_either_agency_lifts_an_order_at_its_admin_threshold(chain: Chain, agency: str) -> None:
-    order = place_hold(chain)
+def test_either_agency_lifts_a_single_agency_hold_at_its_admin_threshold(
+    chain: Chain, agency: str
+) -> None:
+    order = place_single_agency_hold(chain)
     raise_admin_threshold(chain, agency)
     chain.expect_failure("insufficient_signatures", agency, cancel(order))
     chain.expect_ok(f"{agency}+officer", cancel(order))
@@ -292,7 +347,7 @@ def test_either_agency_lifts_an_order_at_its_admin_threshold(chain: Chain, agenc
 def test_an_order_is_paid_out_only_while_both_agencies_have_their_power(
     chain: Chain, agency: str
 ) -> None:
-    order = place_hold(chain)
+    order = place_single_agency_hold(chain)
     appoint(chain, agency, agency)
     chain.expect_failure("power_missing", "court", affirm(order))
     chain.expect_failure("power_missing", agency, cancel(order))
@@ -303,15 +358,15 @@ def test_an_order_is_paid_out_only_while_both_agencies_have_their_power(
 def test_an_order_passes_from_a_replaced_admin_to_its_successor(chain: Chain) -> None:
     order = place_hold(chain)
     appoint(chain, "court", "carol", *ENFORCEMENT)
-    for operation in (affirm(order), cancel(order)):
-        chain.expect_failure("not_organisation_admin", "court", operation)
+    for operation in (affirm(order), cancel(order, "police")):
+        chain.expect_failure("not_organisation_admin", "court+police", operation)
     chain.expect_ok("carol", affirm(order))
 
 
 def test_a_third_agency_can_lift_an_order_only_when_both_others_have_lost_their_power(
     chain: Chain,
 ) -> None:
-    order = place_hold(chain)
+    order = place_single_agency_hold(chain)
     appoint(chain, "regulator", "regulator", *ENFORCEMENT)
     chain.expect_failure("not_party", "regulator", affirm(order))
     for agency in ("police", "court"):
@@ -349,6 +404,7 @@ def test_an_export_keeps_orders_settlements_and_freezes(chain: Chain) -> None:
     assert set(locking) == {order, settlement}, "the account's page must list the locked amounts"
     successor.expect_failure("account_frozen", "alice", pay("bob", 1))
     successor.expect_ok("police", cancel(settlement))
+    successor.expect_failure("second_agency_missing", "police", cancel(order))
     successor.expect_ok("court", affirm(order))
     assert successor.balances(MYR, "alice", "dave") == (900, 100)
 
@@ -359,7 +415,9 @@ def test_an_export_keeps_orders_settlements_and_freezes(chain: Chain) -> None:
         ({"agencies": ()}, "two agencies"),
         ({"is_order": False}, "two agencies"),
         ({"agencies": ("police", "nobody")}, "nobody does not exist"),
-        ({"waiting": ()}, "must be waiting"),
+        ({"waiting": ()}, "hash of its terms"),
+        ({"hold": None}, "hash of its terms"),
+        ({"legs": (leg("alice", "bob", MYR, 100),)}, "hash of its terms"),
         ({"witnesses": (address("nobody"),)}, "not registered"),
         ({"legs": (leg("alice", "nobody", MYR, 100),)}, "not registered"),
     ],

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from ledger.errors import InvalidText
 from ledger.instruments.freezes import FreezeOrdered
 from ledger.instruments.governance import SetOrganisation
-from ledger.instruments.orders import HoldOrdered, OrderHold
+from ledger.instruments.orders import HoldOrdered, OrderHold, settlement_terms
 from ledger.instruments.settlements import Locked, Settlement, Witnessed, settlement_id
 from ledger.records import AssetClass
 from ledger.values import DAY_MS, Amount, TimeMs
@@ -96,6 +96,43 @@ def test_the_events_of_a_hold_name_the_amount_that_was_available(chain: Chain) -
         HoldOrdered(settlement, address("alice"), address("police"), address("court"), DOCUMENT),
         Locked(settlement, address("alice"), hold.beneficiary, MYR, Amount(1_000)),
     )
+
+
+def test_the_record_of_a_partial_hold_gives_back_the_order(chain: Chain) -> None:
+    hold = order(chain.until(), amount=Amount(5_000), source=address("police"))
+    id_ = place(chain, hold).settlement
+    record = chain.state.record(Settlement.key(id_))
+    assert settlement_terms(id_, record) == hold
+    for changes in (
+        {"legs": (leg("alice", "bob", MYR, 5_001),)},
+        {"legs": (*record.legs, leg("carol", "bob", MYR, 1))},
+        {"waiting": (address("bank"),)},
+        {"witnesses": ()},
+        {"lock": DOCUMENT},
+        {"is_order": False},
+        {"hold": replace(record.hold, requested=1_000)},
+    ):
+        assert settlement_terms(id_, replace(record, **changes)) is None, changes
+
+
+def test_the_record_of_an_open_exchange_gives_back_the_proposal(chain: Chain) -> None:
+    legs = [leg("alice", "bob", MYR, 1), leg("bob", "alice", THB, 1)]
+    proposal = propose_settlement(chain.until(), *legs, witnesses=("carol",))
+    id_ = chain.propose("alice", proposal)
+    chain.expect_ok("carol", affirm(id_))
+    record = chain.state.record(Settlement.key(id_))
+    assert settlement_terms(id_, record) == replace(proposal, source=address("alice"))
+    for changes in (
+        {"legs": record.legs[:1]},
+        {"witnesses": ()},
+        {"lock": DOCUMENT},
+        {"until_ms": 1},
+        {"is_order": True},
+        {"proposal": None},
+    ):
+        assert settlement_terms(id_, replace(record, **changes)) is None, changes
+    chain.expect_ok("bob", affirm(id_))
+    assert settlement_terms(id_, chain.state.record(Settlement.key(id_))) is None
 
 
 def test_an_account_without_the_enforcement_power_cannot_confirm_a_hold(chain: Chain) -> None:
