@@ -327,7 +327,7 @@ class ProposeSettlement(Operation):
     charge. Delivery removes any charges that a witness holds on the titles in the legs."""
     lock: Bytes | None = None
     """A hash lock: the SHA-256 hash of a 32-byte secret that must be revealed before delivery. None
-    means no hash lock."""
+    means no hash lock. Only the giver of a single leg without witnesses may set one."""
     until: datetime
     """The last block time at which the settlement can be delivered, at most 366 days ahead."""
 
@@ -339,8 +339,8 @@ class AffirmSettlement(Operation):
     settlement: Bytes
     """The settlement's id."""
     secret: Bytes | None = None
-    """The 32-byte secret of the hash lock, which any account may reveal once all givers and
-    witnesses have affirmed. None to affirm as a giver or witness."""
+    """The 32-byte secret of the hash lock, which any account may reveal. It becomes public even if
+    the transaction fails. None to affirm as a giver or witness."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -408,6 +408,7 @@ class Rulebook:
         self.require_end_within(366, op.until_ms)
         waiting = {leg.giver for leg in op.legs} | {*op.witnesses}
         require(self.actor_address in waiting | {leg.receiver for leg in op.legs}, "not_party")
+        require(not op.lock or self.actor_address == op.legs[0].giver, "not_party")
         for leg in op.legs:
             self.asset(leg.asset)
         for address in waiting | {leg.receiver for leg in op.legs}:
@@ -420,10 +421,7 @@ class Rulebook:
         settlement = self.open_settlement(op.settlement)
         require(self.now <= settlement.until, "settlement_closed")
         if op.secret:
-            require(
-                not settlement.waiting and sha256(op.secret).digest() == settlement.lock,
-                "wrong_secret",
-            )
+            require(sha256(op.secret).digest() == settlement.lock, "wrong_secret")
             self.change("settlement", op.settlement, lock=None)
         elif settlement.agencies:
             first, second = settlement.agencies

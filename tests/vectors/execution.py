@@ -156,6 +156,7 @@ def _settlements(script: Script) -> None:
 
     secret = b"s" * 32
     payment = make.leg("dave", "bob", THB, 5)
+    run("not_party", "bob", make.propose_settlement(until_ms, payment, lock=sha256(secret)))
     swap = script.propose("dave", make.propose_settlement(until_ms, payment, lock=sha256(secret)))
     run("wrong_secret", "bob", make.affirm(swap, b"t" * 32))
     run("ok", "bob", make.affirm(swap, secret))

@@ -122,6 +122,16 @@ REJECTED: list[tuple[str, bytes, str]] = [
         with_operation(14, None, "bank", 11, "", 9, None),
         "invalid_operation",
     ),
+    (
+        "a hash lock with a witness",
+        with_operation(10, None, 0, [(bytes(20), BOB, MYR, 5)], [b"w" * 20], DOCUMENT, 9),
+        "invalid_operation",
+    ),
+    (
+        "a hash lock with two legs",
+        with_operation(10, None, 0, [(bytes(20), BOB, MYR, 5)] * 2, [], DOCUMENT, 9),
+        "invalid_operation",
+    ),
     ("a memo of 257 bytes", with_fields(memo="x" * 255 + "é"), "invalid_text"),
     ("a memo with a line feed", with_fields(memo="a\nb"), "invalid_text"),
     ("a memo with a right-to-left override", with_fields(memo="a\u202eb"), "invalid_text"),

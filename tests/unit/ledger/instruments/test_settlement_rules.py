@@ -49,8 +49,16 @@ def chain() -> Chain:
             propose_settlement(1, PAYMENT, witnesses=("carol", "carol")), id="repeated witness"
         ),
         pytest.param(
-            propose_settlement(1, PAYMENT, leg("bob", "alice", LOT, 1), lock=HASH_LOCK),
+            propose_settlement(1, leg("bob", "alice", LOT, 1), lock=HASH_LOCK),
             id="title under a hash lock",
+        ),
+        pytest.param(
+            propose_settlement(1, PAYMENT, witnesses=("carol",), lock=HASH_LOCK),
+            id="witness beside a hash lock",
+        ),
+        pytest.param(
+            propose_settlement(1, PAYMENT, COUNTER_PAYMENT, lock=HASH_LOCK),
+            id="two legs under a hash lock",
         ),
     ],
 )
@@ -71,6 +79,16 @@ def test_the_deadline_lies_between_now_and_366_days_ahead(chain: Chain) -> None:
 
 def test_an_outsider_cannot_propose_a_settlement(chain: Chain) -> None:
     chain.expect_failure("not_party", "carol", propose_settlement(chain.until(), PAYMENT))
+
+
+def test_the_receiver_cannot_propose_a_hash_lock(chain: Chain) -> None:
+    proposal = propose_settlement(chain.until(), PAYMENT, lock=HASH_LOCK)
+    chain.expect_failure("not_party", "bob", proposal)
+
+
+def test_a_secret_does_not_open_a_settlement_without_a_hash_lock(chain: Chain) -> None:
+    settlement = chain.propose("bob", propose_settlement(chain.until(), PAYMENT))
+    chain.expect_failure("wrong_secret", "alice", affirm(settlement, SECRET))
 
 
 def test_a_payment_request_moves_nothing_until_the_giver_affirms(chain: Chain) -> None:
