@@ -54,6 +54,8 @@ export interface SigningOptions {
 export interface SendingOptions extends SigningOptions {
   /** Public text that matches `[A-Za-z0-9][A-Za-z0-9._:/-]{0,63}`, such as an invoice number. */
   idempotencyKey?: string;
+  /** Send the secret of a hash lock even if the claim may fail, which publishes the secret. */
+  secretIsPublic?: boolean;
 }
 
 /** A type as `GET /v1/schema` describes it. */
@@ -74,8 +76,8 @@ export class MbiError extends Error {
   constructor(code: string, message: string, fields?: object);
   /**
    * A code of the node (`/problems` lists them), or `unreachable`, `unexpected_response`,
-   * `wrong_chain`, `idempotency_conflict` or `outcome_unknown`. An invalid argument has the code
-   * `invalid_field`.
+   * `wrong_chain`, `idempotency_conflict`, `expiry_close` or `outcome_unknown`. An invalid argument
+   * has the code `invalid_field`.
    */
   code: string;
   /** The HTTP status, if the error is a response. */

@@ -198,7 +198,12 @@ const RESUBMIT_AFTER_MS = 500;
 const VALIDITY = integer(1, 600_000);
 /** Timers cannot wait longer than this. */
 const TIMEOUT = integer(1, 2 ** 31 - 1);
+/** The time that a settlement must have left when its secret is sent. No transaction lives longer. */
+const CLAIM_MARGIN_MS = 600_000;
+const BLANK_SECRET = "00".repeat(32);
+const BLANK_SIGNATURE = "00".repeat(64);
 
+const isClaim = (operation) => operation.type === "affirm_settlement" && Boolean(operation.secret);
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** Split a URL into a base URL and an Authorization header. An error never quotes the URL. */
@@ -372,18 +377,22 @@ export class Client {
    * One call takes effect at most once. With an `idempotencyKey`, all calls of one sender with that
    * key together take effect at most once, from any program and at any time. A transaction that
    * fails does not use up its key.
+   *
+   * A claim that fails still publishes the secret of its hash lock. A secret is therefore sent only
+   * if a simulation without it succeeds, and the settlement has at least ten minutes left.
    * @param key The result of {@link newKey}.
    * @param sender The address of the sending account.
    * @param operations The operations, as for {@link Client#sign}.
    * @param options `idempotencyKey`, which is public, and the options of {@link Client#sign}.
+   *   `secretIsPublic: true` sends a secret unchecked, for the second claimant of a swap.
    * @returns The transaction's `id` and `height`. `replayed` says that an earlier call made it.
    * @throws {MbiError} `idempotency_conflict` if the key was used for other operations or another
    *   memo, `outcome_unknown` if the transaction may still take effect or may have done so, or the
    *   code with which it was rejected or failed. `transactionId` names the transaction.
    */
   async send(key, sender, operations, options = {}) {
-    validateKeys(options, ["memo", "validForMs", "idempotencyKey"], "options");
-    const { idempotencyKey, ...signingOptions } = options;
+    validateKeys(options, ["memo", "validForMs", "idempotencyKey", "secretIsPublic"], "options");
+    const { idempotencyKey, secretIsPublic, ...signingOptions } = options;
     const { memo = "" } = signingOptions;
     const deadlineMs = performance.now() + this.#timeoutMs;
     const schema = await this.schema();
@@ -394,11 +403,14 @@ export class Client {
     const hasKey = "idempotencyKey" in options;
     const record = hasKey && (await idempotencyRecord(schema, idempotencyKey, allOperations, memo));
     if (hasKey) allOperations.unshift(record);
+    let holdsPrivateSecret = secretIsPublic !== true && allOperations.some(isClaim);
 
     for (;;) {
       const signed = await this.sign(key, sender, allOperations, signingOptions);
       const earlier = hasKey && (await this.#findReceipt(sender, record, 0));
       if (earlier) return earlier;
+      if (holdsPrivateSecret) await this.#checkClaims(key, sender, allOperations, signingOptions);
+      holdsPrivateSecret = false;
 
       const { status, code, detail, height } = await this.#awaitOutcome(signed, deadlineMs);
       if (status === "finalized") return { id: signed.id, height, replayed: false };
@@ -414,6 +426,28 @@ export class Client {
         throw new MbiError(code, message, { transactionId: signed.id });
       }
       await sleep(RESUBMIT_AFTER_MS);
+    }
+  }
+
+  /** Throw if a transaction could publish the secret of a hash lock and then fail. */
+  async #checkClaims(key, sender, operations, signingOptions) {
+    const withheld = (code, detail) =>
+      new MbiError(code, `the secret was not sent, because the claim could fail: ${detail}`);
+    const blanked = operations.map((op) => (isClaim(op) ? { ...op, secret: BLANK_SECRET } : op));
+    const signed = await this.sign(key, sender, blanked, signingOptions);
+    const tx = signed.tx.slice(0, -BLANK_SIGNATURE.length) + BLANK_SIGNATURE;
+    const simulation = await this.request("/v1/transactions/preview", { tx });
+    if (!simulation.would_succeed) throw withheld(simulation.code, simulation.detail);
+    const status = await this.#status();
+    if (!status.ready) throw withheld("not_ready", status.reason);
+    for (const claim of operations.filter(isClaim)) {
+      const { settlement } = await this.request(`/v1/settlements/${claim.settlement}`);
+      if (hex(await digest("SHA-256", unhex(claim.secret))) !== settlement.lock) {
+        throw withheld("wrong_secret", "the secret does not match the settlement's hash lock");
+      }
+      if (settlement.until_ms < Math.max(status.now_ms, Date.now()) + CLAIM_MARGIN_MS) {
+        throw withheld("expiry_close", "the settlement expires in less than ten minutes");
+      }
     }
   }
 

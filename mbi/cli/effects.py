@@ -44,7 +44,7 @@ from mbi.cli.units import (
 )
 from mbi.errors import ApiProblem, Unreachable
 from mbi.results import Json
-from mbi.sdk.simulation import PREVIEW_PATH, preview_body, reveals_secret, signature_states
+from mbi.sdk.simulation import PREVIEW_PATH, preview_body, signature_states
 
 RECORD_TYPES: Final = {name_of(record_type): record_type for record_type in RECORDS.values()}
 NOTHING: Final = "none"
@@ -219,7 +219,7 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
 def request_simulation(session: Session, decoded: DecodedTransaction) -> Json:
     """Ask the node what a transaction would do.
 
-    The signatures are left out, so that the node cannot submit the transaction.
+    The signatures and the secrets of hash locks are left out, so that the node cannot use them.
     """
     return dict(session.client().post(PREVIEW_PATH, preview_body(decoded), repeatable=True))
 
@@ -241,11 +241,6 @@ def _add_changes(preview: Preview, session: Session, decoded: DecodedTransaction
         preview.warnings.append(
             f"offline, because {view.offline_reason}: the decimals of assets, current balances "
             "and other current values are unknown, and the transaction was not simulated"
-        )
-        return
-    if reveals_secret(decoded):
-        preview.warnings.append(
-            "no changes are shown, because a simulation would reveal the secret to the node"
         )
         return
     if not view.status["ready"]:

@@ -48,7 +48,7 @@ from mbi.errors import (
 )
 from mbi.results import Json
 from mbi.sdk.queries import may_be_pruned
-from mbi.sdk.simulation import require_no_secret, require_valid_signatures, signature_states
+from mbi.sdk.simulation import require_valid_signatures, signature_states
 from mbi.sdk.transactions import Transaction
 
 WAIT_TIMEOUT_S: Final = 30.0
@@ -80,6 +80,12 @@ AT_OPTION: Final = click.Option(
     metavar="TIME",
     help="Sign for a window of up to ten minutes that opens at this time, such as "
     "2030-01-31T09:00+08:00, or 2h from now.  [default: valid for up to five minutes from now]",
+)
+SECRET_IS_PUBLIC_OPTION: Final = click.Option(
+    ["--secret-is-public"],
+    is_flag=True,
+    help="Send the secret of a hash lock even if the claim may fail, which publishes the secret. "
+    "Use this only for a secret that the other side has already revealed.",
 )
 
 
@@ -205,6 +211,7 @@ def send(
     yes: bool,
     must_confirm: bool = False,
     simulate_first: bool = False,
+    secret_is_public: bool = False,
 ) -> None:
     """Show a draft, sign and submit it, and print the outcome.
 
@@ -222,6 +229,7 @@ def send(
             prepared elsewhere. Affirming (agreeing to) a settlement always needs confirmation,
             because the terms of the exchange were written by the account that proposed it.
         simulate_first: Whether to sign the transaction only if a simulation succeeds.
+        secret_is_public: Whether to send the secret of a hash lock even if the claim may fail.
 
     Raises:
         UsageError: No signing key was given, options conflict, or confirmation is impossible.
@@ -242,10 +250,10 @@ def send(
     session.view.require_node()  # Fail now if the node is unreachable or on another chain.
     unsigned = prepare(session, draft, [key.public_key for key in keys], at)
     if dry_run or simulate_first:
-        require_no_secret(unsigned)
         simulation = request_simulation(session, unsigned)
         _require_success(simulation, unsigned)
         if dry_run:
+            _check_claims(session, unsigned, secret_is_public=secret_is_public)
             _print_dry_run(session, simulation, unsigned)
             return
     affirms = any(isinstance(operation, AffirmSettlement) for operation in draft.operations)
@@ -257,7 +265,9 @@ def send(
         summary = Preview()
         add_operations(summary, session.view, draft.operations, unsigned.transaction.sender)
         summary.show(session.output)
-    submit_signed(session, signed_by(session, unsigned, keys), wait=wait)
+    submit_signed(
+        session, signed_by(session, unsigned, keys), wait=wait, secret_is_public=secret_is_public
+    )
 
 
 def require_compatible_options(*, wait: bool, dry_run: bool) -> None:
@@ -266,16 +276,25 @@ def require_compatible_options(*, wait: bool, dry_run: bool) -> None:
         raise UsageError("--dry-run submits nothing, so it cannot be combined with --wait")
 
 
-def simulate_signed(session: Session, decoded: DecodedTransaction) -> None:
+def simulate_signed(
+    session: Session, decoded: DecodedTransaction, *, secret_is_public: bool = False
+) -> None:
     """Print what a signed transaction would do now. Raise ``OperationFailed`` if it would fail."""
     missing = missing_signers(decoded)
     session.view.require_node()  # Fail now if the node is unreachable or on another chain.
     transaction = Transaction(decoded.wire, chain_id=session.view.chain_id.hex())
     simulation = session.client().simulate(transaction)
     _require_success(simulation, decoded)
+    _check_claims(session, decoded, secret_is_public=secret_is_public)
     if missing:
         raise OperationFailed(f"the transaction would succeed {_only_after_signing(missing)}")
     _print_dry_run(session, simulation, decoded)
+
+
+def _check_claims(session: Session, decoded: DecodedTransaction, *, secret_is_public: bool) -> None:
+    if not secret_is_public:
+        transaction = Transaction(decoded.wire, chain_id=session.view.chain_id.hex())
+        session.client().check_claims(transaction)
 
 
 def _only_after_signing(keys: list[str]) -> str:
@@ -299,13 +318,16 @@ def _print_dry_run(session: Session, simulation: Json, decoded: DecodedTransacti
 # --- Submitting and waiting -----------------------------------------------------------------------
 
 
-def submit_signed(session: Session, decoded: DecodedTransaction, *, wait: bool) -> None:
+def submit_signed(
+    session: Session, decoded: DecodedTransaction, *, wait: bool, secret_is_public: bool = False
+) -> None:
     """Submit a transaction once its window is open, and print the outcome.
 
     Args:
         session: The command's session.
         decoded: The signed transaction.
         wait: Whether to wait for the window, and then until the transaction is final.
+        secret_is_public: Whether to send the secret of a hash lock even if the claim may fail.
 
     Raises:
         UsageError: A signature is missing or invalid, or the window is not open in time.
@@ -316,6 +338,7 @@ def submit_signed(session: Session, decoded: DecodedTransaction, *, wait: bool) 
     if missing := missing_signers(decoded):
         raise UsageError(f"the transaction can be submitted {_only_after_signing(missing)}")
     _wait_for_window(session, decoded, may_wait=wait)
+    _check_claims(session, decoded, secret_is_public=secret_is_public)
     created = []
     for operation in decoded.transaction.operations:
         ids = created_ids(operation, decoded.transaction.sender)

@@ -92,13 +92,19 @@ class AsyncClient:
         """Return an object that sends transactions. See :meth:`mbi.Client.account`."""
         return AsyncAccount(sending.Sender(self._pool, (signer, *more_signers), address), self._run)
 
-    async def submit(self, transaction: Transaction) -> Receipt:
+    async def submit(self, transaction: Transaction, *, secret_is_public: bool = False) -> Receipt:
         """Submit a signed transaction and wait until it is final. See :meth:`mbi.Client.submit`."""
-        return await self._run(sending.submit(self._pool, transaction))
+        return await self._run(
+            sending.submit(self._pool, transaction, secret_is_public=secret_is_public)
+        )
 
     async def simulate(self, transaction: Transaction) -> Json:
         """Execute a transaction without any effect. See :meth:`mbi.Client.simulate`."""
         return await self._run(simulation.simulate(self._pool, transaction))
+
+    async def check_claims(self, transaction: Transaction) -> None:
+        """Check that a secret is safe to send. See :meth:`mbi.Client.check_claims`."""
+        await self._run(simulation.check_claims(self._pool, transaction))
 
     async def chain_id(self) -> str:
         """Return the chain id in hex."""
@@ -199,10 +205,19 @@ class AsyncAccount:
         return f"AsyncAccount({self.address!r})"
 
     async def send(
-        self, *operations: ops.Operation, memo: str = "", idempotency_key: str | None = None
+        self,
+        *operations: ops.Operation,
+        memo: str = "",
+        idempotency_key: str | None = None,
+        secret_is_public: bool = False,
     ) -> Receipt:
         """Sign and submit one transaction. See :meth:`mbi.Account.send`."""
-        request = Request(*operations, memo=memo, idempotency_key=idempotency_key)
+        request = Request(
+            *operations,
+            memo=memo,
+            idempotency_key=idempotency_key,
+            secret_is_public=secret_is_public,
+        )
         receipt: Receipt = await self._run(self._sender.send(request))
         return receipt
 

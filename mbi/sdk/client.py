@@ -98,21 +98,22 @@ class Client:
         """
         return Account(sending.Sender(self._pool, (signer, *more_signers), address), self._run)
 
-    def submit(self, transaction: Transaction) -> Receipt:
+    def submit(self, transaction: Transaction, *, secret_is_public: bool = False) -> Receipt:
         """Submit a completely signed transaction, and wait until it is final.
 
-        Submitting the same transaction again is always safe. The errors are those of
-        :meth:`Account.send`. A rejection with the reason ``expired`` means that the transaction
-        can never take effect. Any other rejection applies only to this attempt: if the same
-        transaction was also submitted elsewhere, it can still take effect.
+        Submitting the same transaction again is always safe. ``secret_is_public`` and the errors
+        are those of :meth:`Account.send`. A rejection with the reason ``expired`` means that the
+        transaction can never take effect. Any other rejection applies only to this attempt: if the
+        same transaction was also submitted elsewhere, it can still take effect.
         """
-        return self._run(sending.submit(self._pool, transaction))
+        return self._run(sending.submit(self._pool, transaction, secret_is_public=secret_is_public))
 
     def simulate(self, transaction: Transaction) -> Json:
         """Return what a transaction would do if all its signers had signed and it ran now.
 
-        The signatures are not sent, so the node cannot submit the transaction. The operations are
-        sent in full, so the node does see the validators' approvals in a ``ChangeNetwork``.
+        The signatures are not sent, so the node cannot submit the transaction. The secret of a hash
+        lock is not sent either, but is compared with the lock by this client. The node does see the
+        validators' approvals in a ``ChangeNetwork``.
 
         Returns:
             The response of ``POST /v1/transactions/preview``, with the fields ``would_succeed``,
@@ -121,10 +122,22 @@ class Client:
             accept it is treated as valid.
 
         Raises:
-            UsageError: The transaction is for another chain, has an invalid signature, or contains
-                the secret of a hash lock. The node could use such a secret itself.
+            UsageError: The transaction is for another chain, or has an invalid signature.
         """
         return self._run(simulation.simulate(self._pool, transaction))
+
+    def check_claims(self, transaction: Transaction) -> None:
+        """Check that it is safe to send the secrets of hash locks in a transaction, if it has any.
+
+        A claim that fails still publishes its secret. :meth:`submit` and :meth:`Account.send`
+        therefore call this method first. Call it yourself if you submit in another way.
+
+        Raises:
+            TransactionRejected: The simulation fails with the code in ``reason``, or the reason is
+                ``expiry_close`` because the settlement has less than ten minutes left.
+            Unreachable: The node is not ready, so the claim might wait until the expiry.
+        """
+        self._run(simulation.check_claims(self._pool, transaction))
 
     # --- Reading ----------------------------------------------------------------------------------
 
@@ -274,7 +287,11 @@ class Account:
         return f"Account({self.address!r})"
 
     def send(
-        self, *operations: ops.Operation, memo: str = "", idempotency_key: str | None = None
+        self,
+        *operations: ops.Operation,
+        memo: str = "",
+        idempotency_key: str | None = None,
+        secret_is_public: bool = False,
     ) -> Receipt:
         """Sign and submit one transaction, whose operations take effect together or not at all.
 
@@ -284,6 +301,8 @@ class Account:
             idempotency_key: A public name for this request, such as an invoice number. With it, the
                 request takes effect at most once, even if it is sent again. The key is recorded by
                 one additional operation (see :class:`mbi.Request`).
+            secret_is_public: Send the secret of a hash lock without :meth:`Client.check_claims`.
+                This is for the second claimant of a swap, who has read it on the other ledger.
 
         Returns:
             The receipt. If the same request with the same idempotency key has taken effect before,
@@ -295,7 +314,12 @@ class Account:
             Unreachable: No node accepted the transaction in time, so it had no effect.
             OutcomeUnknown: The transaction may have taken effect, or may still do so.
         """
-        request = Request(*operations, memo=memo, idempotency_key=idempotency_key)
+        request = Request(
+            *operations,
+            memo=memo,
+            idempotency_key=idempotency_key,
+            secret_is_public=secret_is_public,
+        )
         receipt: Receipt = self._run(self._sender.send(request))
         return receipt
 

@@ -33,19 +33,27 @@ class Request:
             that an account ever sends with the same idempotency key, at most one takes effect. The
             key has up to 64 letters, digits and the characters ``. _ : / -``, and starts with a
             letter or digit.
+        secret_is_public: Send the secret of a hash lock without :meth:`mbi.Client.check_claims`.
+            This is for the second claimant of a swap, who has read the secret on the other ledger.
     """
 
     operations: tuple[ops.Operation, ...]
     memo: str
     idempotency_key: str | None
+    secret_is_public: bool
 
     def __init__(
-        self, *operations: ops.Operation, memo: str = "", idempotency_key: str | None = None
+        self,
+        *operations: ops.Operation,
+        memo: str = "",
+        idempotency_key: str | None = None,
+        secret_is_public: bool = False,
     ) -> None:
         # A frozen dataclass does not allow ordinary assignments.
         object.__setattr__(self, "operations", operations)
         object.__setattr__(self, "memo", memo)
         object.__setattr__(self, "idempotency_key", idempotency_key)
+        object.__setattr__(self, "secret_is_public", secret_is_public)
 
 
 class DecimalsUnknown(UsageError):

@@ -13,6 +13,8 @@ rules make retries safe (ADR 0042):
    the account has used that key before (``ledger.idempotency``). A request with a key is therefore
    safe to repeat even after the application has crashed. The record is an *anchor*: a hash (its
    ``document``) stored under a name (its ``reference``), here the request's hash under the key.
+5. A transaction with the secret of a hash lock is sent only if it is expected to succeed
+   (:mod:`mbi.sdk.simulation`).
 
 Functions that return ``Steps`` do no I/O. Read their ``yield from`` as ``await``
 (:mod:`mbi.sdk.steps`).
@@ -46,6 +48,7 @@ from mbi.sdk import queries
 from mbi.sdk.keys import Signer, default_address
 from mbi.sdk.pool import Call, NodePool
 from mbi.sdk.requests import DecimalsUnknown, Request, validate_address
+from mbi.sdk.simulation import check_claims
 from mbi.sdk.steps import MSGPACK, Sleep, Steps
 from mbi.sdk.transactions import Transaction
 
@@ -69,6 +72,8 @@ class _Submission(msgspec.Struct, kw_only=True):
     """The current transaction. It has no signatures until it is about to be submitted."""
     key_record: AnchorRecord | None
     """The operation that records the idempotency key, if the request has one."""
+    secret_is_public: bool
+    """Whether the caller has turned off rule 5."""
     signers: Sequence[Signer] = ()
     """The signing keys. There are none if the caller has passed in a signed transaction."""
     needs_signing: bool = False
@@ -131,6 +136,7 @@ class Sender:
         return _Submission(
             transaction=transaction,
             key_record=_key_record(transaction),
+            secret_is_public=request.secret_is_public,
             signers=self._signers,
             needs_signing=True,
         )
@@ -147,13 +153,17 @@ class Sender:
             yield from queries.decimals(self._pool, asset)  # This fills `self._pool.decimals`.
 
 
-def submit(pool: NodePool, transaction: Transaction) -> Steps[Receipt]:
+def submit(pool: NodePool, transaction: Transaction, *, secret_is_public: bool) -> Steps[Receipt]:
     """Implement :meth:`mbi.Client.submit`."""
     if transaction.missing_signers:
         keys = ", ".join(key.hex() for key in transaction.missing_signers)
         raise UsageError(f"transaction {transaction.id} still needs the signatures of: {keys}")
     yield from queries.require_chain(pool, transaction.chain_id)
-    submission = _Submission(transaction=transaction, key_record=_key_record(transaction))
+    submission = _Submission(
+        transaction=transaction,
+        key_record=_key_record(transaction),
+        secret_is_public=secret_is_public,
+    )
     (result,) = yield from _complete_all(pool, [submission])
     return _require_receipt(result)
 
@@ -234,6 +244,7 @@ class _Batch:
             submission.result = yield from self._earlier_result(submission)
         # Signing in hardware can be slow, so the timeout starts only after the first signatures.
         yield from self._sign()
+        yield from self._withhold_unsafe_claims()
         self._extend_deadline()
         while unresolved := [item for item in self._submissions if item.result is None]:
             if time.monotonic() >= self._deadline:
@@ -274,6 +285,15 @@ class _Batch:
             submission.transaction = transaction
             submission.needs_signing = False
             submission.times_signed += 1
+
+    def _withhold_unsafe_claims(self) -> Steps[None]:
+        """Reject each transaction that could publish a secret and then fail (rule 5)."""
+        for submission in self._submissions:
+            if submission.result is None and not submission.secret_is_public:
+                try:
+                    yield from check_claims(self._pool, submission.transaction)
+                except TransactionRejected as rejection:
+                    submission.result = rejection
 
     def _submit(self, submissions: Sequence[_Submission]) -> Steps[float]:
         """Submit transactions, and return the pause in seconds before any is submitted again."""

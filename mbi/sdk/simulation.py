@@ -1,22 +1,28 @@
-"""Asks a node what a transaction would do, without giving it the transaction's signatures.
+"""Asks a node what a transaction would do, without giving it any signatures or secrets.
 
 A node could submit a signed transaction, or use the secret of a hash lock, although the user only
-wanted to try the transaction. Neither is therefore sent (ADR 0040). The SDK and the command line
-share these functions.
+wanted to try the transaction. Both are therefore replaced with zeros (ADR 0040).
+
+A *claim* is an ``AffirmSettlement`` with a secret. Even a claim that fails publishes the secret,
+with which the other side of a swap can collect its payment. :func:`check_claims` therefore runs
+before a claim is sent. The SDK and the command line share these functions.
 """
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 from msgspec.structs import replace
 
-from ledger.crypto import verify_many
+from ledger.crypto import sha256, verify_many
 from ledger.errors import Expired
-from ledger.instruments.settlements import AffirmSettlement
+from ledger.instruments.settlements import BLANK_SECRET, AffirmSettlement, WrongSecret
+from ledger.operation import Operation
+from ledger.records import VALIDITY_WINDOW_MS_MAX
 from ledger.transaction import NO_SIGNATURE, DecodedTransaction
 from ledger.values import encode, time_text
-from mbi.errors import UsageError
+from mbi.errors import NotReady, TransactionRejected, UsageError
 from mbi.results import Json
 from mbi.sdk import queries
 from mbi.sdk.pool import NodePool
@@ -25,38 +31,121 @@ from mbi.sdk.transactions import Transaction
 
 PREVIEW_PATH: Final = "/v1/transactions/preview"
 """The route that executes a transaction without checking its signatures and its expiry."""
+CLAIM_MARGIN_MS: Final = VALIDITY_WINDOW_MS_MAX
+"""The time that a settlement must have left when its secret is sent. A node accepts no transaction
+that lives longer, so no block can include the claim after the settlement has expired."""
+SUBMITTED_CODES: Final = {
+    "pending": "already_pending",
+    "finalized": "already_final",
+    "failed": "already_final",
+}
+"""The code of a simulation for each status of a transaction that was submitted before."""
 
 
 def simulate(pool: NodePool, transaction: Transaction) -> Steps[Json]:
     """Implement :meth:`mbi.Client.simulate`."""
     decoded = transaction.decoded
-    require_no_secret(decoded)
     require_valid_signatures(decoded)
     yield from queries.require_chain(pool, transaction.chain_id)
     body = preview_body(decoded)
     simulation: Json = yield from queries.post(pool, PREVIEW_PATH, body, repeatable=True)
+    if claims(decoded):
+        simulation = yield from _correct_for_secrets(pool, decoded, simulation)
     status = yield from pool.get("/v1/status")
     until_ms = decoded.transaction.until_ms
     # A transaction that was submitted before may have taken effect. Calling it expired would invite
     # the caller to sign a replacement.
-    was_submitted = simulation["code"] in ("already_final", "already_pending")
+    was_submitted = simulation["code"] in SUBMITTED_CODES.values()
     if was_submitted or until_ms >= status["now_ms"]:
         return simulation
+    return _failed(simulation, Expired.code, f"it was valid until {time_text(until_ms)}")
+
+
+def _correct_for_secrets(
+    pool: NodePool, decoded: DecodedTransaction, simulation: Json
+) -> Steps[Json]:
+    """Make the two checks that the node could not make, because it was given blank secrets."""
+    # Blanking a secret changes the transaction's id, so the node could not recognize it.
+    document = yield from pool.get(f"/v1/transactions/{decoded.id.hex()}")
+    if code := SUBMITTED_CODES.get(document["status"]):
+        return _failed(simulation, code, "it has already been submitted")
+    if not simulation["would_succeed"]:
+        return simulation
+    for index, claim in claims(decoded).items():
+        settlement = yield from _claimed_settlement(pool, claim)
+        assert claim.secret is not None
+        if sha256(claim.secret).hex() != settlement["lock"]:
+            detail = "the secret does not match the settlement's hash lock"
+            return _failed(simulation, WrongSecret.code, detail, operation_index=index)
+    return simulation
+
+
+def _claimed_settlement(pool: NodePool, claim: AffirmSettlement) -> Steps[Json]:
+    document = yield from pool.get(f"/v1/settlements/{claim.settlement.hex()}")
+    settlement: Json = document["settlement"]
+    return settlement
+
+
+def _failed(simulation: Json, code: str, detail: str, operation_index: int | None = None) -> Json:
     return simulation | {
         "would_succeed": False,
-        "code": Expired.code,
-        "detail": f"it was valid until {time_text(until_ms)}",
-        "operation_index": None,
+        "code": code,
+        "detail": detail,
+        "operation_index": operation_index,
         "events": [],
         "changes": [],
     }
 
 
+def check_claims(pool: NodePool, transaction: Transaction) -> Steps[None]:
+    """Implement :meth:`mbi.Client.check_claims`."""
+    if not claims(transaction.decoded):
+        return
+    simulation = yield from simulate(pool, transaction)
+    if simulation["code"] in SUBMITTED_CODES.values():
+        return  # The secret is already public, and the caller needs the outcome.
+    if not simulation["would_succeed"]:
+        raise _withheld(transaction, simulation["code"], simulation["detail"])
+    status = yield from pool.get("/v1/status")
+    if not status["ready"]:
+        raise NotReady(f"the node is not ready, so the secret was not sent: {status['reason']}")
+    now_ms = max(status["now_ms"], time.time_ns() // 1_000_000)  # Either clock may be behind.
+    for claim in claims(transaction.decoded).values():
+        until_ms = (yield from _claimed_settlement(pool, claim))["until_ms"]
+        if until_ms < now_ms + CLAIM_MARGIN_MS:
+            detail = (
+                f"the settlement expires at {time_text(until_ms)}, "
+                f"in less than {CLAIM_MARGIN_MS // 60_000} minutes"
+            )
+            raise _withheld(transaction, "expiry_close", detail)
+
+
+def _withheld(transaction: Transaction, code: str, detail: str) -> TransactionRejected:
+    message = (
+        f"{code}: {detail}; the claim was not sent, because a claim that fails publishes its "
+        "secret; only if the secret is public already, pass secret_is_public=True in Python or "
+        "--secret-is-public on the command line"
+    )
+    return TransactionRejected(message, code, transaction.id)
+
+
+def claims(decoded: DecodedTransaction) -> dict[int, AffirmSettlement]:
+    """Return the operations that contain the secret of a hash lock, by their position."""
+    return {
+        index: operation
+        for index, operation in enumerate(decoded.transaction.operations)
+        if isinstance(operation, AffirmSettlement) and operation.secret is not None
+    }
+
+
 def preview_body(decoded: DecodedTransaction) -> Json:
-    """Return the request body for ``PREVIEW_PATH``: the transaction with blank signatures."""
-    blanks = (NO_SIGNATURE,) * len(decoded.transaction.signers)
-    unsigned = encode(replace(decoded.transaction, signatures=blanks))
-    return {"tx": unsigned.hex()}
+    """Return the request body for ``PREVIEW_PATH``, with blank signatures and blank secrets."""
+    operations: list[Operation] = list(decoded.transaction.operations)
+    for index, claim in claims(decoded).items():
+        operations[index] = replace(claim, secret=BLANK_SECRET)
+    signatures = (NO_SIGNATURE,) * len(decoded.transaction.signers)
+    blanked = replace(decoded.transaction, operations=tuple(operations), signatures=signatures)
+    return {"tx": encode(blanked).hex()}
 
 
 def signature_states(decoded: DecodedTransaction) -> dict[str, str]:
@@ -69,24 +158,6 @@ def signature_states(decoded: DecodedTransaction) -> dict[str, str]:
         else:
             states[signer.hex()] = "signed" if is_valid else "invalid signature"
     return states
-
-
-def reveals_secret(decoded: DecodedTransaction) -> bool:
-    """Return whether a transaction contains the secret that releases a hash-locked settlement.
-
-    Anyone who sees the transaction learns the secret, and could use it.
-    """
-    operations = decoded.transaction.operations
-    return any(isinstance(item, AffirmSettlement) and item.secret for item in operations)
-
-
-def require_no_secret(decoded: DecodedTransaction) -> None:
-    """Raise :class:`UsageError` if a simulation would give the node the secret of a hash lock."""
-    if reveals_secret(decoded):
-        raise UsageError(
-            "a simulation would reveal the secret of the hash lock to the node, which could use "
-            "it; submit this transaction without simulating it"
-        )
 
 
 def require_valid_signatures(decoded: DecodedTransaction) -> None:

@@ -1,7 +1,7 @@
 // Tests that the JavaScript client signs exactly what it was given, and pays exactly once.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { randomUUID } from "node:crypto";
+import { createHash, randomBytes, randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
@@ -278,4 +278,33 @@ test("the declarations accept a correct program, reject mistakes and name every 
     const exported = Object.keys(await import(`../../clients/js/${name}.js`));
     assert.deepEqual(new Set(Array.from(declared, (match) => match[1])), new Set(exported));
   }
+});
+
+test("a secret is sent only if its claim is safe, or if it is public already", async () => {
+  const lockFor = async (secret, minutes) => {
+    const leg = { giver: alice.address, receiver: bob.address, asset: alice.asset, amount: "1" };
+    const { now_ms: nowMs } = await client.request("/v1/status");
+    const { id } = await client.send(key, key.address, [
+      {
+        type: "propose_settlement",
+        salt: 0,
+        legs: [leg],
+        witnesses: [],
+        lock: createHash("sha256").update(secret, "hex").digest("hex"),
+        until_ms: nowMs + minutes * 60_000,
+      },
+    ]);
+    return (await client.request(`/v1/transactions/${id}`)).events[0].settlement;
+  };
+  const claim = (settlement, secret, options) =>
+    client.send(key, key.address, [{ type: "affirm_settlement", settlement, secret }], options);
+  const withheld = (code) => ({ code, message: /the secret was not sent/ });
+  const secret = randomBytes(32).toString("hex");
+  const [late, good] = [await lockFor(secret, 5), await lockFor(secret, 60)];
+
+  await assert.rejects(claim(late, secret), withheld("expiry_close"));
+  await assert.rejects(claim(good, "ab".repeat(32)), withheld("wrong_secret"));
+  await claim(good, secret);
+  await assert.rejects(claim(good, secret), withheld("settlement_closed"));
+  await claim(late, secret, { secretIsPublic: true });
 });

@@ -53,7 +53,8 @@ async def preview_transaction(node: Node, request: web.Request, body: bytes) -> 
     The transaction is executed on the current state as if all its signers had signed, and its
     effects are discarded. The node does not check the signatures, the expiry time or any public
     keys in the operations. Replace each signature with 64 zero bytes, so that the node cannot
-    submit the transaction.
+    submit the transaction. Likewise, replace the secret of a hash lock with 32 zero bytes, which
+    open any lock here, and compare the real secret with the lock yourself.
 
     Args:
         body: The transaction, either wrapped in JSON or as raw bytes.

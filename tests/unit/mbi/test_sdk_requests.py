@@ -11,7 +11,7 @@ import pytest
 import mbi
 from mbi import ops
 from mbi.results import Json
-from tests.unit.mbi.fake_node import CHAIN_ID, ID, PREVIEW, FakeNode
+from tests.unit.mbi.fake_node import CHAIN_ID, PREVIEW, FakeNode
 
 KEY = mbi.Key(bytes(32))
 BURN = ops.Burn(asset="issuer/MYR", amount=mbi.MinorUnits(1))
@@ -40,10 +40,9 @@ def test_simulation_sends_no_signature(node: FakeNode) -> None:
     assert [json.loads(body)["tx"] for body in node.posted[PREVIEW]] == 2 * [unsigned.wire.hex()]
 
 
-def test_secret_wrong_chain_or_invalid_signature_is_not_simulated(node: FakeNode) -> None:
+def test_wrong_chain_or_invalid_signature_is_not_simulated(node: FakeNode) -> None:
     other_chain = build(BURN, chain_id="22" * 32).sign(KEY)
     cases = {
-        "reveal the secret": build(ops.AffirmSettlement(settlement=ID, secret=b"s" * 32)),
         "is for the chain": other_chain,
         "is not valid": mbi.Transaction(other_chain.wire, chain_id=CHAIN_ID),
     }

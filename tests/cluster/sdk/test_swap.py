@@ -1,0 +1,150 @@
+"""The secret of a hash lock reaches a real node only if its claim is expected to succeed."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from datetime import timedelta
+from hashlib import sha256
+
+import pytest
+
+import mbi
+from mbi import ops
+from mbi.testing import Devnet
+from tests.cluster.sdk.conftest import MYR, Connect, new_key
+from tests.cluster.sdk.proxy import Proxy
+from tests.unit.mbi.commands import mbi as command
+
+pytestmark = pytest.mark.cluster
+
+
+@dataclass
+class Offer:
+    """A payment from carol to dave behind a hash lock."""
+
+    id: str
+    secret: bytes
+
+    @property
+    def claim(self) -> ops.AffirmSettlement:
+        return ops.AffirmSettlement(settlement=self.id, secret=self.secret)
+
+    def has_leaked(self, proxy: Proxy) -> bool:
+        sent = b"".join(request.target.encode() + request.body for request in proxy.seen)
+        return self.secret in sent or self.secret.hex().encode() in sent
+
+
+def offer(net: Devnet, minutes: int = 60, witnesses: tuple[str, ...] = ()) -> Offer:
+    secret = secrets.token_bytes(32)
+    carol = net.account("carol")
+    leg = ops.Leg(giver=carol.address, receiver=net.key("dave").address, asset=MYR, amount="1")
+    receipt = carol.send(
+        ops.ProposeSettlement(
+            salt=0,
+            legs=[leg],
+            witnesses=witnesses,
+            lock=sha256(secret).digest(),
+            until=net.now() + timedelta(minutes=minutes),
+        )
+    )
+    return Offer(receipt.events[0].data["settlement"], secret)
+
+
+@contextmanager
+def paused_ringgit(net: Devnet) -> Iterator[None]:
+    issuer = net.account("issuer")
+    policy = ops.AssetPolicy(**net.client.get(f"/v1/assets/{MYR}")["asset"]["policy"])
+    pause = ops.SetAsset(
+        asset=MYR, issuer=issuer.address, policy=policy, is_paused=True, terms=None
+    )
+    issuer.send(pause)
+    try:
+        yield
+    finally:
+        issuer.send(replace(pause, is_paused=False))
+
+
+def test_other_side_cannot_add_a_witness_that_would_block_the_claim(net: Devnet) -> None:
+    with pytest.raises(mbi.UsageError, match="one leg and no witness"):
+        offer(net, witnesses=(net.key("bob").address,))
+
+
+def test_secret_is_sent_only_once_the_claim_would_succeed(
+    net: Devnet, proxy: Proxy, connect: Connect
+) -> None:
+    dave = connect(proxy.url).account(net.key("dave"))
+    locked = offer(net)
+    with paused_ringgit(net), pytest.raises(mbi.TransactionRejected) as raised:
+        dave.send(locked.claim)
+    assert raised.value.reason == "asset_paused"
+    assert not locked.has_leaked(proxy)
+    key = new_key()
+    assert not dave.send(locked.claim, idempotency_key=key).replayed
+    assert locked.has_leaked(proxy)
+    assert dave.send(locked.claim, idempotency_key=key).replayed
+
+
+def test_each_unsafe_claim_of_a_batch_is_withheld(net: Devnet, proxy: Proxy) -> None:
+    late, good = offer(net, minutes=5), offer(net)
+    other_lock = Offer(good.id, secrets.token_bytes(32))
+    unknown = Offer("ab" * 32, secrets.token_bytes(32))
+    unsafe = [late, other_lock, unknown]
+    with mbi.Client(proxy.url) as client:
+        dave = client.account(net.key("dave"))
+        *errors, receipt = dave.send_many(mbi.Request(each.claim) for each in [*unsafe, good])
+        reasons = [error.reason for error in errors if isinstance(error, mbi.TransactionRejected)]
+        assert reasons == ["expiry_close", "wrong_secret", "settlement_closed"]
+        assert isinstance(receipt, mbi.Receipt)
+        assert not any(each.has_leaked(proxy) for each in unsafe)
+        dave.send(late.claim, secret_is_public=True)
+
+
+def test_signed_claim_is_checked_and_can_be_submitted_twice(net: Devnet, proxy: Proxy) -> None:
+    locked, key = offer(net), net.key("dave")
+    transaction = mbi.Transaction.build(
+        mbi.Request(locked.claim),
+        chain_id=net.client.chain_id(),
+        sender=key.address,
+        signers=[key.public_key],
+        until=net.now() + timedelta(minutes=5),
+    ).sign(key)
+    with mbi.Client(proxy.url) as client:
+        assert "delivered" in [event["type"] for event in client.simulate(transaction)["events"]]
+        with paused_ringgit(net), pytest.raises(mbi.TransactionRejected, match="asset_paused"):
+            client.submit(transaction)
+        assert not locked.has_leaked(proxy)
+        assert client.submit(transaction) == client.submit(transaction)
+        assert client.simulate(transaction)["code"] == "already_final"
+
+
+def test_secret_is_not_sent_to_a_node_that_is_not_ready(net: Devnet, proxy: Proxy) -> None:
+    locked = offer(net)
+    stalled = {"ready": False, "reason": "no quorum"}
+    proxy.always("/v1/status", lambda sent: sent.forward().edited(lambda it: it.update(stalled)))
+    with mbi.Client(proxy.url, retry=False) as client, pytest.raises(mbi.Unreachable):
+        client.account(net.key("dave")).send(locked.claim)
+    assert not locked.has_leaked(proxy)
+
+
+@pytest.mark.usefixtures("user")
+def test_no_command_sends_the_secret_of_a_late_claim_without_the_override(
+    net: Devnet, proxy: Proxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("MBI_KEYS", str(net.network.accounts_directory))
+    monkeypatch.setenv("MBI_NODE", proxy.url)
+    late = offer(net, minutes=5)
+    claim = f"affirm_settlement --settlement {late.id} --secret {late.secret.hex()}"
+    command(f"tx build {claim} --out draft.json")
+    assert "delivered" in command("tx sign draft.json --from dave --yes --out signed.json").err
+    for line in (
+        f"tx op {claim} --from dave --yes",
+        "tx submit draft.json --from dave --yes",
+        "tx submit signed.json",
+    ):
+        for mode in ("--wait", "--dry-run"):
+            assert "expiry_close" in command(f"{line} {mode}", 1).err
+    assert not late.has_leaked(proxy)
+    command(f"tx op {claim} --from dave --yes --secret-is-public --wait")
