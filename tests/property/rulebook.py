@@ -299,6 +299,7 @@ class Rulebook:
     def mint(self, op: Any) -> None:
         asset = self.issuer_of(op.asset, is_licensed=True)
         require(asset.kind < LAND, "wrong_class")
+        require(asset.supply + op.amount < 2**63, "supply_overflow")
         self.change("asset", op.asset, supply=asset.supply + op.amount)
         sandbox = self.licence(organisation_of(op.asset), asset.kind).sandbox
         limit = sandbox.supply_max if sandbox and sandbox.asset == op.asset else 0
@@ -376,6 +377,8 @@ class Rulebook:
         require(self.issuer_of(op.title, is_licensed=True).is_title, "wrong_class")
         if op.until_ms is not None or op.holder != self.actor_address:
             self.require_end_within(2196, op.until_ms or 0)
+        if op.owner is not None:
+            self.account(op.owner)
         self.add_encumbrance(op, 16, False, op.owner, op.until_ms or NEVER)
 
     def discharge_title(self, op: Any) -> None:

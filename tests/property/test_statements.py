@@ -23,7 +23,7 @@ from node.http.routes.accounts import account_balances
 from node.http.routes.assets import holders
 from node.http.routes.statements import account_statement
 from node.http.routing import Page, PageRequest
-from tests.property.test_instruments import Player
+from tests.property.test_instruments import Player, check_export
 from tests.world.genesis import MYR, address
 from tests.world.node import make_observer
 from tests.world.operations import pay
@@ -169,3 +169,4 @@ def test_statements_balances_and_holders_agree_with_every_height(seed: int) -> N
     for _ in range(BLOCKS):
         history.add_block()
     asyncio.run(check_history(history))
+    check_export(history.player.chain)

@@ -132,6 +132,7 @@ def _titles(script: Script) -> None:
     run("ok", "alice", make.charge("bank", "alice"))
     run("encumbrance_exists", "alice+bank", make.charge("bank", "alice"))
     run("consent_missing", "alice", make.pay("bob", 1, LOT))
+    run("account_unknown", "land", make.caveat("carol", script.chain.until(), owner="mallory"))
     run("ok", "land", make.caveat("carol", script.chain.until()))
     run("ok", "carol", make.discharge(make.OTHER_DOCUMENT))
     run("encumbrance_unknown", "carol", make.discharge(make.OTHER_DOCUMENT))

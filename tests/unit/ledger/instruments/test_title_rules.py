@@ -100,6 +100,11 @@ def test_the_holder_of_an_encumbrance_must_be_registered(chain: Chain) -> None:
     chain.expect_failure("account_unknown", "land", caveat("mallory", chain.until()))
 
 
+def test_the_owner_that_a_caveat_names_must_be_registered(chain: Chain) -> None:
+    """Otherwise the state could not be exported to a genesis."""
+    chain.expect_failure("account_unknown", "land", caveat("carol", chain.until(), "mallory"))
+
+
 def test_two_encumbrances_cannot_have_the_same_document(chain: Chain) -> None:
     chain.expect_ok("alice+bob", charge("bank", "alice", "bob", document=OTHER_DOCUMENT))
     chain.expect_failure("encumbrance_exists", "land", caveat("carol", chain.until()))
