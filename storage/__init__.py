@@ -35,6 +35,7 @@ Each module imports only modules that are listed below it:
 * ``relations``: finds the holders of an asset, and the settlements that lock an account's funds.
 * ``totals``: the past and current values of supplies and locked amounts.
 * ``leveldb``: the LevelDB implementation of the key-value interface.
+* ``torn_log``: removes an unfinished write from the end of LevelDB's log.
 * ``schema``: the layout of every key and value.
 * ``kv``: the key-value interface and its in-memory implementation.
 * ``files``: checks whether a file exists without hiding access errors, and syncs files.

@@ -62,6 +62,7 @@ class StoreCorrupt(StorageError):
             f"elsewhere for inspection and run `{recovery_command(path)}`; the node then "
             "downloads and verifies the chain again. On a long chain, `mbi node restore` is faster",
         )
+        self.location = location
 
 
 class WriteError(StorageError):

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final, cast
 from storage.errors import OpenError, StorageError, StoreCorrupt, WriteError, recovery_command
 from storage.files import path_exists
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, Batch, KeyValueStore
+from storage.torn_log import cut_torn_tail
 
 # The official binding has no wheels for Python 3.13 and later, so a fork is used (ADR 0033).
 try:
@@ -178,6 +179,8 @@ class LevelDBStore(KeyValueStore):
     def open(cls, path: Path) -> LevelDBStore:
         """Open an existing database. A missing database is never created.
 
+        A last write that a power failure has torn is removed (:mod:`storage.torn_log`).
+
         Raises:
             OpenError: The database is missing, in use by another process, or not accessible.
             StoreCorrupt: A log, table or manifest file is corrupt.
@@ -189,7 +192,7 @@ class LevelDBStore(KeyValueStore):
                 raise missing_database_error(path, f"{absent} is missing")
         except OSError as error:
             raise _open_error(path, error) from error
-        store = cls(path, _open(path, is_new=False))
+        store = cls(path, _open_existing(path))
         try:
             for key in (LOWEST_KEY, HIGHEST_KEY):
                 if store.get(key) is None:
@@ -366,6 +369,18 @@ def _choose_write_buffer_bytes(path: Path) -> int:
     return int(factor * secrets.choice(WRITE_BUFFER_BYTES_RANGE))
 
 
+def _open_existing(path: Path) -> plyvel.DB:
+    try:
+        return _open(path, is_new=False)
+    except StoreCorrupt as corruption:
+        try:
+            cut_torn_tail(path / corruption.location)
+        except OSError as error:
+            raise _open_error(path, error) from error
+    # If the damage was not a torn write, this reports it again.
+    return _open(path, is_new=False)
+
+
 def _open(path: Path, *, is_new: bool) -> plyvel.DB:
     try:
         return plyvel.DB(
@@ -388,7 +403,7 @@ def _open(path: Path, *, is_new: bool) -> plyvel.DB:
 
 def _open_error(path: Path, error: Exception) -> StorageError:
     message = _message_of(error)
-    if _IN_USE.search(message):
+    if isinstance(error, BlockingIOError) or _IN_USE.search(message):
         return OpenError(
             "store_locked",
             f"{path} is in use by another process; stop it first. Never run two nodes with the "

@@ -14,6 +14,7 @@ from tests.cluster.load import RATE, Load
 from tests.cluster.programs import MBI, run
 from tests.cluster.waiting import wait_until
 from tests.unit.mbi.commands import mbi, mbi_json
+from tests.world.torn_writes import append_torn_write, zeroed
 
 
 @pytest.fixture(scope="module")
@@ -95,6 +96,13 @@ def truncate_log(data: Path, _: Path) -> None:
     os.truncate(log, log.stat().st_size // 2)
 
 
+def zero_end_of_log(data: Path, _: Path) -> None:
+    """Zero the second half of the log, so that acknowledged votes look like a torn write."""
+    log = max(data.glob("*.log"))
+    content = log.read_bytes()
+    log.write_bytes(zeroed(content, len(content) // 2, len(content)))
+
+
 def delete_log(data: Path, _: Path) -> None:
     """Delete the write-ahead log. LevelDB opens the database without noticing."""
     max(data.glob("*.log")).unlink()
@@ -106,7 +114,7 @@ def restore_backup(data: Path, copy: Path) -> None:
     shutil.copytree(copy, data)
 
 
-@pytest.mark.parametrize("lose_votes", [truncate_log, delete_log, restore_backup])
+@pytest.mark.parametrize("lose_votes", [truncate_log, zero_end_of_log, delete_log, restore_backup])
 def test_validator_that_lost_votes_is_quarantined(
     cluster: Cluster, tmp_path: Path, lose_votes: Callable[[Path, Path], None]
 ) -> None:
@@ -135,6 +143,25 @@ def test_validator_that_lost_votes_is_quarantined(
     stopped.start()
     wait_until("the quarantine has ended", lambda: is_voting_allowed(damaged))
     assert cluster.assert_equal_chains() > 0
+
+
+def test_chain_continues_after_the_last_write_of_two_validators_was_torn(cluster: Cluster) -> None:
+    """Nothing was lost, so neither is quarantined. An audit may be the first to open the data."""
+    torn = started, audited = cluster.validators[:2]
+    for node in torn:
+        cluster.finalize_one(node)
+    for node in torn:
+        node.kill()
+        append_torn_write(node.home / "data")
+    assert mbi_json(f"audit verify {audited.home}")["intact"]
+
+    cluster.start(torn)
+    assert '"torn_write_removed"' in started.log()
+    for node in torn:
+        cluster.finalize_one(node)
+        assert '"quarantined"' not in node.log()
+        assert list((node.home / "data").glob("*.torn"))
+    cluster.assert_equal_chains()
 
 
 def test_repeatedly_killed_validator_keeps_voting(cluster: Cluster) -> None:

@@ -5,7 +5,7 @@ These classes can lose, delay and corrupt data. :mod:`tests.simulation.faults` d
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
+from bisect import bisect_left, bisect_right, insort
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field, replace
@@ -25,7 +25,9 @@ from p2p.errors import P2PError
 from p2p.messages import Message, decode_message
 from storage.errors import StoreCorrupt
 from storage.kv import LOWEST_KEY, Batch, KeyValueStore, MemoryBatch
+from storage.torn_log import find_torn_tail
 from tests.simulation.checker import Violation
+from tests.world.torn_writes import append_batch, tear
 
 # --- Time -----------------------------------------------------------------------------------------
 
@@ -248,10 +250,10 @@ _LOG_HEADER_BYTES: Final = 8
 class Disk:
     """A simulated :class:`storage.kv.KeyValueStore` that survives the crashes of its node.
 
-    As in LevelDB, unsynced batches form a log. A crash may truncate the log at any byte and flip a
-    bit in the remainder; recovery keeps the batches before the first incomplete or corrupt batch. A
-    sync takes time and may fail, which ends the process. A flipped bit in older data is detected
-    when the record is next read.
+    As in LevelDB, unsynced batches form a log. A crash may truncate the log at any byte, or tear
+    its last write so that some of it reads as zeros. The production code then decides where to cut
+    the log. A sync takes time and may fail, which ends the process. A flipped bit in older data is
+    detected when the record is next read.
     """
 
     path = Path("simulated disk")
@@ -389,15 +391,17 @@ class Disk:
         return len(batches) - len(survivors)
 
     def _count_intact_batches(self, batches: list[Changes]) -> int:
-        """Truncate and possibly corrupt the log, and return how many batches can be recovered."""
+        """Truncate or tear the log, and return how many batches can be recovered."""
         ends = list(accumulate(_LOG_HEADER_BYTES + len(msgspec.msgpack.encode(b)) for b in batches))
         good_bytes = self._random.randint(0, ends[-1])
         self._faults["log cut at a byte"] += 1
         if good_bytes and self._random.random() < 0.3:
-            self._faults["bit flipped in the log"] += 1
+            self._faults["torn write"] += 1
             good_bytes = self._random.randrange(good_bytes)
-            self._random.randrange(8)  # This draw is unused, but recorded seeds depend on it.
-        return sum(end <= good_bytes for end in ends)
+            # The tear has its own generator, because recorded seeds depend on the number of draws.
+            random = Random(good_bytes + self._random.randrange(8))
+            return _recover_from_tear(batches[: bisect_right(ends, good_bytes) + 1], random)
+        return bisect_right(ends, good_bytes)
 
     def damage(self) -> None:
         """Corrupt one random durable record."""
@@ -415,6 +419,18 @@ class Disk:
         self._unsynced.clear()
         self._busy_until_ms = 0
         self._generation += 1
+
+
+def _recover_from_tear(batches: list[Changes], random: Random) -> int:
+    """Write batches in LevelDB's format, tear the last, and return how many survive the cut."""
+    log = b""
+    starts = []
+    for changes in batches:
+        starts.append(len(log))
+        log = append_batch(log, msgspec.msgpack.encode(changes))
+    cut = find_torn_tail(tear(log, starts[-1], random))
+    assert cut is not None, "a torn write was taken for corruption"
+    return starts.index(cut)
 
 
 def _apply(image: Image, changes: Changes) -> None:

@@ -31,8 +31,9 @@ def batch_of(disk: Disk, key: bytes, value: bytes = b"1") -> Batch:
 
 def test_disk_keeps_a_prefix_of_unsynced_writes_and_everything_synced() -> None:
     kept = set()
+    faults = Counter[str]()
     for seed in range(80):
-        disk = Disk(Timeline(), Random(seed), Counter())
+        disk = Disk(Timeline(), Random(seed), faults)
         disk.append(batch_of(disk, b"a"))
         disk.sync(lambda _: None)
         for number in range(4):
@@ -44,6 +45,7 @@ def test_disk_keeps_a_prefix_of_unsynced_writes_and_everything_synced() -> None:
         assert [key for key, _ in disk.iterate(b"b", b"c")] == [b"b%d" % n for n in survivors]
         kept.add(len(survivors))
     assert kept == {0, 1, 2, 3, 4}
+    assert faults["torn write"]
 
 
 def test_disk_never_returns_a_damaged_record() -> None:
