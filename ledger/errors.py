@@ -19,12 +19,24 @@ fault in the node and not in its input.
 from __future__ import annotations
 
 import re
-from typing import ClassVar
+from typing import Any, ClassVar
 
 
 def name_of(kind: type) -> str:
     """Return a class's name in snake case, as used in JSON, commands and documents."""
     return re.sub(r"(?<!^)(?=[A-Z])", "_", kind.__name__).lower()
+
+
+class PicklableError(Exception):
+    """Base class, in every package, of errors whose constructor takes more than a message.
+
+    Python copies or unpickles an exception by passing its message to the constructor. If that
+    fails for the error of a worker process, ``multiprocessing.Pool`` hangs.
+    """
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Restore the message and the attributes without calling ``__init__``."""
+        return Exception.__new__, (type(self), *self.args), vars(self)
 
 
 class LedgerError(Exception):
@@ -41,7 +53,7 @@ class LedgerError(Exception):
             cls.code = name_of(cls)
 
 
-class InvariantViolation(Exception):
+class InvariantViolation(PicklableError):
     """An internal guarantee of the node was broken. The process must stop immediately."""
 
     def __init__(self, invariant: str, detail: str = "") -> None:
@@ -49,7 +61,7 @@ class InvariantViolation(Exception):
         self.invariant = invariant
 
 
-class StateUnreadable(Exception):
+class StateUnreadable(PicklableError):
     """Base class of the errors raised when this node cannot read its stored state.
 
     Execution does not turn these into failed receipts, because a receipt must be the same on every

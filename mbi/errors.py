@@ -35,6 +35,8 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import TYPE_CHECKING, ClassVar
 
+from ledger.errors import PicklableError
+
 if TYPE_CHECKING:
     from mbi.results import Receipt
 
@@ -51,7 +53,7 @@ class ExitCode(IntEnum):
     INTERRUPTED = 130
 
 
-class MbiError(Exception):
+class MbiError(PicklableError):
     """Base class of all expected client-side failures."""
 
     code: ClassVar[str] = "mbi_error"

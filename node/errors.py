@@ -16,8 +16,10 @@ The ledger's ``InvariantViolation`` is not a ``NodeError``. It indicates a bug a
 
 from __future__ import annotations
 
+from ledger.errors import PicklableError
 
-class NodeError(Exception):
+
+class NodeError(PicklableError):
     """The base class of the errors that are reported as one line, without a traceback."""
 
     code = "node_error"

@@ -13,6 +13,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from ledger.errors import PicklableError
+
 PENALTY_POINTS: Final = {
     "frame_empty": 100,
     "frame_too_large": 100,
@@ -26,7 +28,7 @@ PENALTY_POINTS: Final = {
 """Penalty points by error code (protocol section 9.4). Other codes carry no penalty."""
 
 
-class P2PError(Exception):
+class P2PError(PicklableError):
     """Base class of the expected failures in this package."""
 
 

@@ -15,14 +15,14 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING
 
-from ledger.errors import StateUnreadable
+from ledger.errors import PicklableError, StateUnreadable
 from ledger.values import time_text
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 
-class HistoryPruned(Exception):
+class HistoryPruned(PicklableError):
     """A read needs a block from before the first retained height. The database is intact."""
 
     def __init__(self, first_height: int, first_time_ms: int) -> None:

@@ -25,6 +25,7 @@ from typing import Any, Final
 
 import msgspec
 
+from ledger.errors import PicklableError
 from mbi.errors import ApiProblem, MbiError, NotReady, Unreachable, UsageError
 from mbi.results import Json
 from mbi.sdk.steps import EVENT_STREAM, JSON, Exchange, NoResponse, Response, Sleep, Steps
@@ -80,7 +81,7 @@ class Call(msgspec.Struct, kw_only=True):
         return "GET" if self.body is None else "POST"
 
 
-class _NodeFailure(Exception):
+class _NodeFailure(PicklableError):
     """One node did not serve a request."""
 
     def __init__(

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from ledger.errors import InvariantViolation, LedgerError
+from ledger.errors import InvariantViolation, LedgerError, PicklableError
 from node.config import HttpConfig
 from node.http import problems
 from node.http.limits import Handler
@@ -38,7 +38,7 @@ EXPOSED_HEADERS: Final = (
 log = logging.getLogger("node.http")
 
 
-class _HeadersOnly(Exception):
+class _HeadersOnly(PicklableError):
     """Ends a route that is about to stream a body in response to a HEAD request."""
 
     def __init__(self, stream: web.StreamResponse) -> None:

@@ -220,7 +220,7 @@ def test_asynchronous_classes_have_the_same_methods(name: str) -> None:
 @pytest.mark.slow
 def test_public_names_are_imported_only_when_they_are_used() -> None:
     script = (
-        "import sys, mbi; assert 'ledger' not in sys.modules; "
+        "import sys, mbi; assert 'ledger.values' not in sys.modules; "
         "mbi.Client; assert not {'aiohttp', 'cryptography', 'node', 'mbi.ops'} & sys.modules.keys()"
     )
     subprocess.run([sys.executable, "-c", script], check=True)
