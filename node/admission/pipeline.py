@@ -416,11 +416,12 @@ class Admission:
     # ------------------------------------------------------------------ results
 
     def _reject_signature(self, transaction: DecodedTransaction) -> SubmitResult:
-        # The chain id is signed but not transmitted, so a transaction for another chain cannot be
-        # distinguished from one that was changed after signing.
+        # The cause is not diagnosed. The chain id is signed but not transmitted, and testing any
+        # other guess would add a verification for each bad signature in a flood.
         detail = (
-            "a signature is not valid: the transaction was changed after signing, or was not "
-            f"signed for this chain ({self._core.chain_id.hex()}); sign it again"
+            "a signature is not valid: check that it covers the bytes of the message and not their "
+            "hex text or hash, that the right key made it for this chain "
+            f"({self._core.chain_id.hex()}), and that the transaction has not changed since"
         )
         return self._reject(transaction.id, InvalidSignature.code, detail)
 

@@ -62,7 +62,7 @@ class PreparedTransaction(ResponseModel):
     id: Digest
     """The transaction id, which is the SHA-256 hash of `message`."""
     message: bytes
-    """The bytes to sign with Ed25519."""
+    """The bytes to sign with Ed25519. Decode them from hex first."""
     prefix: bytes
     """The encoded transaction without its last 64 bytes, which are the signature."""
     until_ms: TimeMs
@@ -86,9 +86,10 @@ _EXAMPLE: Final = {
 async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTransaction:
     """Encode a transaction for signing.
 
-    Sign `message` with Ed25519, append the signature to `prefix`, and submit the result as `tx` to
-    `POST /v1/transactions`. The node stores nothing. Each call draws a new nonce, so a program that
-    runs twice pays twice unless it passes an `idempotency_key`.
+    Decode `message` from hex and sign those bytes with Ed25519. Append the signature, in hex, to
+    `prefix`, and submit the result as `tx` to `POST /v1/transactions`. The node stores nothing.
+    Each call draws a new nonce, so a program that runs twice pays twice unless it passes an
+    `idempotency_key`.
 
     **You sign bytes that the node built.** A compromised node or proxy can substitute any
     transaction that your key may authorize. Use this route only with your own node, over loopback

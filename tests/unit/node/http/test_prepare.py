@@ -37,6 +37,16 @@ def prepare_and_sign(served: Served, name: str, **request: Any) -> bytes:
     return bytes.fromhex(response.document["prefix"]) + key.sign(message)
 
 
+def test_signature_of_the_hex_text_is_rejected_with_that_cause(served: Served) -> None:
+    key = key_of(served, "alice")
+    request = {"public_key": key.public_key.hex(), "operations": [transfer(served)]}
+    prepared = served.post("/v1/transactions/prepare", request).document
+    wire = bytes.fromhex(prepared["prefix"]) + key.sign(prepared["message"].encode())
+    problem = served.api.submit(wire).document
+    assert problem["code"] == "invalid_signature"
+    assert "hex text" in problem["detail"]
+
+
 def test_omitted_fields_get_their_defaults(served: Served) -> None:
     asset = {"asset": "issuer/PTS", "name": "Points", "asset_class": "deposit", "decimals": 0}
     operation = {"type": "create_asset", "issuer": served.bob, **asset}
