@@ -19,7 +19,7 @@ from typing import Any, Final, Self, TypeVar
 import aiohttp
 
 from mbi import ops
-from mbi.errors import TransactionError
+from mbi.errors import TransactionError, UsageError
 from mbi.results import Deposit, Event, Json, Receipt
 from mbi.sdk import queries, sending, simulation, streams
 from mbi.sdk.keys import Signer
@@ -52,6 +52,8 @@ class AsyncClient:
     """The same as :class:`mbi.Client`, with coroutines and asynchronous iterators.
 
     The tasks of one event loop can share it. Use it in ``async with``, or call :meth:`close`.
+    Another event loop, such as that of a second ``asyncio.run``, gets a :class:`mbi.UsageError`
+    unless the client was closed.
     """
 
     def __init__(
@@ -251,6 +253,8 @@ class _Connections:
         self._ssl_context = ssl_context
         self._session: aiohttp.ClientSession | None = None
         self._slots = asyncio.Semaphore(REQUESTS_MAX)
+        self._loop: asyncio.AbstractEventLoop | None = None
+        """The event loop to which the session and the semaphore are bound."""
 
     async def close(self) -> None:
         if self._session is not None:
@@ -259,6 +263,15 @@ class _Connections:
 
     async def exchange(self, request: Exchange) -> Response | NoResponse:
         """Send one request. A network error is returned instead of raised."""
+        loop = asyncio.get_running_loop()
+        if loop is not self._loop:
+            if self._session is not None:
+                raise UsageError(
+                    "this AsyncClient has connections in another event loop; use `async with "
+                    "client` in each `asyncio.run`, or create a client for each event loop"
+                )
+            self._loop = loop
+            self._slots = asyncio.Semaphore(REQUESTS_MAX)
         try:
             async with self._slots:
                 return await self._exchange(request)

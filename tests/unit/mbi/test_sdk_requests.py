@@ -40,6 +40,28 @@ def test_simulation_sends_no_signature(node: FakeNode) -> None:
     assert [json.loads(body)["tx"] for body in node.posted[PREVIEW]] == 2 * [unsigned.wire.hex()]
 
 
+def test_async_client_must_be_closed_before_another_event_loop_uses_it(node: FakeNode) -> None:
+    client = mbi.AsyncClient(node.url)
+    with asyncio.Runner() as first_loop:
+        first_loop.run(client.get("/v1/status"))
+        with pytest.raises(mbi.UsageError, match="another event loop"):
+            asyncio.run(client.get("/v1/status"))
+        first_loop.run(client.close())
+
+
+def test_closed_async_client_works_in_a_second_event_loop(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("mbi.sdk.async_client.REQUESTS_MAX", 1)  # One request has to wait.
+    client = mbi.AsyncClient(node.url)
+
+    async def get_twice() -> list[Json]:
+        async with client:
+            return list(await asyncio.gather(client.get("/v1/status"), client.get("/v1/status")))
+
+    assert asyncio.run(get_twice()) == asyncio.run(get_twice()) == [node.status, node.status]
+
+
 def test_wrong_chain_or_invalid_signature_is_not_simulated(node: FakeNode) -> None:
     other_chain = build(BURN, chain_id="22" * 32).sign(KEY)
     cases = {
