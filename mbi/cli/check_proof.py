@@ -2,6 +2,8 @@
 
     python check_proof.py payment.proof genesis.json CHAIN_ID [EPOCH:HASH]...
 
+The exit code is 0 only if the file proves that a transaction succeeded or that a record exists.
+
 A proof file shows either the outcome of a transaction, or the value of a state key at one block
 height. The checker is a light client: it needs no copy of the chain. It works in three steps:
 
@@ -77,7 +79,16 @@ TRANSACTION_CLAIM_TAG = 1
 STATE_CLAIM_TAG = 2
 CHAMBERS = {"government": 1, "commercial": 2}
 
-MALFORMED_INPUT = (LookupError, TypeError, ValueError, struct.error, msgpack.UnpackException)
+MALFORMED_INPUT = (
+    AttributeError,
+    LookupError,
+    OverflowError,
+    RecursionError,
+    TypeError,
+    ValueError,
+    struct.error,
+    msgpack.UnpackException,
+)
 """Exceptions that are raised when decoded data does not have the expected structure."""
 
 ClaimResult = tuple[dict[str, Any], bytes, bytes]
@@ -138,6 +149,7 @@ def merkle_root_from_path(
     Raises:
         ProofRejected: The index or the shape of the path does not fit a tree of ``count`` leaves.
     """
+    require(type(index) is int, code, "the leaf index is not an integer")
     require(0 <= index < count, code, f"leaf index {index} is outside a tree of {count} leaves")
     digest = leaf
     level_size = count
@@ -475,6 +487,8 @@ def main(proof_file: str, genesis_file: str, chain_id: str, *checkpoints: str) -
     data = Path(proof_file).read_bytes()
     facts = check_proof(data, bytes.fromhex(chain_id), validators, trusted_hashes)
     print(json.dumps(facts, default=bytes.hex, indent=1))
+    if facts.get("code", "ok") != "ok" or facts.get("present") is False:
+        sys.exit("proven: the transaction failed, or the record does not exist")
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ import shutil
 import subprocess
 import sys
 import tracemalloc
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from struct import pack
 from typing import Any, Final
@@ -244,6 +244,17 @@ class TestCheckpoints:
         assert failure_code(TRANSACTION, {4: bytes(32)}) == "light_checkpoint_mismatch"
 
 
+OF_EVERY_TYPE: Final[tuple[object, ...]] = (None, False, 2**64 - 1, 0.0, "text", b"", [], {})
+
+
+def fields(value: Any, *path: int) -> Iterator[tuple[int, ...]]:
+    """Yield the indexes of a value and of all values that are nested in it."""
+    yield path
+    if isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from fields(item, *path, index)
+
+
 class TestHostileFiles:
     def file(self, middle: bytes) -> bytes:
         """Wrap the bytes in a valid prefix and checksum."""
@@ -261,6 +272,30 @@ class TestHostileFiles:
         for path in (*indexes, *((index, inner) for index in (4, 7) for inner in range(7))):
             with contextlib.suppress(ProofRejected):
                 assert check(edited(set_field(value, *path))) == check(TRANSACTION)
+
+    @pytest.mark.slow
+    @pytest.mark.parametrize("data", [TRANSACTION, PRESENT, ABSENT], ids=["id", "value", "absent"])
+    def test_value_of_any_type_in_any_field_is_rejected_or_changes_nothing(
+        self, data: bytes
+    ) -> None:
+        facts = repr(check(data))
+        file = msgpack.unpackb(data)
+        # The checksum is recomputed. The three proofs share the code that reads the set changes.
+        parts = range(CHANGES if data is TRANSACTION else HISTORY_PATH, CLAIM + 1)
+        for part in parts:
+            for path in fields(file[part], part):
+                for value in OF_EVERY_TYPE:
+                    with contextlib.suppress(ProofRejected):
+                        assert repr(check(edited(set_field(value, *path), data))) == facts
+
+    def test_value_of_any_type_is_rejected_in_every_field_of_the_transaction(self) -> None:
+        wire = msgpack.unpackb(TRANSACTION)[CLAIM][1]
+        for path in fields(msgpack.unpackb(wire), 0):
+            for value in OF_EVERY_TYPE:
+                holder = [msgpack.unpackb(wire)]
+                set_field(value, *path)(holder)
+                if (forged := msgpack.packb(holder[0])) != wire:
+                    failure_code(edited(set_field(forged, CLAIM, 1)))
 
     @pytest.mark.parametrize(
         "middle",
@@ -317,7 +352,12 @@ class TestStandaloneUse:
         arguments = ("a.proof", "genesis.json", STORED["chain_id"])
         done = self.run(tmp_path, *arguments, *STORED["checkpoints"])
         assert json.loads(done.stdout)["id"] == STORED["transaction_id"]
+        (tmp_path / "absent.proof").write_bytes(ABSENT)
+        done = self.run(tmp_path, "absent.proof", *arguments[1:])
+        assert (done.returncode, json.loads(done.stdout)["present"]) == (1, False)
+        (tmp_path / "deep.json").write_text("[" * 100_000)
         for wrong in (
+            ("a.proof", "deep.json", STORED["chain_id"]),
             arguments[:2],
             (*arguments, "5:" + "0" * 64),
             ("nofile", *arguments[1:]),
