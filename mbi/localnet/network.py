@@ -313,7 +313,7 @@ def load_network(directory: Path) -> LocalNetwork:
             f"there is no local network in {directory}; create one with: "
             + command_line("localnet", "init", directory)
         ) from error
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, RecursionError) as error:
         raise UsageError(
             f"{path} is invalid ({error}); create a new network with: mbi localnet init NEW_DIR"
         ) from error

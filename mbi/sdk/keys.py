@@ -52,7 +52,7 @@ class Key(SigningKey):
         from node.keyfiles import KeyFileError, read_key  # This import is slow and rarely needed.
 
         try:
-            return cls(read_key(Path(path).expanduser(), passphrase))
+            return cls(read_key(expand_home(path), passphrase))
         except KeyFileError as error:
             raise UsageError(str(error)) from error
 
@@ -65,7 +65,7 @@ class Key(SigningKey):
         from node.keyfiles import KeyFileError, write_key
 
         try:
-            write_key(Path(path).expanduser(), self._seed, passphrase)
+            write_key(expand_home(path), self._seed, passphrase)
         except (KeyFileError, ValueError) as error:
             raise UsageError(str(error)) from error
 
@@ -81,3 +81,13 @@ class Key(SigningKey):
 def default_address(signer: Signer) -> str:
     """Return the address that an account gets if it is registered with only the signer's key."""
     return format_address(address_of(PublicKey(signer.public_key)))
+
+
+def expand_home(path: str | os.PathLike[str]) -> Path:
+    """Replace a leading ``~`` by the home directory. Raise :class:`UsageError` if there is none."""
+    try:
+        return Path(path).expanduser()
+    except RuntimeError as error:
+        raise UsageError(
+            f"the home directory in {path} is unknown; set HOME, or give a path without ~"
+        ) from error
