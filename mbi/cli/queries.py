@@ -28,7 +28,7 @@ from mbi.cli.statements import (
     complete_account,
     print_balances,
 )
-from mbi.errors import Unreachable, UsageError
+from mbi.errors import ExitCode, OperationFailed, Unreachable, UsageError
 from mbi.results import Json
 
 HASH_DIGITS: Final = 64
@@ -154,6 +154,8 @@ def attestation_show(session: Session, document: str) -> None:
     the organisation's name. This command trusts the node. To verify an attestation independently,
     pass the attestation's state key to `mbi audit proof --key`.
 
+    Exits with code 1 unless at least one attestation, by any organisation, is valid.
+
     \b
     Example:
       mbi attestation show degree.pdf
@@ -172,6 +174,8 @@ def attestation_show(session: Session, document: str) -> None:
         session.output.text(f"unknown: no organisation has attested the document {document_hash}")
     for item in items:
         session.output.fields({name: _display_value(item, name) for name in item}, "Attestation")
+    if not any(item["status"] == "valid" for item in items):
+        raise click.exceptions.Exit(ExitCode.FAILED)
 
 
 @click.command("history", cls=MbiCommand, params=[*KEY_OPTIONS])
@@ -234,7 +238,8 @@ def make_record_group(kind: str) -> click.Group:
         "show",
         params=[*KEY_OPTIONS] if is_account else [],
         # Click does not rewrap a paragraph that starts with \b.
-        help=f"{show_summary}\n\n\b\nExample:\n  mbi {kind} show {entry.example}",
+        help=f"{show_summary}\n\nExits with code 1 if there is none.\n\n"
+        f"\b\nExample:\n  mbi {kind} show {entry.example}",
     )
     @click.argument("identifier", metavar=entry.lookup_field.upper())
     def show_record(session: Session, identifier: str) -> None:
@@ -242,11 +247,13 @@ def make_record_group(kind: str) -> click.Group:
             # The API looks up records only by id, so search the whole list.
             items = session.client().items(path)
             matches = [item for item in items if item[entry.lookup_field] == identifier]
+            if not matches:
+                raise OperationFailed(
+                    f"the node has no {kind} with the {entry.lookup_field} {identifier!r}"
+                )
             session.output.document({"items": matches})
             for item in matches:
                 print_record(session, item)
-            if not matches:
-                session.output.note("no results")
             return
         record_id = _resolve_id(session, path, identifier)
         response = session.client().get(f"{path}/{path_segment(record_id)}")

@@ -66,7 +66,7 @@ def test_idle_network_makes_a_block_to_expire_a_transaction(
     assert latest_block_time_s(node) > expired.until_ms / 1000
     again = node.api.submit(expired.wire)
     assert (again.status, again.document["code"]) == (422, "expired")
-    assert "expired" in mbi(f"tx status {expired.id} --node {node.entry.http}").out
+    assert "expired" in mbi(f"tx status {expired.id} --node {node.entry.http}", 1).out
 
 
 def test_fast_clock_on_one_node_does_not_expire_a_transaction(

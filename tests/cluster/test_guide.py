@@ -99,7 +99,7 @@ def test_failed_payroll_names_the_operation_and_the_account() -> None:
         detail = mbi_json(line, 1)["error"]["detail"]
         assert f"account_unknown: receiver {stranger}" in detail
         assert "operation 2 of 2 (transfer)" in detail
-    assert "1.00 issuer/MYR" in mbi(f"tx status {signed['id']}").out
+    assert "1.00 issuer/MYR" in mbi(f"tx status {signed['id']}", 1).out
     register = "tx op register_account --from issuer --organisation issuer --keys 'stranger 1'"
     assert f"account {stranger}" in mbi(f"{register} --wait").out
 

@@ -25,7 +25,7 @@ def test_every_attester_is_listed_with_its_name_and_status(
     file.write_text("degree")
     document = sha256(b"degree").hexdigest()
     command = f"attestation show {file} --node {served.network.nodes[0].http}"
-    assert mbi_json(command)["items"] == []
+    assert mbi_json(command, 1)["items"] == []
     for admin, organisation, name, fields in (
         ("issuer", "issuer", "attest_document", {}),
         ("faucet", "visitors", "attest_document", {"until_ms": now_ms() + HOUR_MS}),
@@ -45,6 +45,10 @@ def test_every_attester_is_listed_with_its_name_and_status(
     ]
     assert all(item["organisation_name"] and item["is_licensed"] for item in items)
     assert mbi_json(command)["items"] == items
+
+    revocation = operation("revoke_document", {"organisation": "issuer", "document": document})
+    assert served.submit(served.wallet("issuer").sign([revocation]).wire)["status"] == "finalized"
+    assert len(mbi_json(command, 1)["items"]) == 3
 
     monkeypatch.setattr(readiness, "failure_summary", lambda _checks: "catching up")
     assert "catching up" in mbi_error(command, 3)
