@@ -58,9 +58,7 @@ class StoreCorrupt(StorageError):
     def __init__(self, path: Path, location: str, reason: str) -> None:
         super().__init__(
             "store_corrupt",
-            f"the database in {path} is corrupt ({location}: {reason}). Move the directory "
-            f"elsewhere for inspection and run `{recovery_command(path)}`; the node then "
-            "downloads and verifies the chain again. On a long chain, `mbi node restore` is faster",
+            f"the database in {path} is corrupt ({location}: {reason}). {replacement_advice(path)}",
         )
         self.location = location
 
@@ -88,9 +86,15 @@ class WriteError(StorageError):
         super().__init__(code, f"writing to {path} failed: {reason}. {advice}")
 
 
-def recovery_command(path: Path) -> str:
-    """Return the command that replaces a lost database.
+def replacement_advice(path: Path) -> str:
+    """Return the advice on replacing a database that is lost or unusable.
 
     The parent directory of ``path`` must be the node's home directory.
     """
-    return f"mbi node rejoin --home {shlex.quote(str(path.parent))}"
+    home = shlex.quote(str(path.parent))
+    return (
+        "To get a new database, move any remains of the old one elsewhere, keep them, and run "
+        f"`mbi node rejoin --home {home}`, or `mbi node restore` if no peer has the whole chain. A "
+        "validator then votes again only if the others have a quorum without it; if they have "
+        "none, first read section 5 of docs/operating.md"
+    )

@@ -18,6 +18,11 @@ validator then enters *quarantine* (rule RS2 in protocol section 8.12). It does 
 quorum of the other validators has reported the current view. From those reports, it can determine a
 view in which it cannot have voted before.
 
+A database that replaces another one leaves that one's marker in place until its own first signing
+write, which ends the quarantine. Until then the validator has signed nothing new, so the operator
+can undo the replacement by moving the previous database back. Afterwards, the previous database no
+longer matches the marker.
+
 If the database and the marker are both restored from the same backup, their counts agree, and the
 check cannot detect the loss. ADR 0008 explains the design.
 """
@@ -33,10 +38,11 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from ledger.values import Digest
 from storage.chain import ChainStore
-from storage.errors import OpenError, StoreCorrupt, WriteError, recovery_command
+from storage.errors import OpenError, StoreCorrupt, WriteError, replacement_advice
 from storage.files import path_exists, sync_path
 from storage.leveldb import LevelDBStore, missing_database_error
 from storage.schema import HEAD_KEY, IDENTITY_KEY, QUARANTINE_KEY, SCHEMA_VERSION, encode
@@ -67,7 +73,8 @@ class DatabaseIdentity(Struct, array_like=True, frozen=True):
     """The schema version. It must remain the first field in all future versions."""
     chain_id: Digest
     store_id: Annotated[bytes, Meta(min_length=16, max_length=16)]
-    """A random id that is chosen when the database is created."""
+    """A random id. It is chosen when the database is created, and again after each mismatch with
+    the marker, so that no copy from before the mismatch can match the marker again."""
     signing_writes: int
     """Number of node starts plus number of batches with this validator's votes."""
 
@@ -92,13 +99,20 @@ class SignerSession:
         marker_path: Path of the signer marker.
         identity: The database's identity, with its current count of signing writes.
         quarantine_reason: The reason why the node starts in quarantine, or None.
+        is_marker_kept: Whether the marker still belongs to a previous database.
     """
 
     def __init__(
-        self, marker_path: Path, identity: DatabaseIdentity, quarantine_reason: str | None
+        self,
+        marker_path: Path,
+        identity: DatabaseIdentity,
+        quarantine_reason: str | None,
+        *,
+        is_marker_kept: bool,
     ) -> None:
         self._marker_path = marker_path
         self._identity = identity
+        self._is_marker_kept = is_marker_kept
         self.quarantine_reason = quarantine_reason
         """The reason why the node started in quarantine, or None if it did not."""
 
@@ -109,8 +123,16 @@ class SignerSession:
             A function that writes the new count to the marker. Call it after the batch is written
             and before the votes are sent. The function waits for the disk, and may raise
             ``WriteError``.
+
+        Raises:
+            WriteError: The marker of the previous database could not be replaced.
         """
-        self._identity = _put_identity(batch, self._identity, self._identity.signing_writes + 1)
+        if self._is_marker_kept:
+            # The previous database must stop matching before this one stores a vote, because a
+            # stored vote is sent again after any restart.
+            write_marker(self._marker_path, self._identity)
+            self._is_marker_kept = False
+        self._identity = _count_signing_write(batch, self._identity)
         return partial(write_marker, self._marker_path, self._identity)
 
 
@@ -126,7 +148,7 @@ def create_database(
     *,
     rejoin: bool,
 ) -> None:
-    """Create a database with the genesis block, and write the database's signer marker.
+    """Create a database with the genesis block, as described in :func:`staged_database`.
 
     Args:
         path: Directory for the database. It must be empty or absent.
@@ -134,30 +156,22 @@ def create_database(
         chain_id: Id of the network.
         genesis: Header of the genesis block.
         outcome: The result of executing the genesis, which includes the initial state.
-        rejoin: Whether the database replaces a lost one. If so, an existing marker is replaced, and
-            the validator starts in quarantine.
+        rejoin: Whether the database replaces a lost one. If so, the validator starts in quarantine.
 
     Raises:
-        OpenError: ``path`` is not empty or not writable, a restore from a snapshot is running,
+        OpenError: ``path`` is unusable, a restore from a snapshot is running,
             or a marker exists and ``rejoin`` is false. No data was changed.
         WriteError: A write failed.
     """
-    delete_unfinished_database(path)
-    # Every LevelDB database has a file with the name CURRENT.
-    has_lost_database = path_exists(marker_path) and not path_exists(path / "CURRENT")
-    if has_lost_database and not rejoin:
+    require_no_database(path)
+    if path_exists(marker_path) and not rejoin:
         raise OpenError(
             "marker_exists",
-            f"{marker_path} shows that this node may have voted before. Put its database back, or "
-            f"run `{recovery_command(marker_path)}`; the node then does not vote until a quorum "
-            "has reported the current view",
+            f"{marker_path} shows that this node may have voted before. If its database was moved, "
+            f"put it back. {replacement_advice(path)}",
         )
-    store = LevelDBStore.create(path)
-    try:
-        identity = initialize_store(store, chain_id, genesis, outcome, rejoin=rejoin)
-    finally:
-        store.close()
-    _replace_marker(marker_path, identity)
+    with staged_database(path, marker_path, chain_id) as store:
+        initialize_store(store, chain_id, genesis, outcome, rejoin=rejoin)
 
 
 @contextmanager
@@ -169,7 +183,7 @@ def staged_database(path: Path, marker_path: Path, chain_id: Digest) -> Iterator
 
     Args:
         path: Directory for the finished database. It must be empty or absent.
-        marker_path: Path of the signer marker, which is replaced on success.
+        marker_path: Path of the signer marker. It is created on success, unless it exists.
         chain_id: Id of the network.
 
     Yields:
@@ -190,7 +204,8 @@ def staged_database(path: Path, marker_path: Path, chain_id: Digest) -> Iterator
             sync_path(entry)
         staging.rename(path.resolve())
         sync_path(staging.parent)
-        _replace_marker(marker_path, identity)
+        if not path_exists(marker_path):
+            write_marker(marker_path, identity, sync_directory=True)
 
 
 def require_no_database(path: Path) -> None:
@@ -201,7 +216,7 @@ def require_no_database(path: Path) -> None:
         raise OpenError(
             "store_exists",
             f"{path} already exists and is not empty; nothing was changed. To replace the "
-            "database, stop the node and move the directory elsewhere",
+            "database, stop the node and move the directory elsewhere, without deleting it",
         )
     if path.resolve().is_mount():
         raise OpenError(
@@ -209,11 +224,6 @@ def require_no_database(path: Path) -> None:
             f"{path} is a mount point, so a directory cannot be renamed to it. Mount the volume "
             "elsewhere, and make this path a symbolic link to a directory on the volume",
         )
-
-
-def _replace_marker(marker_path: Path, identity: DatabaseIdentity) -> None:
-    marker_path.unlink(missing_ok=True)
-    write_marker(marker_path, identity, sync_directory=True)
 
 
 def open_database(
@@ -263,7 +273,7 @@ def initialize_store(
     identity = DatabaseIdentity(
         schema=SCHEMA_VERSION,
         chain_id=chain_id,
-        store_id=secrets.token_bytes(16),
+        store_id=_new_store_id(),
         signing_writes=0,
     )
     batch = store.batch()
@@ -282,6 +292,9 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
     recorded in the database first, so that the quarantine survives a crash.
     :meth:`storage.votes.VoteStore.persist` deletes the reason when the quarantine ends.
 
+    If the database does not match and the marker may belong to a more recent one, the marker is
+    kept and the start is not counted, so that the other database can still be put back.
+
     Args:
         store: The open database.
         marker_path: Path of the signer marker.
@@ -298,25 +311,31 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
     identity = read_identity(store, chain_id)
     marker = read_marker(marker_path)
     reason = quarantine_reason(identity, marker)
+    batch = store.batch()
+    is_marker_kept = False
     if reason is None:
         # A crash may have left the marker's count one below the database's. Make them equal before
         # this start is counted. Otherwise, another crash between the database write and the marker
         # write below would increase the difference to two, and cause a needless quarantine.
         write_marker(marker_path, identity)
-    # The new count exceeds the old counts of both the database and the marker, so that an older
-    # copy of either one is detected if it is restored later.
-    marker_count = 0 if marker is None else marker.signing_writes
-    count = max(identity.signing_writes, marker_count) + 1
-    batch = store.batch()
-    identity = _put_identity(batch, identity, count)
-    if reason is not None:
-        batch.put(QUARANTINE_KEY, reason.encode())
-    store.write(batch)
-    write_marker(marker_path, identity, sync_directory=True)
+    else:
+        if store.get(QUARANTINE_KEY) is None:
+            batch.put(QUARANTINE_KEY, reason.encode())
+        identity = replace(identity, store_id=_new_store_id())
+        if marker is not None and marker.signing_writes >= identity.signing_writes:
+            is_marker_kept = True
+            # The count continues, so that a more recent database always has the higher count.
+            identity = replace(identity, signing_writes=marker.signing_writes)
+    if is_marker_kept:
+        store.write(batch)
+    else:
+        identity = _count_signing_write(batch, identity)
+        store.write(batch)
+        write_marker(marker_path, identity, sync_directory=True)
     # The quarantine may also have begun in an earlier run, so read the reason from the database.
     stored_reason = store.get(QUARANTINE_KEY)
     reason = None if stored_reason is None else stored_reason.decode()
-    return SignerSession(marker_path, identity, reason)
+    return SignerSession(marker_path, identity, reason, is_marker_kept=is_marker_kept)
 
 
 def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:
@@ -333,11 +352,13 @@ def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:
         # Decode the version on its own first, since other versions may have other fields.
         schema = msgspec.msgpack.decode(data, type=_SchemaOnly).schema
         if schema != SCHEMA_VERSION:
+            advice = "Run the release that wrote it"
+            if schema < SCHEMA_VERSION:
+                advice += f", or replace the database. {replacement_advice(store.path)}"
             raise OpenError(
                 "other_schema",
-                f"the database has schema version {schema}, but this software supports only "
-                f"version {SCHEMA_VERSION}. Run the release that wrote it, or move the database "
-                f"away and run `{recovery_command(store.path)}` to download the chain again",
+                f"the database has schema version {schema}, but this software "
+                f"supports only version {SCHEMA_VERSION}. {advice}",
             )
         identity = msgspec.msgpack.decode(data, type=DatabaseIdentity)
     except msgspec.MsgspecError as error:
@@ -351,11 +372,13 @@ def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:
     return identity
 
 
-def _put_identity(
-    batch: Batch, identity: DatabaseIdentity, signing_writes: int
-) -> DatabaseIdentity:
-    """Add the identity record with a new count to a batch, and return the updated record."""
-    updated = msgspec.structs.replace(identity, signing_writes=signing_writes)
+def _new_store_id() -> bytes:
+    return secrets.token_bytes(16)
+
+
+def _count_signing_write(batch: Batch, identity: DatabaseIdentity) -> DatabaseIdentity:
+    """Add the identity record with the next count to a batch, and return the updated record."""
+    updated = replace(identity, signing_writes=identity.signing_writes + 1)
     batch.put(IDENTITY_KEY, encode(updated))
     return updated
 
@@ -375,11 +398,17 @@ def read_marker(path: Path) -> Marker | None:
         return msgspec.json.decode(data, type=Marker) if data else None
     except FileNotFoundError:
         return None
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except OSError as error:
+        raise OpenError(
+            "marker_invalid",
+            f"cannot read the signer marker {path}: {error.strerror}. Check its owner, its "
+            "permissions and the disk, and do not delete it",
+        ) from error
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise OpenError(
             "marker_invalid",
             f"{path} is not a valid signer marker: {error}. Move it away; the node then starts, "
-            "but does not vote until a quorum has reported the current view",
+            "but a validator votes again only if the others have a quorum without it",
         ) from error
 
 
@@ -416,13 +445,13 @@ def quarantine_reason(identity: DatabaseIdentity, marker: Marker | None) -> str 
     if marker is None:
         has_never_started = database_count == 0
         return None if has_never_started else "the signer marker is missing"
-    if marker.store_id != identity.store_id.hex():
-        return "the signer marker belongs to another database"
     counts = (
         f"{database_count} signing writes in the database, {marker.signing_writes} in the marker"
     )
     if database_count < marker.signing_writes:
         return f"the database is older than its marker ({counts})"
+    if marker.store_id != identity.store_id.hex():
+        return "the signer marker belongs to another database"
     if database_count > marker.signing_writes + 1:
         return f"the marker is older than its database ({counts})"
     return None

@@ -1,4 +1,7 @@
-"""Manages the *staging directory*, in which a restore builds a database from a snapshot (ADR 0045).
+"""Manages the *staging directory*, in which a new database is built (ADR 0045).
+
+A database gets its final name only when it is complete, so an interruption leaves either a whole
+database or none. That matters most for a restore from a snapshot, which can take minutes.
 
 An unfinished database can be as large as a finished one, so it must not be left behind. There are
 three ways in which the staging directory is deleted:

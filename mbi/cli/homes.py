@@ -21,7 +21,7 @@ from mbi.cli.base import Session, read_file
 from mbi.cli.confirm import Preview, change_text, fingerprint
 from mbi.errors import UsageError
 from node.config import PEERS_MAX, NodeConfig, load_config
-from node.files import create_file, replace_file
+from node.files import replace_file
 from node.home import VALIDATOR_KEY, read_genesis, read_node_key, read_validator_keys
 from node.members import (
     MEMBERS,
@@ -33,6 +33,7 @@ from node.members import (
     validate_distinct,
 )
 from p2p.addresses import join_host_port
+from storage.files import sync_path
 
 LOOPBACK_BY_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """The loopback address at which the node can be reached, for each wildcard listen address."""
@@ -102,7 +103,9 @@ def install_genesis(
     # If `file` is None, `target` was read above, so it exists and the empty `content` is unused.
     is_new = not target.exists()
     if is_new:
-        create_file(target, content)
+        # After a power cut, the file must be absent or complete, and be there if the database is.
+        replace_file(target, content)
+        sync_path(home)
     elif file is not None and chain_id(read_genesis(home)).hex() != genesis_id:
         raise UsageError(f"{target} belongs to another chain than {file}; use a new home directory")
     try:

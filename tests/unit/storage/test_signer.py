@@ -73,8 +73,18 @@ class Home:
         return marker.signing_writes
 
     def end_quarantine(self) -> None:
-        with closing(LevelDBStore.open(self.data)) as store, write_batch(store) as batch:
-            Database(store, CHAIN).votes.persist(batch, Persist(sign_floor=make_round(5)), no_block)
+        store, session = open_database(self.data, self.marker, CHAIN)
+        with closing(store):
+            with write_batch(store) as batch:
+                floor = Persist(sign_floor=make_round(5))
+                Database(store, CHAIN).votes.persist(batch, floor, no_block)
+                write_marker = session.count_signing_write(batch)
+            write_marker()
+
+    def swap(self, away: str, back: str) -> None:
+        """Move the database to the name ``away``, and put the one named ``back`` in its place."""
+        self.data.rename(self.path / away)
+        (self.path / back).rename(self.data)
 
 
 def vote(store: KeyValueStore, session: SignerSession) -> None:
@@ -119,8 +129,8 @@ def test_only_rejoin_recreates_a_database_while_a_marker_exists(home: Home) -> N
 @pytest.mark.parametrize(
     ("identity", "code", "match"),
     [
-        ([SCHEMA_VERSION + 1, "anything", {}], "other_schema", f"version {SCHEMA_VERSION + 1}"),
-        ([SCHEMA_VERSION - 1, "anything", {}], "other_schema", f"version {SCHEMA_VERSION - 1}"),
+        ([SCHEMA_VERSION + 1, "anything", {}], "other_schema", "Run the release that wrote it$"),
+        ([SCHEMA_VERSION - 1, "anything", {}], "other_schema", "wrote it, or .*rejoin.*quorum"),
         ([SCHEMA_VERSION, bytes(32), bytes(16), 0], "wrong_chain", rf"0000.*{CHAIN.hex()}"),
         ([SCHEMA_VERSION, b"short"], "store_corrupt", "identity"),
         ([], "store_corrupt", "identity"),
@@ -190,7 +200,7 @@ def copy_another_database(home: Home) -> None:
 def test_a_mismatch_causes_a_quarantine_until_a_new_sign_floor_is_stored(
     home: Home, change: Callable[[Home], None], reason: str
 ) -> None:
-    """The quarantine survives restarts, although the marker then matches the database again."""
+    """The quarantine survives restarts, even if the marker then matches the database again."""
     home.start()
     change(home)
     assert reason in (home.start() or "")
@@ -220,7 +230,6 @@ def test_the_loss_of_a_single_vote_is_detected(home: Home) -> None:
 
 
 def test_no_old_backup_ever_matches_the_marker_again(home: Home) -> None:
-    """After a mismatch, the count continues above the lost writes."""
     home.start()
     copies = []
     for number in range(4):
@@ -230,6 +239,66 @@ def test_no_old_backup_ever_matches_the_marker_again(home: Home) -> None:
         shutil.rmtree(home.data)
         shutil.copytree(copy, home.data)
         assert "older than its marker" in (home.start() or "")
+
+
+def rejoin(home: Home) -> None:
+    """Vote, move the database to ``old``, and start a new one, which is in quarantine."""
+    home.start(votes=3)
+    home.data.rename(home.path / "old")
+    home.create(rejoin=True)
+    assert home.start() == home.start() == signer.REJOIN_REASON
+
+
+def test_a_rejoin_can_be_undone_during_the_quarantine(home: Home) -> None:
+    rejoin(home)
+    home.swap(away="new", back="old")
+    assert home.start(votes=1) is None
+    home.swap(away="old", back="new")
+    assert home.start() is not None
+
+
+def test_the_old_database_stops_matching_before_the_new_one_stores_a_vote(home: Home) -> None:
+    rejoin(home)
+    store, session = open_database(home.data, home.marker, CHAIN)
+    session.count_signing_write(store.batch())
+    store.close()
+    home.swap(away="new", back="old")
+    assert "another database" in (home.start() or "")
+
+
+def test_an_undo_that_comes_too_late_does_not_harm_the_new_database(home: Home) -> None:
+    rejoin(home)
+    home.end_quarantine()
+    home.swap(away="new", back="old")
+    assert home.start() is not None
+    home.swap(away="old", back="new")
+    assert home.start() is None
+
+
+def test_an_outdated_marker_is_not_kept_for_the_database_that_it_matches(home: Home) -> None:
+    rejoin(home)
+    outdated = home.marker.read_bytes()
+    home.end_quarantine()
+    home.start(votes=1)
+    home.marker.write_bytes(outdated)
+    assert home.start() is not None
+    home.swap(away="new", back="old")
+    assert home.start() is not None
+
+
+def test_a_copy_never_matches_again_after_the_marker_was_lost(home: Home) -> None:
+    """The count of an older copy reaches that of a newer copy, but with other votes."""
+    home.start()
+    shutil.copytree(home.data, home.path / "older")
+    home.start(votes=2)
+    count = home.marker_count()
+    home.marker.unlink()
+    home.swap(away="newer", back="older")
+    home.end_quarantine()
+    home.start()
+    assert home.marker_count() == count
+    home.swap(away="older", back="newer")
+    assert home.start() is not None
 
 
 class PowerFailure(BaseException):

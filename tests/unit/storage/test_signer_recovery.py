@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import stat
-from contextlib import closing
 from pathlib import Path
 from unittest.mock import patch
 
@@ -77,10 +76,11 @@ def test_an_empty_marker_counts_as_missing(marker: Path) -> None:
     assert read_marker(marker) is None
 
 
-def test_rejoining_replaces_a_damaged_marker_of_any_length(chain: Chain, marker: Path) -> None:
-    marker.write_bytes(b"x" * 2 * MARKER_BYTES)
-    create(chain, marker, rejoin=True)
-    assert read_marker(marker) is not None
+def test_an_unreadable_marker_is_not_given_up(marker: Path) -> None:
+    """Moving an intact marker away would quarantine the validator for no reason."""
+    marker.mkdir()
+    with raises_storage_error("marker_invalid", "permissions.*do not delete it"):
+        read_marker(marker)
 
 
 @pytest.mark.parametrize("key", [IDENTITY_KEY, HEAD_KEY], ids=["identity", "head"])
@@ -91,14 +91,19 @@ def test_a_database_without_its_identity_or_its_head_is_rejected(chain: Chain, k
         read_identity(chain.store, chain.chain_id)
 
 
-def test_creating_a_database_closes_it_and_syncs_its_directory(
-    chain: Chain, marker: Path, syncs: list[str]
+@pytest.mark.parametrize("rejoin", [False, True])
+def test_a_new_database_is_synced_before_it_gets_its_name(
+    chain: Chain, marker: Path, monkeypatch: pytest.MonkeyPatch, rejoin: bool
 ) -> None:
-    with closing(LevelDBStore.create(marker.parent / "data")) as store:
-        with patch.object(LevelDBStore, "create", return_value=store):
-            create(chain, marker)
-        LevelDBStore.open(marker.parent / "data").close()
-    assert syncs[-2:] == ["file", "directory"]
+    data = marker.parent / "data"
+    synced: dict[bool, list[int]] = {False: [], True: []}
+    monkeypatch.setattr(
+        os, "fsync", lambda file: synced[data.exists()].append(os.fstat(file).st_ino)
+    )
+    create(chain, marker, rejoin=rejoin)
+    assert set(synced[False]) == {path.stat().st_ino for path in (data, *data.iterdir())}
+    assert synced[True] == [path.stat().st_ino for path in (marker.parent, marker, marker.parent)]
+    LevelDBStore.open(data).close()
 
 
 def test_a_vote_syncs_only_the_marker_file(chain: Chain, marker: Path, syncs: list[str]) -> None:
