@@ -18,6 +18,11 @@ home_option = click.option(
     required=True,
     help="The node's home directory, with its configuration, keys and database.",
 )
+force_option = click.option(
+    "--force",
+    is_flag=True,
+    help="Continue although the known validator set has no quorum without this validator.",
+)
 
 
 def setup_options(command: Command) -> Command:

@@ -18,7 +18,7 @@ import click
 
 from mbi.cli.base import MbiGroup, Session
 from mbi.cli.confirm import YES_OPTION, confirm
-from mbi.cli.home_options import home_option, members_argument, setup_options
+from mbi.cli.home_options import force_option, home_option, members_argument, setup_options
 from mbi.cli.restore import restore
 
 
@@ -69,12 +69,22 @@ def init(session: Session, /, **options: Any) -> None:
 
 @node.command()
 @setup_options
+@force_option
 def rejoin(session: Session, /, **options: Any) -> None:
-    """Create a new database for a validator that lost its data.
+    r"""Create an empty database for a node that lost its data.
 
-    The validator has forgotten its earlier votes. After it starts, it therefore does not vote until
-    a new vote cannot contradict any of them. Rejoin only one validator at a time, and wait until it
-    is ready before you rejoin the next one.
+    The node then fetches the whole chain from its peers. A validator has forgotten its earlier
+    votes, so it starts in quarantine, which only a quorum of the other validators can end. The
+    command refuses if the validator set has no such quorum, and warns if too few are voting now. It
+    asks the node given with --node, and uses the set in the genesis if that node does not respond.
+
+    Until the quarantine ends, you can undo this command: stop the node, and move the previous
+    database back. Rejoin only one validator at a time, and wait until it is ready before you rejoin
+    the next one.
+
+    \b
+    Example:
+      mbi node rejoin --home HOME --node http://10.0.0.7:26101
     """
     _create_database(session, **options, rejoin=True)
 
@@ -87,17 +97,25 @@ def _create_database(
     chain_id: str | None,
     member_files: tuple[Path, ...],
     rejoin: bool,
+    force: bool = False,
 ) -> None:
+    from ledger.validators import ValidatorSet
     from mbi.cli.homes import MemberUpdate, install_genesis, setup_warnings
+    from mbi.cli.recovery import check_recovery
     from node.home import init_home
     from node.members import read_members
 
+    warnings = []
     # The member files are validated now, but are copied only once the database has been created.
     update = MemberUpdate(home, read_members(member_files))
     with install_genesis(home, genesis_file, chain_id) as (genesis, genesis_id):
+        if rejoin:
+            known_set = ValidatorSet(genesis.validators)
+            warnings += check_recovery(session, home, genesis_id, known_set, force=force)
         message = init_home(home, rejoin=rejoin)
     update.apply()
-    warnings = setup_warnings(home, genesis) if member_files else []
+    if member_files:
+        warnings += setup_warnings(home, genesis)
     document = {"home": str(home), "created": True, "chain_id": genesis_id, "warnings": warnings}
     session.output.result(document, message)
     for warning in warnings:

@@ -19,8 +19,10 @@ from typing import Final
 
 import click
 
+from ledger.validators import ValidatorSet
 from mbi.cli.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session
 from mbi.cli.homes import install_genesis, use_own_node
+from mbi.cli.recovery import check_recovery
 from mbi.cli.restore import restore
 from mbi.errors import MbiError, Unreachable, UsageError
 from mbi.pods.founding import claim_founding
@@ -29,7 +31,7 @@ from mbi.pods.trial import store_trial_files, trial_files
 from mbi.results import Json
 from mbi.sdk.client import Client
 from node.config import load_config
-from node.home import DATA, init_home
+from node.home import DATA, init_home, read_genesis
 
 POLL_INTERVAL_S: Final = 1.0
 
@@ -87,6 +89,10 @@ def _create_database(
         raise Unreachable("the node at restore.url did not respond; correct or remove that value")
     else:
         session.output.note("the node will fetch the whole chain from its peers")
+        known_set = ValidatorSet(read_genesis(home).validators)
+        url = next(iter(sources), None)
+        for warning in check_recovery(session, home, chain_id, known_set, url=url, force=True):
+            session.output.warn(warning)
         message = init_home(home, rejoin=True)  # `rejoin` starts the quarantine.
         session.output.result({"database": "rejoined"}, message)
 
@@ -131,6 +137,7 @@ def _restore_from_any(session: Session, home: Path, urls: list[str], settings: R
                 home=home,
                 checkpoints=() if settings.checkpoint is None else (settings.checkpoint,),
                 trust_validator_changes=url in settings.own_urls,
+                force=True,  # The volume is empty, so a refusal would save nothing.
             )
         except MbiError as error:
             if url == urls[-1]:

@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from mbi.cli.base import MbiCommand, Session
-from mbi.cli.home_options import setup_options
+from mbi.cli.home_options import force_option, setup_options
 from mbi.cli.output import Output
 from mbi.errors import ApiProblem, IntegrityViolation, Unreachable, UsageError, command_line
 
@@ -98,6 +98,7 @@ class SnapshotRejected(IntegrityViolation):
     help="Accept changes of the validator set without a checkpoint. Use it only for a source that "
     "you trust, because former validators could have forged the snapshot.",
 )
+@force_option
 def restore(
     session: Session,
     /,
@@ -108,6 +109,7 @@ def restore(
     member_files: tuple[Path, ...],
     checkpoints: tuple[str, ...],
     trust_validator_changes: bool,
+    force: bool,
 ) -> None:
     r"""Create a node's database from a snapshot.
 
@@ -117,22 +119,32 @@ def restore(
     too. While the node is busy with another snapshot, the command retries for 10 minutes, or for
     the time given with --timeout.
 
-    The database appears only when it is complete. A restored validator starts in quarantine, so it
-    does not vote at once, as after `mbi node rejoin`. For a new node, pass the genesis and member
-    files with the same options as for `mbi node init`. Exits with code 5 if the snapshot fails
-    verification.
+    The database appears only when it is complete. A restored validator starts in quarantine. The
+    checks and the way to undo the command are those of `mbi node rejoin`. For a new node, pass the
+    genesis and member files with the same options as for `mbi node init`. Exits with code 5 if the
+    snapshot fails verification.
 
     \b
     Examples:
       mbi node restore --home HOME http://10.0.0.7:26101
       mbi node restore --home HOME --checkpoint 3:9f2c... backup.snapshot
     """
+    from ledger.validators import ValidatorSet
     from mbi.cli.audit import parse_checkpoints
     from mbi.cli.homes import MemberUpdate, install_genesis
+    from mbi.cli.recovery import check_recovery
     from node.home import DATA
     from node.members import read_members
     from node.snapshots.restore import GenesisBlock, restore_home
     from storage.signer import require_no_database
+
+    warnings: list[str] = []
+
+    def check(known_set: ValidatorSet, url: str | None = None) -> None:
+        own_chain = genesis_block.chain_id.hex()
+        warnings.extend(check_recovery(session, home, own_chain, known_set, url=url, force=force))
+        for warning in warnings:
+            session.output.warn(warning)
 
     trusted_hashes = parse_checkpoints(checkpoints)
     require_no_database(home / DATA)
@@ -141,16 +153,25 @@ def restore(
     with _interrupt_on_signals(), install_genesis(home, genesis_file, chain_id) as (genesis, _):
         # Hashing a large genesis takes long, so it is done before the download starts.
         genesis_block = GenesisBlock(genesis)
+        # A node is asked before the download, because without a quorum it may send no snapshot.
+        if _is_url(source):
+            check(ValidatorSet(genesis.validators), source.removesuffix(SNAPSHOT_PATH))
         with _clean_up_if_killed(home / DATA), _read_snapshot(session, source) as reader:
             head = _verify_head(reader, genesis, trusted_hashes)
             latest_trusted_epoch = max(trusted_hashes, default=0)
             if head.last_set_change > latest_trusted_epoch:
                 _report_missing_checkpoint(session, head.last_set_change, trust_validator_changes)
+            if not _is_url(source):
+                check(head.sets[-1])
             session.output.note(f"restoring the state at height {head.header.height:,}")
             progress = _Progress(session.output)
             first_height = restore_home(home, genesis_block, head, reader, progress)
     member_update.apply()
-    _print_result(session, home, genesis_block.chain_id, head, first_height)
+    _print_result(session, home, genesis_block.chain_id, head, first_height, warnings)
+
+
+def _is_url(source: str) -> bool:
+    return source.startswith(("http://", "https://"))
 
 
 @contextmanager
@@ -184,7 +205,12 @@ def _verify_head(
 
 
 def _print_result(
-    session: Session, home: Path, chain_id: Digest, head: ProvenHead, first_height: Height
+    session: Session,
+    home: Path,
+    chain_id: Digest,
+    head: ProvenHead,
+    first_height: Height,
+    warnings: list[str],
 ) -> None:
     from node.home import DATA, recovery_advice
 
@@ -197,6 +223,7 @@ def _print_result(
         "epoch": head.validators_record.epoch,
         "first_height": first_height,
         "records": head.record_count,
+        "warnings": warnings,
     }
     session.output.result(
         result, f"restored {home / DATA} at height {head.header.height}; {recovery_advice(home)}"
@@ -270,7 +297,7 @@ def _clean_up_if_killed(database: Path) -> Iterator[None]:
 def _open_source(session: Session, source: str) -> Iterator[Readable]:
     if source == "-":
         yield sys.stdin.buffer
-    elif source.startswith(("http://", "https://")):
+    elif _is_url(source):
         with _download(session, source) as response:
             yield response
     elif Path(source).exists():

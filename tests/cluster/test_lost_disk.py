@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -88,6 +89,97 @@ def test_wiped_validator_does_not_vote_before_a_quorum_has_responded(cluster: Cl
     cluster.wait_final(identifier)
     wait_until("the quarantine has ended", lambda: is_voting_allowed(wiped))
     cluster.assert_equal_chains()
+
+
+def test_rejoin_without_a_quorum_warns_and_can_be_undone(cluster: Cluster) -> None:
+    """With a second validator down, the network goes on only with the old database."""
+    node, stopped, witness, _ = cluster.validators
+    data, old, new = (node.home / name for name in ("data", "data.old", "data.new"))
+    cluster.finalize_one(node)
+    for killed in (node, stopped):
+        killed.kill()
+    witness.wait_for("/v1/consensus", state="no_quorum")
+    data.rename(old)
+    (warning,) = mbi_json(f"node rejoin --home {node.home} --node {witness.entry.http}")["warnings"]
+    assert f"do not seem to have a quorum now (not voting: {stopped.name})" in warning
+    node.start()
+    node.wait_for("/v1/consensus", quarantined=True, missing=[stopped.name])
+
+    node.kill()
+    data.rename(new)
+    old.rename(data)
+    cluster.start([node])
+    cluster.finalize_one(node)
+    assert '"quarantined"' not in node.log()
+    shutil.rmtree(new)
+
+
+@pytest.mark.parametrize("command", ["rejoin", "restore {url}"])
+def test_old_database_cannot_vote_after_the_quarantine_has_ended(
+    cluster: Cluster, command: str
+) -> None:
+    node, stopped, witness, _ = cluster.validators
+    data, old, new = (node.home / name for name in ("data", "data.old", "data.new"))
+    url = witness.entry.http
+    cluster.finalize_one(node)
+    node.kill()
+    data.rename(old)
+    result = mbi_json(f"node {command.format(url=url)} --home {node.home} --node {url}")
+    assert result["warnings"] == []
+    cluster.start([node])
+
+    # A second validator is stopped, so that no quorum ends the quarantine before it is observed.
+    for killed in (node, stopped):
+        killed.kill()
+    data.rename(new)
+    old.rename(data)
+    node.start()
+    node.wait_for("/v1/consensus", quarantined=True, missing=[stopped.name])
+
+    node.kill()
+    shutil.rmtree(data)
+    new.rename(data)
+    cluster.start([node])
+    cluster.finalize_one(node)
+
+
+def test_lone_validator_is_refused_and_can_undo_a_forced_recovery(tmp_path: Path) -> None:
+    with Cluster.build(tmp_path / "net", validators=1, observers=1) as cluster:
+        cluster.start()
+        node, observer = cluster.nodes
+        data, old = node.home / "data", node.home / "data.old"
+        url = observer.entry.http
+        cluster.finalize_one(node)
+        cluster.wait_idle()
+        snapshot = tmp_path / "snapshot"
+        with urllib.request.urlopen(f"{url}/v1/snapshot") as response:
+            snapshot.write_bytes(response.read())
+        node.kill()
+        data.rename(old)
+
+        # Nothing listens on port 1, so the set is then taken from the genesis or the snapshot.
+        offline = (
+            "rejoin --node http://127.0.0.1:1",
+            f"restore {snapshot} --node http://127.0.0.1:1",
+        )
+        for command in (f"rejoin --node {url}", f"restore {url}", *offline):
+            error = mbi_json(f"node {command} --home {node.home}", 2)["error"]
+            assert error["code"] == "quorum_needs_validator"
+            assert not data.exists()
+        for command in offline:
+            assert "never vote again" in mbi(f"node {command} --home {node.home} --force").err
+            node.start()
+            node.wait_for("/v1/consensus", quarantined=True)
+            node.kill()
+            shutil.rmtree(data)
+
+        old.rename(data)
+        cluster.start([node])
+        cluster.finalize_one(node)
+
+        observer.kill()
+        shutil.rmtree(observer.home / "data")
+        assert mbi_json(f"node rejoin --home {observer.home}")["warnings"] == []
 
 
 def truncate_log(data: Path, _: Path) -> None:

@@ -137,6 +137,16 @@ def test_failed_restore_of_a_long_or_pruned_chain_leaves_the_volume_empty(
     assert not (mounts.folder / "observer-0" / "data").exists()
 
 
+def test_lone_validator_is_prepared_unattended_with_a_warning(mounts: Mounts) -> None:
+    files = trial_files(1, KeySource(SEED))
+    shutil.rmtree(mounts.folder / "network")
+    mounts.write("network", files.network)
+    mounts.set_plan(("gov-1",))
+    mounts.write("keys/0", files.validators["gov-1"])
+    assert "never vote again" in mbi(mounts.command("validator-0")).err
+    assert mounts.is_quarantined("validator-0")
+
+
 def test_unreachable_source_is_an_error_only_if_the_operator_named_it(mounts: Mounts) -> None:
     closed = "http://127.0.0.1:1"
     mounts.set_plan(restore={"own_urls": [], "min_height": 1, "url": closed})

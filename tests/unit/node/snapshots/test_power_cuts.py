@@ -24,7 +24,7 @@ from storage.errors import OpenError
 from storage.signer import open_database
 from tests.unit.mbi.commands import mbi
 from tests.unit.node.snapshots.conftest import export
-from tests.unit.storage.builders import make_round
+from tests.unit.storage.builders import make_round, no_block
 from tests.world.chain import Chain, write_batch
 
 OLD: Final = "data.old"
@@ -83,7 +83,7 @@ def sign(home: Path) -> None:
     with closing(store):
         votes = Database(store, own_chain).votes
         with write_batch(store) as batch:
-            votes.persist(batch, Persist(sign_floor=make_round(50)), {}.__getitem__)
+            votes.persist(batch, Persist(sign_floor=make_round(50)), no_block)
             write_marker = session.count_signing_write(batch)
         write_marker()
 
@@ -140,7 +140,12 @@ def test_after_a_cut_the_undo_can_be_finished(home: Path, command: str) -> None:
     vote_and_move_away(home)
     mbi(f"node {command} --home {home}")
     assert not may_vote(home)
-    for image in images_during(home, lambda: (undo(home), may_vote(home))):
+
+    def undo_and_start() -> None:
+        undo(home)
+        may_vote(home)
+
+    for image in images_during(home, undo_and_start):
         undo(image)
         assert may_vote(image)
 

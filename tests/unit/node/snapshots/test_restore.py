@@ -24,6 +24,7 @@ from ledger.values import ZERO_DIGEST, Height, encode
 from mbi.errors import IntegrityViolation
 from node.errors import InvalidSnapshot
 from node.home import DATA, MARKER, NODE_KEY, REJOIN_ADVICE, VALIDATOR_KEY, Database, init_home
+from node.keyfiles import write_key
 from node.proofs import Prover
 from node.snapshots import export as export_module
 from node.snapshots.export import Export, can_export
@@ -305,7 +306,7 @@ def test_only_a_validator_is_warned_about_lost_votes(
     home: Path, file: Path, is_validator: bool
 ) -> None:
     (home / NODE_KEY).parent.mkdir()
-    (home / NODE_KEY).touch()
+    write_key(home / NODE_KEY, bytes(range(32)), passphrase=None)
     if is_validator:
         (home / VALIDATOR_KEY).touch()
     printed = mbi(f"node restore --home {home} {file} --trust-validator-changes").out

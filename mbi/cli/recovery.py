@@ -1,0 +1,114 @@
+"""Checks that a validator can vote again after ``mbi node rejoin`` or ``mbi node restore``.
+
+A validator with a new database starts in *quarantine*, which only a quorum of the other validators
+can end (rule RS2 in protocol section 8.12). The check believes the node that it asks. That is safe,
+because a false response can only cause a needless refusal, or a quarantine that does not end.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from ledger.json_codec import from_json
+from ledger.validators import Validator, ValidatorSet, mask_of
+from mbi.cli.base import Session
+from mbi.errors import MbiError, UsageError
+from mbi.results import Json
+from mbi.sdk.client import Client
+from node.home import NODE_KEY, is_observer_home, read_node_key
+
+ALTERNATIVES: Final = (
+    "If the previous database is intact, put it back: run the release that wrote it, and add an "
+    "archive as a peer if it is too far behind. See section 5 of docs/operating.md"
+)
+
+
+class QuorumNeedsValidator(UsageError):
+    """The validator set has no quorum without this validator, so its quarantine could not end."""
+
+    code = "quorum_needs_validator"
+
+
+def check_recovery(
+    session: Session,
+    home: Path,
+    chain_id: str,
+    known_set: ValidatorSet,
+    *,
+    url: str | None = None,
+    force: bool,
+) -> list[str]:
+    """Check that the other validators can end this node's quarantine.
+
+    Args:
+        session: The command's session.
+        home: The node's home directory. An observer, or a home without keys, is not checked.
+        chain_id: The id of the node's chain, in hex.
+        known_set: The validator set to assume if no running node reports the current one.
+        url: The running node to ask, unless ``--node`` was given.
+        force: Whether to warn instead of raising an error.
+
+    Returns:
+        Warnings for the operator.
+
+    Raises:
+        QuorumNeedsValidator: The validator set has no quorum without this node.
+    """
+    if is_observer_home(home) or not (home / NODE_KEY).exists():
+        return []
+    node_id = read_node_key(home).node_id
+    if url is None or "node" in session.flags:
+        url = session.settings.node
+    warnings = []
+    try:
+        statuses = _ask_for_validators(session, url, chain_id)
+    except MbiError as error:
+        statuses = []
+        validators = known_set
+        warnings.append(
+            f"cannot tell whether the other validators have a quorum now ({error}). This validator "
+            "votes again only when they have one; --node URL selects the running node to ask"
+        )
+    else:
+        validators = ValidatorSet(map(_read_validator, statuses))
+
+    own_index = validators.index_of_node(node_id)
+    others = [index for index in range(validators.size) if index != own_index]
+    if not validators.has_quorum(mask_of(others)):
+        problem = (
+            f"the known validator set ({', '.join(member.name for member in validators)}) has no "
+            "quorum without this validator, so with a new database it would never vote again"
+        )
+        if not force:
+            raise QuorumNeedsValidator(
+                f"{problem}; nothing was changed. {ALTERNATIVES}. If the set has grown since, name "
+                "a running node with --node URL, or use --force"
+            )
+        warnings = [problem]
+    elif statuses and own_index is not None:
+        voting_keys = {status["node_key"] for status in statuses if status["voting"]}
+        voting = [index for index in others if validators[index].node_key.hex() in voting_keys]
+        if not validators.has_quorum(mask_of(voting)):
+            absent = ", ".join(validators[index].name for index in others if index not in voting)
+            warnings.append(
+                f"the other validators do not seem to have a quorum now (not voting: {absent}), "
+                f"and this validator cannot vote until they have one. {ALTERNATIVES}"
+            )
+    return warnings
+
+
+def _ask_for_validators(session: Session, url: str, chain_id: str) -> list[Json]:
+    """Return the items of a node's ``/v1/validators``, or raise ``MbiError``."""
+    with Client(url, timeout=session.settings.timeout, retry=False) as client:
+        status = client.get("/v1/status")
+        if status.get("chain_id") != chain_id:
+            raise UsageError(f"the node at {client.url} is on another chain")
+        if status.get("state") in ("catching_up", "needs_snapshot"):
+            raise UsageError(f"the node at {client.url} is behind, and may know only an old set")
+        return list(client.get("/v1/validators")["items"])
+
+
+def _read_validator(status: Json) -> Validator:
+    fields = {name: status[name] for name in Validator.__struct_fields__}
+    return from_json(Validator, fields, "validators")
