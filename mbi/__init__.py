@@ -35,7 +35,7 @@ from mbi.errors import (
 if TYPE_CHECKING:
     from mbi import ops
     from mbi.ops import MinorUnits
-    from mbi.results import Deposit, Event, Receipt
+    from mbi.results import Deposit, Event, Receipt, Settlement
     from mbi.sdk.async_client import AsyncAccount, AsyncClient
     from mbi.sdk.client import Account, Client
     from mbi.sdk.keys import Key, Signer
@@ -54,6 +54,7 @@ else:
         "MinorUnits": "mbi.ops",
         "Receipt": "mbi.results",
         "Request": "mbi.sdk.requests",
+        "Settlement": "mbi.results",
         "Signer": "mbi.sdk.keys",
         "Transaction": "mbi.sdk.transactions",
     }
@@ -85,6 +86,7 @@ __all__ = [
     "OutcomeUnknown",
     "Receipt",
     "Request",
+    "Settlement",
     "Signer",
     "Transaction",
     "TransactionError",

@@ -1,10 +1,14 @@
-"""The values that the SDK returns: receipts, events and deposits."""
+"""The values that the SDK returns: receipts, events, deposits and settlements."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import datetime
 from decimal import Decimal
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from mbi import ops
 
 Json = dict[str, Any]
 """A JSON object of the HTTP API. ``/openapi.json`` on any node describes its fields."""
@@ -64,3 +68,27 @@ class Deposit:
     """The address of the account that gave the amount, or None if it was minted."""
     memo: str
     """The memo of the transaction, which may be empty."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Settlement:
+    """An open settlement or hold. Every field except ``waiting`` was checked against the id."""
+
+    id: str
+    """The id in hex, which is the hash of the terms."""
+    proposer: str
+    """The address of the account that proposed the settlement or ordered the hold."""
+    legs: tuple[ops.Leg, ...]
+    """The movements, with their amounts as ``MinorUnits``. A hold has one leg, and moves at most
+    its amount, because the owner may have had less."""
+    witnesses: tuple[str, ...]
+    """The addresses of the accounts that must affirm besides the givers. Delivery removes the
+    charges that they hold on the titles in the legs. A hold has none."""
+    lock: bytes | None
+    """The SHA-256 hash of the secret that delivery needs, or None."""
+    until: datetime
+    """The last block time at which the settlement can be delivered. It may have passed."""
+    order_document: bytes | None
+    """For a hold, the SHA-256 hash of the written order. None for any other settlement."""
+    waiting: tuple[str, ...]
+    """The addresses of the accounts that have not affirmed yet. This is only the node's word."""

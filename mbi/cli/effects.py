@@ -24,7 +24,6 @@ from ledger.instruments.settlements import (
     AffirmSettlement,
     CancelSettlement,
     ProposeSettlement,
-    Settlement,
     settlement_id,
 )
 from ledger.json_codec import base_type, field_types, to_json, union_members
@@ -35,6 +34,7 @@ from ledger.transaction import DecodedTransaction
 from ledger.values import Address, Amount, TimeMs, Wire, format_address, name_of, time_text
 from mbi.cli.base import Session
 from mbi.cli.confirm import Preview, change_text, fingerprint
+from mbi.cli.later_effects import add_later_effects
 from mbi.cli.node_view import NodeView
 from mbi.cli.units import (
     PLAUSIBLE_TIMES_MS,
@@ -130,7 +130,7 @@ def _needs_quotes(text: str) -> bool:
 def describe_operation(
     view: NodeView, operation: Operation, sender: Address | None
 ) -> dict[str, str]:
-    """Describe every field of an operation, and the objects that it creates or agrees to.
+    """Describe every field of an operation, and the terms of a settlement that it names.
 
     Args:
         view: Provides the decimals of assets and the terms of settlements.
@@ -144,15 +144,18 @@ def describe_operation(
         values["until"] = "0 (lifts the freeze)"
     if isinstance(operation, SetAsset) and operation.terms is None:
         values["terms"] = "unchanged"
+    if isinstance(operation, OrderHold):
+        values["amount"] = f"at most {values['amount']}"
     if isinstance(operation, AffirmSettlement | CancelSettlement):
         # These operations contain only the id of a settlement (an atomic exchange), not its terms.
-        response = view.get(f"/v1/settlements/{operation.settlement.hex()}")
-        if response is None:
-            values["terms"] = "unknown, because the settlement could not be read from a node"
+        terms = view.terms(operation.settlement)
+        if terms is None:
+            values["terms"] = "unknown, because no node reports an open settlement with this id"
         else:
-            terms = describe_fields(view, Settlement, response["settlement"])
-            values |= {f"terms.{path}": text for path, text in terms.items() if path != "id"}
-    return values | {f"new {kind}": text for kind, text in created_ids(operation, sender).items()}
+            values["terms"] = f"those of this {name_of(type(terms))}, checked against the id"
+            described = describe_operation(view, terms, sender)
+            values |= {f"terms.{path}": text for path, text in described.items()}
+    return values
 
 
 def created_ids(operation: Operation, sender: Address | None) -> dict[str, str]:
@@ -184,9 +187,11 @@ def add_operations(
         sender: The sender of the transaction, or None if that is not decided yet.
     """
     view.expect_assets(operations)
+    view.expect_terms(operations, sender)
     for number, operation in enumerate(operations, start=1):
         heading = f"Operation {number} of {len(operations)}: {name_of(type(operation))}"
-        preview.add(heading, describe_operation(view, operation, sender))
+        created = {f"new {kind}": text for kind, text in created_ids(operation, sender).items()}
+        preview.add(heading, describe_operation(view, operation, sender) | created)
 
 
 # --- Transactions ---------------------------------------------------------------------------------
@@ -211,6 +216,7 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
     preview.add("General", general)
     preview.add("Signers", signature_states(decoded))
     add_operations(preview, view, transaction.operations, transaction.sender)
+    add_later_effects(preview, view, transaction)
     _add_changes(preview, session, decoded)
     preview.warnings += _time_warnings(decoded, now_ms)
     return preview
@@ -243,6 +249,11 @@ def _add_changes(preview: Preview, session: Session, decoded: DecodedTransaction
             "and other current values are unknown, and the transaction was not simulated"
         )
         return
+    unchecked = {
+        "above": "the network's name, 'valid from' and the decimals of assets",
+        "below": "all current values and changes",
+    }
+    preview.add(f"Only the word of node {session.client().url}", unchecked)
     if not view.status["ready"]:
         preview.warnings.append(f"the node may be out of date: {view.status['reason']}")
     try:

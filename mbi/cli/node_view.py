@@ -1,8 +1,8 @@
 """Reads facts about the network from a node, for commands that must also work offline.
 
 Transactions can be built and signed on a machine that cannot reach a node. The user then *states*
-the chain id with ``--chain-id``, and the decimals of assets with ``--asset-decimals``. Every other
-fact is reported as unknown.
+the chain id with ``--chain-id``, and the decimals of assets with ``--asset-decimals``. The terms
+of settlements come from the transaction's file. Every other fact is reported as unknown.
 
 The ledger counts amounts in whole *minor units*. An asset's *decimals* say where the decimal point
 goes: with two decimals, 1250 minor units are 12.50. A *title* is an asset for one unique item, such
@@ -16,15 +16,19 @@ from collections.abc import Iterable, Mapping
 from functools import cached_property
 from http import HTTPStatus
 
+from msgspec.structs import replace
+
 from ledger.instruments.assets import CreateAsset
+from ledger.instruments.settlements import AffirmSettlement, CancelSettlement, settlement_id
 from ledger.json_codec import parse_hex
 from ledger.operation import Operation
 from ledger.records import VALIDITY_WINDOW_MS_MAX
-from ledger.values import DIGEST_BYTES, TITLE_SEPARATOR, Digest, units_text
-from mbi.errors import ApiProblem, Unreachable, UsageError
+from ledger.values import DIGEST_BYTES, TITLE_SEPARATOR, Address, Digest, units_text
+from mbi.errors import ApiProblem, OperationFailed, Unreachable, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
 from mbi.sdk.requests import to_time_ms
+from mbi.sdk.settlements import Terms, verify_terms
 
 
 class NodeView:
@@ -44,6 +48,7 @@ class NodeView:
         self._stated_chain_id = chain_id
         self._stated_decimals = dict(stated_decimals)
         self._responses: dict[str, Json | None] = {}
+        self._terms: dict[Digest, Terms] = {}
 
     @cached_property
     def _status(self) -> Json | Unreachable | UsageError:
@@ -121,6 +126,54 @@ class NodeView:
         parameters = self.get("/v1/parameters")
         return int(parameters["validity_window_ms"]) if parameters else VALIDITY_WINDOW_MS_MAX
 
+    # --- The terms of settlements -----------------------------------------------------------------
+
+    def expect_terms(self, operations: Iterable[Operation], sender: Address | None = None) -> None:
+        """Remember the terms of the settlements that these operations create.
+
+        The operations need not be trusted, because each is found only under its own hash.
+        """
+        for operation in operations:
+            actor = operation.source or sender
+            if isinstance(operation, Terms) and actor is not None:
+                self._terms[settlement_id(actor, operation)] = replace(operation, source=actor)
+
+    def terms(self, id_: Digest) -> Terms | None:
+        """Return the terms that hash to a settlement's id, or None if they are unknown.
+
+        Raises:
+            IntegrityViolation: The node reports other terms.
+        """
+        if id_ in self._terms:
+            return self._terms[id_]
+        response = self.get(f"/v1/settlements/{id_.hex()}")
+        return None if response is None else verify_terms(id_.hex(), response["settlement"])
+
+    def terms_for(self, operations: Iterable[Operation]) -> tuple[Terms, ...]:
+        """Return the known terms of the settlements that these operations affirm or cancel."""
+        ids = dict.fromkeys(
+            operation.settlement
+            for operation in operations
+            if isinstance(operation, AffirmSettlement | CancelSettlement)
+        )
+        return tuple(filter(None, map(self.terms, ids)))
+
+    def require_terms(self, operations: Iterable[Operation]) -> None:
+        """Raise an error if an operation affirms a settlement whose terms are unknown."""
+        for operation in operations:
+            if not isinstance(operation, AffirmSettlement) or self.terms(operation.settlement):
+                continue
+            settlement = f"settlement {operation.settlement.hex()}"
+            if self.status is None:
+                raise UsageError(
+                    f"the file lacks the terms of {settlement}, or they were changed, and "
+                    f"{self.offline_reason}; build the draft on a machine that reaches a node"
+                )
+            raise OperationFailed(
+                f"settlement_closed: the node says that {settlement} has ended or does not exist, "
+                "so nothing was signed"
+            )
+
     # --- Amounts ----------------------------------------------------------------------------------
 
     def expect_assets(self, operations: Iterable[Operation]) -> None:
@@ -155,14 +208,14 @@ class NodeView:
         )
 
     def amount_text(self, amount: int, asset: str) -> str:
-        """Format minor units as a decimal amount. Add a note if the decimals are only assumed."""
+        """Format an amount as a decimal, and in minor units because the decimals may be false."""
         decimals = self.decimals(asset)
         if decimals is None:
             return f"{amount} minor units of {asset} (its decimals are unknown)"
         text = f"{units_text(amount, decimals)} {asset}"
         if self._chain_decimals(asset) is None:
             return f"{text} ({amount} minor units, assuming {decimals} decimals)"
-        return text
+        return f"{text} ({amount} minor units)"
 
     def _chain_decimals(self, asset: str) -> int | None:
         """Return the decimals that the node reports, or None if offline or the asset is unknown."""

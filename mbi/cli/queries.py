@@ -30,6 +30,7 @@ from mbi.cli.statements import (
 )
 from mbi.errors import ExitCode, OperationFailed, Unreachable, UsageError
 from mbi.results import Json
+from mbi.sdk.settlements import verify_terms
 
 HASH_DIGITS: Final = 64
 SHORT_HASH_DIGITS: Final = 16
@@ -259,6 +260,8 @@ def make_record_group(kind: str) -> click.Group:
         response = session.client().get(f"{path}/{path_segment(record_id)}")
         # Some routes wrap the record, as in {"account": {...}, "balances": [...]}.
         record = response.get(collection.name.removesuffix("s"), response)
+        if collection.name == "settlements":
+            verify_terms(record_id, record)
         if is_account:
             complete_account(session, response)  # Adds the balances that did not fit the response.
         session.output.document(response)

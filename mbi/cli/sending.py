@@ -36,6 +36,7 @@ from mbi.cli.effects import (
     failure_text,
     request_simulation,
 )
+from mbi.cli.later_effects import add_later_effects
 from mbi.cli.tx_files import UnsignedTransaction
 from mbi.cli.units import parse_time, relative_time_text
 from mbi.errors import (
@@ -258,12 +259,15 @@ def send(
             return
     affirms = any(isinstance(operation, AffirmSettlement) for operation in draft.operations)
     if must_confirm or affirms:
-        describe_transaction(session, unsigned).show(session.output)
+        preview = describe_transaction(session, unsigned)
+        session.view.require_terms(draft.operations)
+        preview.show(session.output)
         confirm("Sign and submit this transaction?", yes=yes)
     else:
         # The user typed the operation, and needs to see only how the options were understood.
         summary = Preview()
         add_operations(summary, session.view, draft.operations, unsigned.transaction.sender)
+        add_later_effects(summary, session.view, unsigned.transaction)
         summary.show(session.output)
     submit_signed(
         session, signed_by(session, unsigned, keys), wait=wait, secret_is_public=secret_is_public

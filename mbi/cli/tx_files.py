@@ -2,6 +2,9 @@
 
 * A *draft* is an unsigned transaction: ``{"operations": [...], "memo": "...", "sender": "..."}``.
 * A signed transaction is ``{"tx": "<hex>"}``, which can be posted to the HTTP API unchanged.
+
+An operation that affirms or cancels a settlement contains only its id. For signers that are
+offline, both kinds of file list the settlements' ``terms`` until the last signature is added.
 """
 
 from __future__ import annotations
@@ -13,18 +16,21 @@ from msgspec import Meta
 
 from ledger.block import TRANSACTION_BYTES_MAX
 from ledger.errors import LedgerError
-from ledger.json_codec import from_json, load_json
+from ledger.json_codec import from_json, load_json, to_json
 from ledger.registry import AnyOperation
+from ledger.text import validate_text_fields
 from ledger.transaction import OPERATIONS_MAX
 from ledger.values import Address, Wire
 from mbi.cli.base import Session
 from mbi.cli.output import json_text, print_line
 from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.results import Json
+from mbi.sdk.settlements import Terms
 from node.files import create_file
 
-FILE_BYTES_MAX: Final = 4 * TRANSACTION_BYTES_MAX
-"""Maximum size of a transaction file. JSON and hex are larger than the binary encoding."""
+FILE_BYTES_MAX: Final = 16 * TRANSACTION_BYTES_MAX
+"""Maximum size of a transaction file. JSON and hex are larger than the binary encoding, and each
+operation may come with the terms of a settlement."""
 
 
 class UnsignedTransaction(Wire, frozen=True):
@@ -35,27 +41,48 @@ class UnsignedTransaction(Wire, frozen=True):
     sender: Address | None = None
     """The sending account. If None, the address is derived from the first key that signs. It is the
     address of the account that was registered with that key alone."""
+    terms: tuple[Terms, ...] = ()
 
 
-def load_file(file: BinaryIO) -> UnsignedTransaction | bytes:
-    """Return the draft in a file, or the bytes of its signed transaction."""
+class _Attachments(Wire, frozen=True):
+    """The fields of a signed transaction's file besides ``tx``."""
+
+    terms: tuple[Terms, ...] = ()
+
+
+def load_file(session: Session, file: BinaryIO) -> UnsignedTransaction | bytes:
+    """Return a file's draft or signed bytes, and pass the file's terms to ``session.view``."""
     try:
         # Read one byte more than the limit, so that load_json detects a file that is too large.
         document = load_json(file.read(FILE_BYTES_MAX + 1), FILE_BYTES_MAX)
-        if isinstance(document, dict) and document.keys() == {"tx"}:
-            return bytes.fromhex(document["tx"])
-        return from_json(UnsignedTransaction, document)
+        content: UnsignedTransaction | bytes
+        if isinstance(document, dict) and "tx" in document:
+            content = bytes.fromhex(document.pop("tx"))
+            terms = from_json(_Attachments, document).terms
+        else:
+            content = from_json(UnsignedTransaction, document)
+            terms = content.terms
+        for operation in terms:
+            validate_text_fields(operation)
     except (LedgerError, TypeError, ValueError) as error:
         raise UsageError(f"{file.name}: {error}") from error
+    session.view.expect_terms(terms)
+    return content
 
 
-def load_signed_file(file: BinaryIO) -> bytes:
+def load_signed_file(session: Session, file: BinaryIO) -> bytes:
     """Return the bytes of a file's signed transaction. Raise :class:`UsageError` for a draft."""
-    content = load_file(file)
+    content = load_file(session, file)
     if isinstance(content, UnsignedTransaction):
         sign_command = command_line("tx", "sign", file.name, "--from", "KEY")
         raise UsageError(f"{file.name} is an unsigned draft; sign it first with: {sign_command}")
     return content
+
+
+def signed_document(wire: bytes, terms: tuple[Terms, ...]) -> Json:
+    """Return the content of a signed transaction's file."""
+    attachments = to_json(_Attachments(terms=terms)) if terms else {}
+    return {"tx": wire.hex(), **attachments}
 
 
 def encode_file(document: Json) -> bytes:

@@ -20,8 +20,8 @@ import aiohttp
 
 from mbi import ops
 from mbi.errors import TransactionError, UsageError
-from mbi.results import Deposit, Event, Json, Receipt
-from mbi.sdk import queries, sending, simulation, streams
+from mbi.results import Deposit, Event, Json, Receipt, Settlement
+from mbi.sdk import queries, sending, settlements, simulation, streams
 from mbi.sdk.keys import Signer
 from mbi.sdk.pool import TIMEOUT_S, NodePool
 from mbi.sdk.requests import Request
@@ -123,6 +123,10 @@ class AsyncClient:
     async def receipt(self, transaction_id: str) -> Receipt | None:
         """Return the receipt of a transaction. See :meth:`mbi.Client.receipt`."""
         return await self._run(queries.receipt(self._pool, transaction_id))
+
+    async def settlement(self, settlement_id: str) -> Settlement | None:
+        """Return an open settlement with checked terms. See :meth:`mbi.Client.settlement`."""
+        return await self._run(settlements.settlement(self._pool, settlement_id))
 
     def deposits(self, address: str, *, after: str | None) -> AsyncGenerator[Deposit, None]:
         """Yield every amount that an account receives. See :meth:`mbi.Client.deposits`."""

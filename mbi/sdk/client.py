@@ -16,8 +16,8 @@ from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from mbi.errors import TransactionError
-from mbi.results import Deposit, Event, Json, Receipt
-from mbi.sdk import queries, sending, simulation, streams
+from mbi.results import Deposit, Event, Json, Receipt, Settlement
+from mbi.sdk import queries, sending, settlements, simulation, streams
 from mbi.sdk.connections import Connections
 from mbi.sdk.keys import Signer
 from mbi.sdk.pool import TIMEOUT_S, NodePool
@@ -136,6 +136,7 @@ class Client:
             TransactionRejected: The simulation fails with the code in ``reason``, or the reason is
                 ``expiry_close`` because the settlement has less than ten minutes left.
             Unreachable: The node is not ready, so the claim might wait until the expiry.
+            IntegrityViolation: The node reports terms that do not match the settlement's id.
         """
         self._run(simulation.check_claims(self._pool, transaction))
 
@@ -170,6 +171,25 @@ class Client:
             OutcomeUnknown: The transaction may be in an old block that the nodes have deleted.
         """
         return self._run(queries.receipt(self._pool, transaction_id))
+
+    def settlement(self, settlement_id: str) -> Settlement | None:
+        """Return an open settlement or hold, after checking its terms against its id.
+
+        ``ops.AffirmSettlement`` signs only the id, so read the terms with this method before you
+        affirm. Terms from :meth:`get` or from events are only the node's word.
+
+        Args:
+            settlement_id: The id in hex.
+
+        Returns:
+            The settlement, or None if the node says that it does not exist, was delivered or was
+            cancelled. That the settlement is still open is only the node's word too.
+
+        Raises:
+            UsageError: The id is malformed.
+            IntegrityViolation: The node reports terms that do not match the id. Use another node.
+        """
+        return self._run(settlements.settlement(self._pool, settlement_id))
 
     def deposits(self, address: str, *, after: str | None) -> Generator[Deposit, None, None]:
         """Yield every amount that an account receives, once and in order, and wait for more.

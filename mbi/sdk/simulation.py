@@ -17,7 +17,13 @@ from msgspec.structs import replace
 
 from ledger.crypto import sha256, verify_many
 from ledger.errors import Expired
-from ledger.instruments.settlements import BLANK_SECRET, AffirmSettlement, WrongSecret
+from ledger.instruments.settlements import (
+    BLANK_SECRET,
+    AffirmSettlement,
+    ProposeSettlement,
+    SettlementClosed,
+    WrongSecret,
+)
 from ledger.operation import Operation
 from ledger.records import VALIDITY_WINDOW_MS_MAX
 from ledger.transaction import NO_SIGNATURE, DecodedTransaction
@@ -26,6 +32,7 @@ from mbi.errors import NotReady, TransactionRejected, UsageError
 from mbi.results import Json
 from mbi.sdk import queries
 from mbi.sdk.pool import NodePool
+from mbi.sdk.settlements import verify_terms
 from mbi.sdk.steps import Steps
 from mbi.sdk.transactions import Transaction
 
@@ -40,6 +47,7 @@ SUBMITTED_CODES: Final = {
     "failed": "already_final",
 }
 """The code of a simulation for each status of a transaction that was submitted before."""
+_ENDED: Final = "the settlement has just ended"
 
 
 def simulate(pool: NodePool, transaction: Transaction) -> Steps[Json]:
@@ -72,18 +80,21 @@ def _correct_for_secrets(
     if not simulation["would_succeed"]:
         return simulation
     for index, claim in claims(decoded).items():
-        settlement = yield from _claimed_settlement(pool, claim)
+        terms = yield from _claimed_terms(pool, claim)
+        if terms is None:
+            return _failed(simulation, SettlementClosed.code, _ENDED, operation_index=index)
         assert claim.secret is not None
-        if sha256(claim.secret).hex() != settlement["lock"]:
+        if sha256(claim.secret) != terms.lock:
             detail = "the secret does not match the settlement's hash lock"
             return _failed(simulation, WrongSecret.code, detail, operation_index=index)
     return simulation
 
 
-def _claimed_settlement(pool: NodePool, claim: AffirmSettlement) -> Steps[Json]:
+def _claimed_terms(pool: NodePool, claim: AffirmSettlement) -> Steps[ProposeSettlement | None]:
+    """Return the checked terms, or None if the settlement is not an open exchange."""
     document = yield from pool.get(f"/v1/settlements/{claim.settlement.hex()}")
-    settlement: Json = document["settlement"]
-    return settlement
+    terms = verify_terms(claim.settlement.hex(), document["settlement"])
+    return terms if isinstance(terms, ProposeSettlement) else None
 
 
 def _failed(simulation: Json, code: str, detail: str, operation_index: int | None = None) -> Json:
@@ -111,10 +122,12 @@ def check_claims(pool: NodePool, transaction: Transaction) -> Steps[None]:
         raise NotReady(f"the node is not ready, so the secret was not sent: {status['reason']}")
     now_ms = max(status["now_ms"], time.time_ns() // 1_000_000)  # Either clock may be behind.
     for claim in claims(transaction.decoded).values():
-        until_ms = (yield from _claimed_settlement(pool, claim))["until_ms"]
-        if until_ms < now_ms + CLAIM_MARGIN_MS:
+        terms = yield from _claimed_terms(pool, claim)
+        if terms is None:
+            raise _withheld(transaction, SettlementClosed.code, _ENDED)
+        if terms.until_ms < now_ms + CLAIM_MARGIN_MS:
             detail = (
-                f"the settlement expires at {time_text(until_ms)}, "
+                f"the settlement expires at {time_text(terms.until_ms)}, "
                 f"in less than {CLAIM_MARGIN_MS // 60_000} minutes"
             )
             raise _withheld(transaction, "expiry_close", detail)

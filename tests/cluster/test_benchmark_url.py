@@ -307,7 +307,9 @@ def test_production_network_needs_a_flag_and_gets_its_funds_back(
     before = funder_balance(devnet)
     line = f"{bench} --url {proxy.url} {SHORT}"
     refusal = mbi(line, ExitCode.USAGE).err
-    assert re.search(r"0\.30 issuer/MYR from .*5 new accounts.*--allow-production", refusal, re.S)
+    assert re.search(
+        r"0\.30 issuer/MYR \(30 minor .*5 new accounts.*--allow-production", refusal, re.S
+    )
     assert not any(request.body for request in proxy.seen)
     assert "returned 0.30 issuer/MYR" in mbi(f"{line} --allow-production").err
     assert funder_balance(devnet) == before

@@ -86,7 +86,8 @@ def test_cosigner_sees_a_hidden_payment_with_balances_before_and_after() -> None
     mbi(f"tx build transfer {payment} --add-to draft.json")
     mbi("tx sign draft.json --from alice --cosigner cosigner --yes --out partial.json")
     shown = " ".join(mbi("tx sign partial.json --from cosigner", 2).err.split())
-    assert f"{mary['address']} issuer/MYR amount 100.00 issuer/MYR -> 40.00 issuer/MYR" in shown
+    change = "100.00 issuer/MYR (10000 minor units) -> 40.00 issuer/MYR (4000 minor units)"
+    assert f"{mary['address']} issuer/MYR amount {change}" in shown
 
 
 def test_failed_payroll_names_the_operation_and_the_account() -> None:

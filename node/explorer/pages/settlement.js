@@ -30,9 +30,11 @@ export default function SettlementPage({ id }) {
   const isDelivered = settlement.outcome === "delivered";
   const { tone, status, lead } = describeStatus(settlement);
   const order = history.flatMap(ordersIn).find((candidate) => candidate.settlement === id);
+  const basis = settlement.hold?.basis ?? order?.basis;
   const details = [
     ["Id", html`<${Id} value=${id} label="settlement id" />`],
-    order?.basis && ["Legal basis", order.basis],
+    basis && ["Legal basis", basis],
+    settlement.hold && ["Lifting", settlement.hold.is_joint ? "both agencies" : "either agency"],
     isOpen && ["Deadline", html`<${Expiry} ms=${settlement.until_ms} />`],
     settlement.lock && ["Hash lock", "delivery requires a secret"],
   ];

@@ -51,6 +51,9 @@ async def settlement(node: Node, id: Digest) -> SettlementDetail:
     After a settlement has been delivered or cancelled, its lists of legs and parties are empty.
     `/v1/history/settlement/{id}` then shows the transfers.
 
+    An affirmation signs only the id. Before affirming, check that the terms hash to the id
+    (protocol section 4.6), as the `mbi` command and the Python SDK's `Client.settlement` do.
+
     Args:
         id: The id of the settlement or order, which is the hash of its terms.
     """

@@ -1,0 +1,210 @@
+"""A signer sees the true terms of a settlement or signs nothing, even if its node lies."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Callable
+from datetime import timedelta
+from hashlib import sha256
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import mbi
+from mbi import ops
+from mbi.testing import Devnet
+from tests.cluster.sdk.conftest import MYR, Connect
+from tests.cluster.sdk.proxy import BATCH, Proxy, problem
+from tests.unit.mbi import commands
+from tests.unit.mbi.commands import mbi_error
+
+pytestmark = [pytest.mark.cluster, pytest.mark.usefixtures("key_files")]
+
+NO_NODE = "--node http://127.0.0.1:1"
+
+
+@pytest.fixture
+def key_files(user: None, net: Devnet, proxy: Proxy, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give the commands some keys, and make them use the proxy."""
+    for name in ("alice", "bob", "carol", "gov-2-admin"):
+        net.key(name).save(f"{name}.pem")
+    monkeypatch.setenv("MBI_KEYS", str(Path.cwd()))
+    monkeypatch.setenv("MBI_NODE", proxy.url)
+
+
+def leg(net: Devnet, giver: str, receiver: str, amount: int, asset: str = MYR) -> ops.Leg:
+    return ops.Leg(
+        giver=net.account(giver).address,
+        receiver=net.account(receiver).address,
+        asset=asset,
+        amount=mbi.MinorUnits(amount),
+    )
+
+
+def propose(net: Devnet, name: str, *legs: ops.Leg, **terms: Any) -> str:
+    until = net.now() + timedelta(days=1)
+    proposal = ops.ProposeSettlement(legs=legs, until=until, salt=secrets.randbits(32), **terms)
+    return str(net.account(name).send(proposal).events[0].data["settlement"])
+
+
+def lie(proxy: Proxy, edit: Callable[[Any], object]) -> None:
+    """Make the proxy change every settlement that the node reports."""
+    proxy.always(
+        "/v1/settlements/",
+        lambda request: request.forward().edited(lambda reply: edit(reply["settlement"])),
+    )
+
+
+def understate(settlement: Any) -> None:
+    settlement["legs"][0]["amount"] = "900"
+
+
+def was_submitted(proxy: Proxy) -> bool:
+    return bool(proxy.bodies("/v1/transactions") or proxy.bodies(BATCH))
+
+
+def test_the_sdk_returns_only_terms_that_match_the_id(
+    net: Devnet, proxy: Proxy, connect: Connect
+) -> None:
+    client = connect(proxy.url)
+    payment = leg(net, "alice", "bob", 90_000_000)
+    witness = net.account("carol").address
+    id_ = propose(net, "bob", payment, witnesses=[witness])
+    settlement = client.settlement(id_)
+    assert settlement is not None
+    assert (settlement.legs, settlement.witnesses) == ((payment,), (witness,))
+    assert (settlement.proposer, settlement.waiting) == (payment.receiver, (payment.giver, witness))
+    other = client.get(f"/v1/settlements/{propose(net, 'bob', leg(net, 'alice', 'bob', 900))}")
+    honest = proxy.rule
+    edits: list[Callable[[Any], object]] = [
+        understate,
+        lambda record: record.update(other["settlement"]),
+        lambda record: record.update(witnesses=[]),
+        lambda record: record.update(proposal=None),
+        lambda record: record.update(legs="none"),
+    ]
+    for edit in edits:
+        lie(proxy, edit)
+        with pytest.raises(mbi.IntegrityViolation):
+            client.settlement(id_)
+    proxy.rule = honest
+    net.account("bob").send(ops.CancelSettlement(settlement=id_))
+    assert client.settlement(id_) is None
+    assert client.settlement("00" * 32) is None
+    with pytest.raises(mbi.UsageError):
+        client.settlement("../status")
+
+
+def test_commands_refuse_terms_that_a_node_changes_or_withholds(net: Devnet, proxy: Proxy) -> None:
+    id_ = propose(net, "bob", leg(net, "alice", "bob", 90_000_000))
+    affirm = f"tx op affirm_settlement --settlement {id_} --from alice --yes"
+    lie(proxy, understate)
+    for line in (
+        affirm,
+        f"tx op cancel_settlement --settlement {id_} --from alice",
+        f"tx build affirm_settlement --settlement {id_}",
+        f"settlement show {id_}",
+    ):
+        assert "do not match that id" in mbi_error(line, 5)
+    lie(proxy, lambda record: record.update(outcome="delivered"))
+    assert "nothing was signed" in mbi_error(affirm, 1)
+    proxy.always("/v1/settlements/", lambda _: problem(404, "not_found"))
+    assert "nothing was signed" in mbi_error(affirm, 1)
+    assert not was_submitted(proxy)
+
+
+def test_a_node_cannot_obtain_a_secret_by_hiding_a_close_expiry(net: Devnet, proxy: Proxy) -> None:
+    secret = secrets.token_bytes(32)
+    proposal = ops.ProposeSettlement(
+        legs=[leg(net, "alice", "bob", 1)],
+        lock=sha256(secret).digest(),
+        until=net.now() + timedelta(minutes=5),
+    )
+    id_ = net.account("alice").send(proposal).events[0].data["settlement"]
+    claim = ops.AffirmSettlement(settlement=id_, secret=secret)
+    with mbi.Client(proxy.url) as client:
+        bob = client.account(net.key("bob"))
+        lie(proxy, lambda record: record.update(until_ms=2**50))
+        with pytest.raises(mbi.IntegrityViolation):
+            bob.send(claim)
+        lie(proxy, lambda record: record.update(until_ms=2**50, outcome="cancelled"))
+        with pytest.raises(mbi.TransactionRejected):
+            bob.send(claim)
+    assert not was_submitted(proxy)
+
+
+def test_minor_units_reveal_false_decimals(net: Devnet, proxy: Proxy) -> None:
+    id_ = propose(net, "bob", leg(net, "alice", "bob", 90_000_000))
+    proxy.always(
+        "/v1/assets/",
+        lambda request: request.forward().edited(lambda reply: reply["asset"].update(decimals=7)),
+    )
+    shown = commands.mbi(f"tx op affirm_settlement --settlement {id_} --from alice", 2).err
+    assert "9.0000000 issuer/MYR (90000000 minor units)" in shown
+    assert f"Only the word of node {proxy.url}" in shown
+
+
+def test_every_offline_signer_sees_the_terms_in_the_file(net: Devnet) -> None:
+    id_ = propose(net, "bob", leg(net, "alice", "bob", 123))
+    commands.mbi(f"tx build affirm_settlement --settlement {id_} --source alice --out draft.json")
+    offline = f"--yes --chain-id {net.client.chain_id()} {NO_NODE}"
+    for file, options in (
+        ("draft.json", "--from carol --cosigner alice --out half.json"),
+        ("half.json", "--from alice --out signed.json"),
+    ):
+        forged = json.loads(Path(file).read_text())
+        understate(forged["terms"][0])
+        Path("forged.json").write_text(json.dumps(forged))
+        assert "lacks the terms" in mbi_error(f"tx sign forged.json {options} {offline}")
+        assert "123 minor units" in commands.mbi(f"tx sign {file} {options} {offline}").err
+    net.client.post("/v1/transactions", json.loads(Path("signed.json").read_text()))
+
+
+def test_a_hold_is_shown_with_the_most_that_it_can_pay(net: Devnet, payee: str) -> None:
+    net.account("alice").pay(payee, "1", MYR)
+    order = ops.OrderHold(
+        owner=payee,
+        asset=MYR,
+        amount="50",
+        beneficiary=net.account("bob").address,
+        second=net.account("gov-2-admin").address,
+        document=b"d" * 32,
+        basis="Act 613",
+        until=net.now() + timedelta(days=1),
+    )
+    id_ = net.account("gov-1-admin").send(order).events[0].data["settlement"]
+    shown = commands.mbi(f"tx op affirm_settlement --settlement {id_} --from gov-2-admin", 2).err
+    assert "at most 50.00 issuer/MYR (5000 minor units)" in shown
+    assert "Act 613" in shown
+    hold = net.client.settlement(id_)
+    assert hold is not None
+    assert (hold.legs[0].amount, hold.order_document) == (mbi.MinorUnits(5000), order.document)
+
+
+def test_a_witness_that_is_not_the_last_to_affirm_is_told_that_it_loses_its_charge(
+    net: Devnet,
+) -> None:
+    title = "gov-2/LAND:TERMS-1"
+    alice, carol = net.account("alice"), net.account("carol")
+    owners = [ops.Share(owner=alice.address, shares=1)]
+    net.account("gov-2-admin").send(
+        ops.RegisterTitle(
+            register="gov-2/LAND", reference="TERMS-1", document=b"t" * 32, owners=owners
+        )
+    )
+    alice.send(
+        ops.ChargeTitle(
+            title=title, owners=[alice.address], holder=carol.address, document=b"c" * 32
+        )
+    )
+    legs = leg(net, "alice", "bob", 1, title), leg(net, "bob", "alice", 100)
+    id_ = propose(net, "alice", *legs, witnesses=[carol.address])
+    commands.mbi(f"tx build affirm_settlement --settlement {id_} --out draft.json")
+    warning = f"removes every charge, such as a mortgage, that {carol.address} holds on {title}"
+    for where in ("", f"--chain-id {net.client.chain_id()} {NO_NODE}"):
+        assert warning in commands.mbi(f"tx sign draft.json --from carol {where}", 2).err
+    shown_to_buyer = commands.mbi("tx sign draft.json --from bob", 2).err
+    assert "cannot cancel alone" in shown_to_buyer
+    assert "mortgage" not in shown_to_buyer
