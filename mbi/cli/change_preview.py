@@ -4,7 +4,8 @@ A governance change replaces the validator set, the network's parameters or an o
 settings. A *danger* is a reason why the change could stop the network.
 
 The effect is computed by comparing the change with the state that a node reports, so the author of
-the change cannot mislead the operators with a false description.
+the change cannot mislead the operators with a false description. That state is only the node's
+word, so every signed value is shown, even one that the node calls unchanged.
 """
 
 from __future__ import annotations
@@ -58,6 +59,8 @@ def add_effect(preview: Preview, client: Client, consensus: Json, change: Change
         consensus: That node's response from ``/v1/consensus``.
         change: The change.
     """
+    unchecked = {"below": "all current values, and which values are unchanged"}
+    preview.add(f"Only the word of node {client.url}", unchecked)
     match change:
         case SetValidators():
             _add_validators(preview, current_validators(consensus), change.validators)
@@ -135,7 +138,6 @@ def _add_validators(
 ) -> None:
     before = {item.name: describe_validator(item) for item in current}
     after = {item.name: describe_validator(item) for item in proposed}
-    unchanged = []
     for name in sorted(before.keys() | after.keys()):
         if name not in before:
             preview.add(f"Validator {name} joins", after[name])
@@ -144,9 +146,8 @@ def _add_validators(
         elif before[name] != after[name]:
             preview.add(f"Validator {name} changes", _compare(before[name], after[name]))
         else:
-            unchanged.append(name)
-    summary = _compare(_describe_set(current), _describe_set(proposed))
-    preview.add("Validator set", {**summary, "unchanged": ", ".join(unchanged) or "none"})
+            preview.add(f"Validator {name} is unchanged", after[name])
+    preview.add("Validator set", _compare(_describe_set(current), _describe_set(proposed)))
     if before == after:
         preview.warnings.append("the proposed validator set is the same as the current one")
     if advice := chamber_size_advice(*chamber_sizes(proposed)):
