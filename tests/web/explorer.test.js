@@ -229,7 +229,7 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   );
   const page = await openPage(`${nodeUrl}/account/${accounts[1].address}`);
   await page.getByRole("link", { name: "a court order" }).click();
-  await waitForText(page, /Act-613/);
+  await waitForText(page, /Act-613.*Lifting\s*either agency/is);
   const id = page.url().split("/").at(-1);
   sendOperation(`affirm_settlement --from gov-2-admin --settlement ${id} --yes`);
   await page.getByRole("link", { name: "Orders" }).click();
