@@ -17,6 +17,7 @@ from typing import Final
 
 import pytest
 
+from mbi import Client, Key, Receipt
 from tests.cluster.cluster import Cluster
 from tests.unit.mbi.commands import mbi, mbi_json
 
@@ -116,6 +117,14 @@ def test_exported_genesis_carries_the_state_to_a_new_network(guide_network: Clus
         "anchor list",
         "attestation list",
     )
+    alice = Key.load(guide_network.network.accounts_directory / "alice.pem")
+
+    def pay_order() -> Receipt:
+        with Client(node.entry.http) as client:
+            payee = guide_network.address("bob")
+            return client.account(alice).pay(payee, "1", "issuer/MYR", idempotency_key="order_17")
+
+    assert not pay_order().replayed
     before = [mbi_json(query) for query in queries]
     validator = node.api.get("/v1/genesis")["validators"][0]
     guide_network.stop()
@@ -132,6 +141,7 @@ def test_exported_genesis_carries_the_state_to_a_new_network(guide_network: Clus
     mbi(f"node init --home {node.home}")
     guide_network.start()
     assert mbi_json("validators")["validators"][0]["name"] == "new"
+    assert pay_order().replayed, "an idempotency key of the old chain still prevents a payment"
     after = [mbi_json(query) for query in queries]
     for former, now in zip(before, after, strict=True):
         assert now.get("items") == former.get("items")
