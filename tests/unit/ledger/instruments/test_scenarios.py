@@ -12,8 +12,15 @@ import pytest
 from msgspec.structs import replace
 
 from ledger.crypto import sha256
-from ledger.errors import InvalidOperation
-from ledger.genesis import Genesis, genesis_json, parse_genesis, records_by_key, successor_genesis
+from ledger.errors import GenesisError, InvalidOperation
+from ledger.genesis import (
+    Genesis,
+    genesis_json,
+    parse_genesis,
+    records_by_key,
+    successor_genesis,
+    validate_genesis,
+)
 from ledger.instruments.accounts import AdoptAccount, SetKeys, SetStatus
 from ledger.instruments.anchors import AnchorRecord
 from ledger.instruments.assets import AuthoriseHolder, Burn
@@ -474,6 +481,17 @@ def test_a_successor_network_keeps_all_ownership() -> None:
     chain.expect_ok("bob", affirm(settlement))
     chain.expect_failure("consent_missing", "alice", pay("bob", 1, LOT))
     assert chain.chain_id != former.chain_id, "old signatures cannot be replayed"
+
+
+def test_a_genesis_cannot_have_a_hash_lock_that_is_still_waiting() -> None:
+    """Its secret would leave an open settlement that no longer matches its id or exports."""
+    chain = Chain(make_economy())
+    swap = propose_settlement(chain.until(), leg("alice", "bob", MYR, 1), lock=sha256(b"s" * 32))
+    key = Settlement.key(chain.propose("alice", swap))
+    genesis = successor_of(chain)
+    waiting = replace(chain.state.record(key), waiting=(address("carol"),))
+    with pytest.raises(GenesisError, match="hash lock must not be waiting"):
+        validate_genesis(replace(genesis, records={**genesis.records, key: waiting}))
 
 
 def test_a_payment_request_must_name_an_existing_asset(chain: Chain) -> None:
