@@ -132,6 +132,11 @@ class VoterTracker:
         """Store the latest report of a peer."""
         self._reports[peer] = report
 
+    def has_pruned(self, peer: PeerId, height: int) -> bool:
+        """Return whether a peer reports that it no longer has the block at a height."""
+        report = self._reports.get(peer)
+        return report is not None and height < report.first_height
+
     def on_vote(self, peer: PeerId) -> None:
         """Record that a peer has voted for a block."""
         self._period_voters.add(peer)

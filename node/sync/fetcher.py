@@ -33,7 +33,7 @@ from node.sync.fetches import (
     TransactionFetch,
 )
 from p2p.errors import RequestError
-from p2p.messages import ChainResponse, GetChain, Request, Response
+from p2p.messages import Request, Response
 
 GOSSIP_GRACE_S: Final = 0.03
 """Time to wait for gossip before fetching a proposal's transactions. A proposal can overtake the
@@ -83,9 +83,6 @@ class Fetcher:
         self._send_request = send_request
         self._spawn = spawn
         self._charging = charging
-        self.pruned_peers: set[PeerId] = set()
-        """The connected peers that have pruned (deleted) the blocks that this node needs next. Each
-        peer's latest ``ChainResponse`` decides whether it is in the set."""
         self._chain_fetch: ChainFetch | None = None
         """The latest chain fetch, which may be done."""
         self._proposal_calls: list[_ProposalCall] = []
@@ -190,13 +187,6 @@ class Fetcher:
             response = await self._send_request(peer, request.message, REQUEST_TIMEOUT_S)
         except RequestError:
             response = None
-        if isinstance(request.message, GetChain) and isinstance(response, ChainResponse):
-            # A peer that has reached the requested height omits the block only if it is pruned.
-            has_pruned = not response.blocks and response.head >= request.message.first
-            if has_pruned:
-                self.pruned_peers.add(peer)
-            else:
-                self.pruned_peers.discard(peer)
         with self._charging(peer):
             fetched_blocks = fetch.on_response(peer, response, _monotonic_ms())
         if fetched_blocks is not None:

@@ -293,7 +293,7 @@ def test_validator_restored_from_a_full_backup_halts(cluster: Cluster, tmp_path:
     wait_until("the node has left the network", lambda: not damaged.connected())
     status = damaged.api.status()
     assert status["state"] == "halted"
-    assert "catching up" not in status["reason"]
+    assert "behind the network" not in status["reason"]
     assert damaged.api.request("GET", "/readyz/reads").status == 503
 
     damaged.kill()

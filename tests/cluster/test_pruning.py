@@ -18,6 +18,7 @@ from mbi.localnet.genesis import DEV_ASSET
 from storage.schema import SPAN_HEIGHTS
 from tests.cluster.api import Api
 from tests.cluster.cluster import Cluster, Node
+from tests.cluster.membership import Membership
 from tests.cluster.waiting import DEADLINE_S, wait_until
 from tests.unit.mbi.commands import mbi, mbi_json
 
@@ -38,7 +39,7 @@ def prune_the_history_so_far(cluster: Cluster) -> None:
     # Whole spans are pruned, and only if a later block is older than the retention too.
     add_blocks_until(lambda: first.api.height() > SPAN_HEIGHTS)
     mbi(f"localnet advance {cluster.network.directory} --hours 1")
-    add_blocks_until(lambda: all(node.api.status()["first_height"] for node in cluster.nodes))
+    add_blocks_until(lambda: all(node.api.status()["first_height"] for node in cluster.running))
 
 
 def key_of(cluster: Cluster, name: str) -> Key:
@@ -133,7 +134,7 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
             "the node asks for a snapshot",
             lambda: "needs a snapshot" in wiped.why_not_ready("history"),
         )
-        assert "catching up" not in wiped.api.status()["reason"]
+        assert wiped.api.status()["state"] == "needs_snapshot"
         wiped.kill()
 
         shutil.rmtree(wiped.home / "data")
@@ -149,3 +150,19 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
         # Without another validator, a block needs the vote of the restored one.
         cluster.nodes[-1].terminate()
         assert pay(wiped.entry.http, 1).height > result["height"]
+
+
+@pytest.mark.slow
+def test_a_validator_that_left_just_before_an_epoch_change_asks_for_a_snapshot(
+    tmp_path: Path,
+) -> None:
+    """The end of its epoch is so close that it requests single blocks, and never the chain."""
+    with Cluster.build(tmp_path / "net", observers=0) as cluster:
+        cluster.start(**SETTINGS)
+        first, *_, absent = cluster.nodes
+        cluster.finalize_one(absent)
+        absent.terminate()
+        Membership(cluster).rotate(first)
+        prune_the_history_so_far(cluster)
+        absent.start(**SETTINGS)
+        absent.wait_for("/v1/status", state="needs_snapshot")

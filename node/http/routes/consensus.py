@@ -80,11 +80,11 @@ class Consensus(ResponseModel):
     `starting`: the node has not reached a validator yet.
     `cut_off`: the node can no longer reach any other validator.
     `needs_snapshot`: the node's peers have pruned the blocks that it needs next.
+    `clock_wrong`: the node's clock differs from the validators' or is behind the latest block.
     `catching_up`: the node is far behind the network.
     `key_missing`: the node is a validator, but lacks its current consensus key.
     `quarantined`: the node may have lost the record of its votes, and does not vote yet.
     `no_quorum`: too few validators vote.
-    `clock_wrong`: the node's clock differs from the validators' or is behind the latest block.
     `stalled`: transactions or a block are pending, but no block becomes final."""
     reason: str | None
     """An explanation of all problems, or null if the state is `finalizing` or `ready`."""

@@ -81,7 +81,7 @@ def connect(node: Node, peer_id: PeerId, height: int = 0, ahead_ms: int = 0, **r
     if node.engine.config.own_index is not None:
         node.engine.step(0, ports.PeerConnected(peer_id))
     everyone = keys(members(node))
-    healthy = HealthReport(0, everyone, everyone, 0, 0, is_stalled=False)
+    healthy = HealthReport(0, everyone, everyone, 0, 0, is_stalled=False, first_height=0)
     node.on_message(peer_id, replace_fields(healthy, **report))
 
 
@@ -133,8 +133,10 @@ async def test_an_observer_follows_the_reports_of_its_only_validator(observer: N
 
     connect(observer, own, blocks_behind=500)
     await assert_state(observer, "catching_up", reads=False)
+    assert "no connected peer has more" in str(observer.readiness.reason)
     connect(observer, own, height=500)
     await assert_state(observer, "catching_up", reads=False)
+    assert observer.readiness.reason == "500 blocks behind the network"
 
 
 async def test_an_observer_that_is_cut_off_serves_reads_only_for_a_while(
@@ -168,13 +170,13 @@ async def test_a_peer_that_claims_to_be_ahead_and_pruned_does_not_cause_a_need_f
 ) -> None:
     upstream = members(observer)[0]
     connect(observer, upstream)
-    connect(observer, OTHER_OBSERVER, height=10**9)
-    observer.fetcher.pruned_peers.add(OTHER_OBSERVER)
+    connect(observer, OTHER_OBSERVER, height=10**9, first_height=500)
     assert 10**9 in [peer.height for peer in observer.network.peers()]
     await assert_state(observer, "ready", reads=True)
 
-    connect(observer, upstream, height=1000)
-    observer.fetcher.pruned_peers.add(upstream)
+    connect(observer, upstream, height=1000, first_height=1)
+    await assert_state(observer, "catching_up", reads=False)
+    connect(observer, upstream, height=1000, first_height=2)
     await assert_state(observer, "needs_snapshot", reads=False)
 
 
@@ -288,6 +290,20 @@ async def test_a_validator_whose_clock_is_far_behind_does_not_count(validator: N
             connect(validator, peer, ahead_ms=ahead_ms)
         await assert_state(validator, "clock_wrong", reads=True)
         assert metrics(validator)["mbi_consensus_voting"] == is_voting
+
+
+async def test_a_slow_clock_is_named_as_the_cause_of_falling_behind(validator: Node) -> None:
+    for peer in others(validator):
+        connect(validator, peer, height=500, ahead_ms=60_000)
+    await assert_state(validator, "clock_wrong", reads=False)
+    assert "clock is 60.0 s behind" in str(validator.readiness.reason)
+
+
+async def test_a_slow_clock_is_named_as_the_cause_of_a_lost_quorum(validator: Node) -> None:
+    for peer in others(validator):
+        connect(validator, peer, ahead_ms=60_000)
+    validator.engine.step(0, ports.PeerDisconnected(others(validator)[0]))
+    await assert_state(validator, "clock_wrong", reads=True, stalled=True)
 
 
 async def test_a_hanging_disk_is_not_blamed_on_the_network(

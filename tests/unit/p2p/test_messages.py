@@ -83,9 +83,9 @@ EXAMPLES: list[Message] = [
     GetChain(4, 1, 64),
     ChainResponse(4, (b"one", b"two"), CERTIFICATE, 2),
     EvidenceMessage(VOTE, VOTE),
-    HealthReport(1, (KEY,), (KEY,), 0, -100, is_stalled=False),
+    HealthReport(1, (KEY,), (KEY,), 0, -100, is_stalled=False, first_height=0),
 ]
-ENCODINGS_HASH = "d587b5d9"
+ENCODINGS_HASH = "e5e1afe3"
 """Prefix of the hash of all encoded examples. If it changes, the wire protocol has changed."""
 PROPOSAL = Net().proposal(Net().chain(2)[1], [CERTIFICATE])
 ODD_VALUES = [None, True, -(2**63), 2**64 - 1, 1.0, float("nan"), "é", b"", [], [[None]], {"a": 1}]
