@@ -59,6 +59,6 @@ def test_operations_without_keys_are_validated_even_if_key_validation_is_deferre
     valid = wire_with(AnchorRecord(None, "A1", DOCUMENT))
     decoded = decode_transaction(CHAIN.chain_id, valid, validate_keys=False)
     assert decoded.has_unvalidated_keys is False
-    invalid = wire_with(AnchorRecord(None, "A:1", DOCUMENT))
+    invalid = wire_with(AnchorRecord(None, "A 1", DOCUMENT))
     with pytest.raises(InvalidName):
         decode_transaction(CHAIN.chain_id, invalid, validate_keys=False)
