@@ -105,16 +105,29 @@ def _intact_records(content: bytes) -> Iterator[tuple[int, int, int]]:
     """Yield the type, start offset and end offset of each record whose checksum is correct.
 
     The length in a damaged header cannot be trusted, so the next record is sought at every offset.
+    A torn record is skipped whole, because users choose its data and could imitate a batch in it.
     """
     position = 0
+    intact_end = 0
     while header := _POSSIBLE_HEADER.search(content, position):
         checksum, length, record_type = RECORD_HEADER.unpack(header[0])
+        start = header.start()
         end = header.end() + length
+        is_record_due = start == intact_end or start % LOG_BLOCK_BYTES == 0
         if checksum == record_checksum(record_type, content[header.end() : end]):
-            yield record_type, header.start(), end
+            yield record_type, start, end
+            position = intact_end = end
+        elif is_record_due and end == _end_if_torn(record_type, start, len(content)):
             position = end
         else:
-            position = header.start() + 1
+            position = start + 1
+
+
+def _end_if_torn(record_type: int, start: int, file_bytes: int) -> int:
+    """Return the offset at which a record must end if it belongs to the last batch of a log."""
+    if record_type in (FIRST, MIDDLE):
+        return start - start % LOG_BLOCK_BYTES + LOG_BLOCK_BYTES
+    return file_bytes
 
 
 def record_checksum(record_type: int, data: bytes) -> int:

@@ -14,7 +14,14 @@ import pytest
 
 from storage import leveldb
 from storage.leveldb import LevelDBStore
-from storage.torn_log import LOG_BLOCK_BYTES, RECORD_HEADER, cut_torn_tail, find_torn_tail
+from storage.torn_log import (
+    FULL,
+    LOG_BLOCK_BYTES,
+    RECORD_HEADER,
+    cut_torn_tail,
+    find_torn_tail,
+    record_checksum,
+)
 from tests.unit.storage.builders import file_size_limit, raises_storage_error
 from tests.unit.storage.test_leveldb import compact_into_table, flip_bit, read_all, single_file
 from tests.world.chain import write_batch
@@ -76,6 +83,21 @@ def test_a_torn_last_batch_is_cut_off_and_kept(
         assert list(read_all(tmp_path)) == [b"k0", b"k1"]
     assert single_file(tmp_path, "*.torn").read_bytes() == torn[starts[-1] :]
     assert caplog.messages == ["torn_write_removed"]
+
+
+@pytest.mark.parametrize("size", [2 * PAGE_BYTES, LARGE])
+def test_user_data_that_imitates_a_batch_does_not_prevent_the_cut(
+    tmp_path: Path, size: int
+) -> None:
+    imitation = RECORD_HEADER.pack(record_checksum(FULL, b"data"), 4, FULL) + b"data"
+    with closing(LevelDBStore.create(tmp_path, sync_writes=False)) as store:
+        for key, value in ((b"kept", b"v"), (b"torn", imitation * (size // len(imitation)))):
+            with write_batch(store) as batch:
+                batch.put(key, value)
+    file = single_file(tmp_path, "*.log")
+    log = file.read_bytes()
+    file.write_bytes(zeroed(log, len(log) - PAGE_BYTES, len(log)))
+    assert list(read_all(tmp_path)) == [b"kept"]
 
 
 @pytest.mark.parametrize("room", range(RECORD_HEADER.size + 2))
