@@ -147,7 +147,7 @@ class NodeView:
         if id_ in self._terms:
             return self._terms[id_]
         response = self.get(f"/v1/settlements/{id_.hex()}")
-        return None if response is None else verify_terms(id_.hex(), response["settlement"])
+        return None if response is None else verify_terms(id_.hex(), response)
 
     def terms_for(self, operations: Iterable[Operation]) -> tuple[Terms, ...]:
         """Return the known terms of the settlements that these operations affirm or cancel."""

@@ -261,7 +261,7 @@ def make_record_group(kind: str) -> click.Group:
         # Some routes wrap the record, as in {"account": {...}, "balances": [...]}.
         record = response.get(collection.name.removesuffix("s"), response)
         if collection.name == "settlements":
-            verify_terms(record_id, record)
+            verify_terms(record_id, response)
         if is_account:
             complete_account(session, response)  # Adds the balances that did not fit the response.
         session.output.document(response)

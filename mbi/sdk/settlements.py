@@ -25,26 +25,28 @@ Terms = ProposeSettlement | OrderHold
 """The operation that created a settlement. Its ``source`` is the account that performed it."""
 
 
-def verify_terms(settlement_id: str, document: object) -> Terms | None:
+def verify_terms(settlement_id: str, response: object) -> Terms | None:
     """Return the terms in a node's record of a settlement, or None if the settlement has ended.
 
     Args:
         settlement_id: The id that was requested, in hex.
-        document: The field ``settlement`` of the node's response.
+        response: The node's response to ``GET /v1/settlements/{id}``.
 
     Raises:
         IntegrityViolation: The record is malformed, or its terms do not match the id.
     """
+    document = response.get("settlement") if isinstance(response, dict) else None
     try:
         _, record = record_from_json(Settlement, document, "settlement")
         validate_text_fields(record)
     except LedgerError as error:
         raise IntegrityViolation(f"the node's response is invalid: {error}") from error
     assert isinstance(record, Settlement)
-    if record.outcome is not SettlementOutcome.OPEN:
+    # The record of a settlement that has ended has no legs. Any legs must therefore match the id.
+    if record.outcome is not SettlementOutcome.OPEN and not record.legs:
         return None
     terms = settlement_terms(Digest(bytes.fromhex(settlement_id)), record)
-    if terms is None:
+    if terms is None or record.outcome is not SettlementOutcome.OPEN:
         raise IntegrityViolation(
             f"the terms that the node reports for settlement {settlement_id} do not match that id; "
             "do not trust this node, and use another one"
@@ -59,7 +61,7 @@ def settlement(pool: NodePool, settlement_id: str) -> Steps[results.Settlement |
     with as_usage_error():
         parse_hex(settlement_id, "the settlement's id", DIGEST_BYTES)
     response = yield from queries.find(pool, f"/v1/settlements/{settlement_id}")
-    if response is None or (terms := verify_terms(settlement_id, response["settlement"])) is None:
+    if response is None or (terms := verify_terms(settlement_id, response)) is None:
         return None
     assert terms.source is not None
     exchange = terms if isinstance(terms, ProposeSettlement) else None

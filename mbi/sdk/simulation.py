@@ -93,7 +93,7 @@ def _correct_for_secrets(
 def _claimed_terms(pool: NodePool, claim: AffirmSettlement) -> Steps[ProposeSettlement | None]:
     """Return the checked terms, or None if the settlement is not an open exchange."""
     document = yield from pool.get(f"/v1/settlements/{claim.settlement.hex()}")
-    terms = verify_terms(claim.settlement.hex(), document["settlement"])
+    terms = verify_terms(claim.settlement.hex(), document)
     return terms if isinstance(terms, ProposeSettlement) else None
 
 
@@ -130,6 +130,9 @@ def check_claims(pool: NodePool, transaction: Transaction) -> Steps[None]:
                 f"the settlement expires at {time_text(terms.until_ms)}, "
                 f"in less than {CLAIM_MARGIN_MS // 60_000} minutes"
             )
+            raise _withheld(transaction, "expiry_close", detail)
+        if terms.until_ms < transaction.decoded.transaction.until_ms:
+            detail = "the transaction is signed for a time after the settlement's expiry"
             raise _withheld(transaction, "expiry_close", detail)
 
 
