@@ -382,7 +382,8 @@ class Account:
             The receipt or the error of each request, in the order of the requests.
 
         Raises:
-            UsageError: A request is invalid or two share an idempotency key, so nothing was sent.
+            UsageError: A request is invalid, or two share an idempotency key or the secret of a
+                hash lock. Nothing was sent.
             Unreachable: No node accepted any transaction in time.
             OutcomeUnknown: Some outcomes are unknown. The error's ``results`` has the known ones.
         """

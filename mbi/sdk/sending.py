@@ -48,7 +48,7 @@ from mbi.sdk import queries
 from mbi.sdk.keys import Signer, default_address
 from mbi.sdk.pool import Call, NodePool
 from mbi.sdk.requests import DecimalsUnknown, Request, validate_address
-from mbi.sdk.simulation import check_claims
+from mbi.sdk.simulation import check_claims, claims
 from mbi.sdk.steps import MSGPACK, Sleep, Steps
 from mbi.sdk.transactions import Transaction
 
@@ -121,6 +121,7 @@ class Sender:
         for key, count in keys.items():
             if count > 1:
                 raise UsageError(f"nothing was sent, because {count} requests have the key {key}")
+        _reject_shared_secrets(submissions)
         return (yield from _complete_all(self._pool, submissions))
 
     def _prepare(self, request: Request) -> Steps[_Submission]:
@@ -166,6 +167,19 @@ def submit(pool: NodePool, transaction: Transaction, *, secret_is_public: bool) 
     )
     (result,) = yield from _complete_all(pool, [submission])
     return _require_receipt(result)
+
+
+def _reject_shared_secrets(submissions: Sequence[_Submission]) -> None:
+    """Raise :class:`UsageError` if one request could publish a secret that another withholds."""
+    seen: set[bytes | None] = set()
+    for item in submissions:
+        own = {claim.secret for claim in claims(item.transaction.decoded).values()}
+        if not item.secret_is_public and not seen.isdisjoint(own):
+            raise UsageError(
+                "nothing was sent, because several requests contain the same secret of a hash "
+                "lock; put all claims with that secret into one request"
+            )
+        seen |= own
 
 
 def _key_record(transaction: Transaction) -> AnchorRecord | None:

@@ -13,6 +13,7 @@ import pytest
 
 import mbi
 from mbi import ops
+from mbi.results import Json
 from mbi.testing import Devnet
 from tests.cluster.sdk.conftest import MYR, Connect, new_key
 from tests.cluster.sdk.proxy import Proxy
@@ -37,8 +38,10 @@ class Offer:
         return self.secret in sent or self.secret.hex().encode() in sent
 
 
-def offer(net: Devnet, minutes: int = 60, witnesses: tuple[str, ...] = ()) -> Offer:
-    secret = secrets.token_bytes(32)
+def offer(
+    net: Devnet, minutes: int = 60, witnesses: tuple[str, ...] = (), secret: bytes = b""
+) -> Offer:
+    secret = secret or secrets.token_bytes(32)
     carol = net.account("carol")
     leg = ops.Leg(giver=carol.address, receiver=net.key("dave").address, asset=MYR, amount="1")
     receipt = carol.send(
@@ -51,6 +54,17 @@ def offer(net: Devnet, minutes: int = 60, witnesses: tuple[str, ...] = ()) -> Of
         )
     )
     return Offer(receipt.events[0].data["settlement"], secret)
+
+
+def signed_claim(net: Devnet, locked: Offer, minutes: int) -> mbi.Transaction:
+    key = net.key("dave")
+    return mbi.Transaction.build(
+        mbi.Request(locked.claim),
+        chain_id=net.client.chain_id(),
+        sender=key.address,
+        signers=[key.public_key],
+        until=net.now() + timedelta(minutes=minutes),
+    ).sign(key)
 
 
 @contextmanager
@@ -103,14 +117,8 @@ def test_each_unsafe_claim_of_a_batch_is_withheld(net: Devnet, proxy: Proxy) -> 
 
 
 def test_signed_claim_is_checked_and_can_be_submitted_twice(net: Devnet, proxy: Proxy) -> None:
-    locked, key = offer(net), net.key("dave")
-    transaction = mbi.Transaction.build(
-        mbi.Request(locked.claim),
-        chain_id=net.client.chain_id(),
-        sender=key.address,
-        signers=[key.public_key],
-        until=net.now() + timedelta(minutes=5),
-    ).sign(key)
+    locked = offer(net)
+    transaction = signed_claim(net, locked, minutes=5)
     with mbi.Client(proxy.url) as client:
         assert "delivered" in [event["type"] for event in client.simulate(transaction)["events"]]
         with paused_ringgit(net), pytest.raises(mbi.TransactionRejected, match="asset_paused"):
@@ -118,6 +126,37 @@ def test_signed_claim_is_checked_and_can_be_submitted_twice(net: Devnet, proxy: 
         assert not locked.has_leaked(proxy)
         assert client.submit(transaction) == client.submit(transaction)
         assert client.simulate(transaction)["code"] == "already_final"
+
+
+def test_claims_that_share_a_secret_are_not_sent_separately(net: Devnet, proxy: Proxy) -> None:
+    good = offer(net)
+    late = offer(net, minutes=5, secret=good.secret)
+    with mbi.Client(proxy.url) as client:
+        dave = client.account(net.key("dave"))
+        with pytest.raises(mbi.UsageError, match="into one request"):
+            dave.send_many([mbi.Request(good.claim), mbi.Request(late.claim)])
+        with pytest.raises(mbi.TransactionRejected, match="expiry_close"):
+            dave.send(good.claim, late.claim)
+    assert not good.has_leaked(proxy)
+
+
+def test_claim_that_is_signed_for_a_time_after_the_expiry_is_withheld(net: Devnet) -> None:
+    with pytest.raises(mbi.TransactionRejected, match="expiry_close"):
+        net.client.submit(signed_claim(net, offer(net, minutes=60), minutes=120))
+
+
+@pytest.mark.parametrize("lie", [{"outcome": "delivered"}, None])
+def test_closed_record_with_legs_or_a_missing_record_is_not_believed(
+    net: Devnet, proxy: Proxy, lie: dict[str, str] | None
+) -> None:
+    def edit(document: Json) -> None:
+        record = document.pop("settlement")
+        if lie is not None:
+            document["settlement"] = record | lie
+
+    proxy.always("/v1/settlements", lambda sent: sent.forward().edited(edit))
+    with mbi.Client(proxy.url) as client, pytest.raises(mbi.IntegrityViolation):
+        client.settlement(offer(net).id)
 
 
 def test_secret_is_not_sent_to_a_node_that_is_not_ready(net: Devnet, proxy: Proxy) -> None:
