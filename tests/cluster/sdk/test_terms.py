@@ -108,7 +108,7 @@ def test_commands_refuse_terms_that_a_node_changes_or_withholds(net: Devnet, pro
         f"settlement show {id_}",
     ):
         assert "do not match that id" in mbi_error(line, 5)
-    lie(proxy, lambda record: record.update(outcome="delivered"))
+    lie(proxy, lambda record: record.update(outcome="delivered", legs=[]))
     assert "nothing was signed" in mbi_error(affirm, 1)
     proxy.always("/v1/settlements/", lambda _: problem(404, "not_found"))
     assert "nothing was signed" in mbi_error(affirm, 1)
@@ -129,7 +129,7 @@ def test_a_node_cannot_obtain_a_secret_by_hiding_a_close_expiry(net: Devnet, pro
         lie(proxy, lambda record: record.update(until_ms=2**50))
         with pytest.raises(mbi.IntegrityViolation):
             bob.send(claim)
-        lie(proxy, lambda record: record.update(until_ms=2**50, outcome="cancelled"))
+        lie(proxy, lambda record: record.update(outcome="cancelled", legs=[]))
         with pytest.raises(mbi.TransactionRejected):
             bob.send(claim)
     assert not was_submitted(proxy)
