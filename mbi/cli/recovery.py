@@ -10,10 +10,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
+from ledger.errors import InvalidValueError
 from ledger.json_codec import from_json
 from ledger.validators import Validator, ValidatorSet, mask_of
 from mbi.cli.base import Session
-from mbi.errors import MbiError, UsageError
+from mbi.errors import MbiError, OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
 from node.home import NODE_KEY, is_observer_home, read_node_key
@@ -43,7 +44,7 @@ def check_recovery(
 
     Args:
         session: The command's session.
-        home: The node's home directory. An observer, or a home without keys, is not checked.
+        home: The node's home directory. An observer is exempt. Without keys, there is a warning.
         chain_id: The id of the node's chain, in hex.
         known_set: The validator set to assume if no running node reports the current one.
         url: The running node to ask, unless ``--node`` was given.
@@ -55,23 +56,27 @@ def check_recovery(
     Raises:
         QuorumNeedsValidator: The validator set has no quorum without this node.
     """
-    if is_observer_home(home) or not (home / NODE_KEY).exists():
+    if is_observer_home(home):
         return []
+    if not (home / NODE_KEY).exists():
+        warning = (
+            f"cannot tell whether this node is a validator, because {home / NODE_KEY} is missing. "
+            "If it is one, it votes again only when the other validators have a quorum without it"
+        )
+        return [warning]
     node_id = read_node_key(home).node_id
     if url is None or "node" in session.flags:
         url = session.settings.node
     warnings = []
     try:
-        statuses = _ask_for_validators(session, url, chain_id)
+        validators, voting_keys = _ask_for_validators(session, url, chain_id)
     except MbiError as error:
-        statuses = []
+        voting_keys = None
         validators = known_set
         warnings.append(
             f"cannot tell whether the other validators have a quorum now ({error}). This validator "
             "votes again only when they have one; --node URL selects the running node to ask"
         )
-    else:
-        validators = ValidatorSet(map(_read_validator, statuses))
 
     own_index = validators.index_of_node(node_id)
     others = [index for index in range(validators.size) if index != own_index]
@@ -86,9 +91,8 @@ def check_recovery(
                 "a running node with --node URL, or use --force"
             )
         warnings = [problem]
-    elif statuses and own_index is not None:
-        voting_keys = {status["node_key"] for status in statuses if status["voting"]}
-        voting = [index for index in others if validators[index].node_key.hex() in voting_keys]
+    elif voting_keys is not None and own_index is not None:
+        voting = [index for index in others if validators[index].node_key in voting_keys]
         if not validators.has_quorum(mask_of(voting)):
             absent = ", ".join(validators[index].name for index in others if index not in voting)
             warnings.append(
@@ -98,15 +102,26 @@ def check_recovery(
     return warnings
 
 
-def _ask_for_validators(session: Session, url: str, chain_id: str) -> list[Json]:
-    """Return the items of a node's ``/v1/validators``, or raise ``MbiError``."""
+def _ask_for_validators(
+    session: Session, url: str, chain_id: str
+) -> tuple[ValidatorSet, set[bytes]]:
+    """Return a node's validator set and the node keys of those who vote, or raise ``MbiError``."""
     with Client(url, timeout=session.settings.timeout, retry=False) as client:
-        status = client.get("/v1/status")
-        if status.get("chain_id") != chain_id:
-            raise UsageError(f"the node at {client.url} is on another chain")
-        if status.get("state") in ("catching_up", "needs_snapshot"):
-            raise UsageError(f"the node at {client.url} is behind, and may know only an old set")
-        return list(client.get("/v1/validators")["items"])
+        try:
+            status = client.get("/v1/status")
+            if status["chain_id"] != chain_id:
+                raise UsageError(f"the node at {client.url} is on another chain")
+            if status.get("state") in ("catching_up", "needs_snapshot"):
+                raise UsageError(
+                    f"the node at {client.url} is behind, and may know only an old set"
+                )
+            items = client.get("/v1/validators")["items"]
+            validators = ValidatorSet(map(_read_validator, items))
+            return validators, {_read_validator(item).node_key for item in items if item["voting"]}
+        except (KeyError, TypeError, InvalidValueError) as error:
+            raise OperationFailed(
+                f"the node at {client.url} sent an invalid response: {error!r}"
+            ) from error
 
 
 def _read_validator(status: Json) -> Validator:

@@ -1,0 +1,60 @@
+"""``mbi node rejoin`` says when it cannot check that the validator will vote again."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from ledger.genesis import chain_id, parse_genesis
+from ledger.json_codec import to_json
+from mbi.localnet.genesis import KeySource
+from mbi.pods.trial import trial_files
+from tests.unit.mbi.commands import mbi_json
+from tests.unit.mbi.fake_node import FakeNode
+
+FILES: Final = trial_files(4, KeySource("s" * 32))
+GENESIS: Final = parse_genesis(FILES.network["genesis.json"].encode())
+ITEM: Final = to_json(GENESIS.validators[0])
+
+
+@pytest.fixture
+def home(tmp_path: Path) -> Path:
+    """A validator's home without a database."""
+    home = tmp_path / "home"
+    (home / "keys").mkdir(parents=True, mode=0o700)
+    (home / "genesis.json").write_text(FILES.network["genesis.json"])
+    for name, content in FILES.validators["gov-1"].items():
+        (home / "keys" / name).touch(mode=0o600)
+        (home / "keys" / name).write_text(content)
+    return home
+
+
+def test_a_home_without_keys_gets_a_warning(home: Path) -> None:
+    shutil.rmtree(home / "keys")
+    (warning,) = mbi_json(f"node rejoin --home {home}")["warnings"]
+    assert "cannot tell whether this node is a validator" in warning
+
+
+@pytest.mark.parametrize(
+    ("path", "document"),
+    [
+        ("/v1/status", 7),
+        ("/v1/validators", {}),
+        ("/v1/validators", {"items": []}),
+        ("/v1/validators", {"items": [7]}),
+        ("/v1/validators", {"items": [{"name": "gov-1", "voting": True}]}),
+        ("/v1/validators", {"items": [ITEM]}),
+        ("/v1/validators", {"items": [ITEM | {"voting": True, "node_key": []}]}),
+    ],
+)
+def test_an_invalid_response_counts_as_no_response(
+    home: Path, node: FakeNode, path: str, document: Any
+) -> None:
+    node.status["chain_id"] = chain_id(GENESIS).hex()
+    node.documents[path] = document
+    (warning,) = mbi_json(f"node rejoin --home {home} --node {node.url}")["warnings"]
+    assert "cannot tell whether the other validators have a quorum" in warning
+    assert "invalid response" in warning
