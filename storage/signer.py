@@ -18,10 +18,12 @@ validator then enters *quarantine* (rule RS2 in protocol section 8.12). It does 
 quorum of the other validators has reported the current view. From those reports, it can determine a
 view in which it cannot have voted before.
 
-A database that replaces another one leaves that one's marker in place until its own first signing
-write, which ends the quarantine. Until then the validator has signed nothing new, so the operator
-can undo the replacement by moving the previous database back. Afterwards, the previous database no
-longer matches the marker.
+A database that replaces another one leaves that one's marker in place until it stores its first
+vote, which is after its quarantine. Until then the validator has signed nothing new, so the
+operator can undo the replacement by moving the previous database back. The new database remembers
+the marker that it has kept, and trusts its own records only while that marker is unchanged. The
+previous database changes the marker when it starts, and the new one before its first vote, so
+whichever comes first sends the other into quarantine.
 
 If the database and the marker are both restored from the same backup, their counts agree, and the
 check cannot detect the loss. ADR 0008 explains the design.
@@ -66,6 +68,13 @@ REJOIN_REASON: Final = "the database was recreated, so earlier votes may be lost
 _DISK_FULL_ERRNOS: Final = (errno.ENOSPC, errno.EFBIG, errno.EDQUOT)
 
 
+class Marker(Struct, frozen=True, forbid_unknown_fields=True):
+    """The content of the signer marker: two fields of :class:`DatabaseIdentity`, as JSON."""
+
+    store_id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
+    signing_writes: Annotated[int, Meta(ge=0)]
+
+
 class DatabaseIdentity(Struct, array_like=True, frozen=True):
     """The record that identifies a database and counts its signing writes."""
 
@@ -77,13 +86,8 @@ class DatabaseIdentity(Struct, array_like=True, frozen=True):
     the marker, so that no copy from before the mismatch can match the marker again."""
     signing_writes: int
     """Number of node starts plus number of batches with this validator's votes."""
-
-
-class Marker(Struct, frozen=True, forbid_unknown_fields=True):
-    """The content of the signer marker: two fields of :class:`DatabaseIdentity`, as JSON."""
-
-    store_id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
-    signing_writes: Annotated[int, Meta(ge=0)]
+    kept_marker: Marker | None = None
+    """The marker of a previous database, which stays in place until this one's first vote."""
 
 
 class _SchemaOnly(Struct, array_like=True, frozen=True):
@@ -99,20 +103,13 @@ class SignerSession:
         marker_path: Path of the signer marker.
         identity: The database's identity, with its current count of signing writes.
         quarantine_reason: The reason why the node starts in quarantine, or None.
-        is_marker_kept: Whether the marker still belongs to a previous database.
     """
 
     def __init__(
-        self,
-        marker_path: Path,
-        identity: DatabaseIdentity,
-        quarantine_reason: str | None,
-        *,
-        is_marker_kept: bool,
+        self, marker_path: Path, identity: DatabaseIdentity, quarantine_reason: str | None
     ) -> None:
         self._marker_path = marker_path
         self._identity = identity
-        self._is_marker_kept = is_marker_kept
         self.quarantine_reason = quarantine_reason
         """The reason why the node started in quarantine, or None if it did not."""
 
@@ -127,11 +124,10 @@ class SignerSession:
         Raises:
             WriteError: The marker of the previous database could not be replaced.
         """
-        if self._is_marker_kept:
+        if self._identity.kept_marker is not None:
             # The previous database must stop matching before this one stores a vote, because a
             # stored vote is sent again after any restart.
             write_marker(self._marker_path, self._identity)
-            self._is_marker_kept = False
         self._identity = _count_signing_write(batch, self._identity)
         return partial(write_marker, self._marker_path, self._identity)
 
@@ -290,10 +286,11 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
 
     Updating the marker erases the evidence of a mismatch. The reason for a quarantine is therefore
     recorded in the database first, so that the quarantine survives a crash.
-    :meth:`storage.votes.VoteStore.persist` deletes the reason when the quarantine ends.
+    :meth:`storage.votes.VoteStore.persist` deletes the reason when it stores a safe sign floor.
 
     If the database does not match and the marker may belong to a more recent one, the marker is
-    kept and the start is not counted, so that the other database can still be put back.
+    kept and the start is not counted, so that the other database can still be put back. Later
+    starts that find the same marker change nothing, since no database has signed in between.
 
     Args:
         store: The open database.
@@ -312,30 +309,30 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
     marker = read_marker(marker_path)
     reason = quarantine_reason(identity, marker)
     batch = store.batch()
-    is_marker_kept = False
+    is_marker_kept = marker is not None and marker == identity.kept_marker
     if reason is None:
         # A crash may have left the marker's count one below the database's. Make them equal before
         # this start is counted. Otherwise, another crash between the database write and the marker
         # write below would increase the difference to two, and cause a needless quarantine.
         write_marker(marker_path, identity)
-    else:
+    elif not is_marker_kept:
         if store.get(QUARANTINE_KEY) is None:
             batch.put(QUARANTINE_KEY, reason.encode())
         identity = replace(identity, store_id=_new_store_id())
         if marker is not None and marker.signing_writes >= identity.signing_writes:
             is_marker_kept = True
             # The count continues, so that a more recent database always has the higher count.
-            identity = replace(identity, signing_writes=marker.signing_writes)
-    if is_marker_kept:
-        store.write(batch)
-    else:
+            identity = replace(identity, signing_writes=marker.signing_writes, kept_marker=marker)
+            batch.put(IDENTITY_KEY, encode(identity))
+            store.write(batch)
+    if not is_marker_kept:
         identity = _count_signing_write(batch, identity)
         store.write(batch)
         write_marker(marker_path, identity, sync_directory=True)
     # The quarantine may also have begun in an earlier run, so read the reason from the database.
     stored_reason = store.get(QUARANTINE_KEY)
     reason = None if stored_reason is None else stored_reason.decode()
-    return SignerSession(marker_path, identity, reason, is_marker_kept=is_marker_kept)
+    return SignerSession(marker_path, identity, reason)
 
 
 def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:
@@ -378,7 +375,7 @@ def _new_store_id() -> bytes:
 
 def _count_signing_write(batch: Batch, identity: DatabaseIdentity) -> DatabaseIdentity:
     """Add the identity record with the next count to a batch, and return the updated record."""
-    updated = replace(identity, signing_writes=identity.signing_writes + 1)
+    updated = replace(identity, signing_writes=identity.signing_writes + 1, kept_marker=None)
     batch.put(IDENTITY_KEY, encode(updated))
     return updated
 
@@ -443,7 +440,7 @@ def quarantine_reason(identity: DatabaseIdentity, marker: Marker | None) -> str 
     """Return the reason why votes may have been lost, or None if database and marker agree."""
     database_count = identity.signing_writes
     if marker is None:
-        has_never_started = database_count == 0
+        has_never_started = database_count == 0 and identity.kept_marker is None
         return None if has_never_started else "the signer marker is missing"
     counts = (
         f"{database_count} signing writes in the database, {marker.signing_writes} in the marker"

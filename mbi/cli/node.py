@@ -78,7 +78,7 @@ def rejoin(session: Session, /, **options: Any) -> None:
     command refuses if the validator set has no such quorum, and warns if too few are voting now. It
     asks the node given with --node, and uses the set in the genesis if that node does not respond.
 
-    Until the quarantine ends, you can undo this command: stop the node, and move the previous
+    Until the validator votes again, you can undo this command: stop the node, and move the previous
     database back. Rejoin only one validator at a time, and wait until it is ready before you rejoin
     the next one.
 

@@ -220,7 +220,9 @@ class Driver:
                 database.votes.persist(batch, persist, self._require_wire_block)
             for store in stores:
                 database.votes.add_certificates(batch, store)
-        after_write = self._signer.count_signing_write(batch) if persists else None
+        # A sign floor alone is not counted, so that a previous database can still be put back.
+        has_signed = any(persist.votes or persist.proposal is not None for persist in persists)
+        after_write = self._signer.count_signing_write(batch) if has_signed else None
         return PendingWrite(batch, after_write)
 
     def _require_wire_block(self, digest: Digest) -> Block:

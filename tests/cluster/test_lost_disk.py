@@ -93,7 +93,7 @@ def test_wiped_validator_does_not_vote_before_a_quorum_has_responded(cluster: Cl
 
 def test_rejoin_without_a_quorum_warns_and_can_be_undone(cluster: Cluster) -> None:
     """With a second validator down, the network goes on only with the old database."""
-    node, stopped, witness, _ = cluster.validators
+    node, stopped, witness, stopped_later = cluster.validators
     data, old, new = (node.home / name for name in ("data", "data.old", "data.new"))
     cluster.finalize_one(node)
     for killed in (node, stopped):
@@ -105,6 +105,13 @@ def test_rejoin_without_a_quorum_warns_and_can_be_undone(cluster: Cluster) -> No
     node.start()
     node.wait_for("/v1/consensus", quarantined=True, missing=[stopped.name])
 
+    # All three have now reported their view, but two voters cannot pass the resulting sign floor.
+    cluster.submit_expecting_pending(witness)
+    stopped_later.kill()
+    stopped.start()
+    node.wait_for("/v1/consensus", quarantined=True, missing=[stopped_later.name])
+    cluster.submit_expecting_pending(witness)
+
     node.kill()
     data.rename(new)
     old.rename(data)
@@ -115,7 +122,7 @@ def test_rejoin_without_a_quorum_warns_and_can_be_undone(cluster: Cluster) -> No
 
 
 @pytest.mark.parametrize("command", ["rejoin", "restore {url}"])
-def test_old_database_cannot_vote_after_the_quarantine_has_ended(
+def test_old_database_cannot_vote_after_the_new_one_has_voted(
     cluster: Cluster, command: str
 ) -> None:
     node, stopped, witness, _ = cluster.validators
@@ -128,9 +135,10 @@ def test_old_database_cannot_vote_after_the_quarantine_has_ended(
     assert result["warnings"] == []
     cluster.start([node])
 
-    # A second validator is stopped, so that no quorum ends the quarantine before it is observed.
-    for killed in (node, stopped):
-        killed.kill()
+    # With a second validator stopped, a block needs this one's vote, and no quarantine can end.
+    stopped.kill()
+    cluster.finalize_one(node)
+    node.kill()
     data.rename(new)
     old.rename(data)
     node.start()

@@ -72,14 +72,15 @@ class Home:
         assert marker is not None
         return marker.signing_writes
 
-    def end_quarantine(self) -> None:
+    def end_quarantine(self, votes: int = 1) -> None:
+        """Start, store a sign floor, write some votes and stop."""
         store, session = open_database(self.data, self.marker, CHAIN)
         with closing(store):
             with write_batch(store) as batch:
                 floor = Persist(sign_floor=make_round(5))
                 Database(store, CHAIN).votes.persist(batch, floor, no_block)
-                write_marker = session.count_signing_write(batch)
-            write_marker()
+            for _ in range(votes):
+                vote(store, session)
 
     def swap(self, away: str, back: str) -> None:
         """Move the database to the name ``away``, and put the one named ``back`` in its place."""
@@ -254,6 +255,47 @@ def test_a_rejoin_can_be_undone_during_the_quarantine(home: Home) -> None:
     home.swap(away="new", back="old")
     assert home.start(votes=1) is None
     home.swap(away="old", back="new")
+    assert home.start() is not None
+
+
+def test_a_stored_floor_survives_restarts_that_keep_the_undo_possible(home: Home) -> None:
+    """The next validator may be rejoining already, so a second quarantine might never end."""
+    rejoin(home)
+    home.end_quarantine(votes=0)
+    assert home.start() is home.start() is None
+    home.swap(away="new", back="old")
+    assert home.start() is None
+
+
+def test_after_an_undo_the_stored_floor_no_longer_counts(home: Home) -> None:
+    rejoin(home)
+    for _ in range(2):
+        home.end_quarantine(votes=0)
+        home.swap(away="new", back="old")
+        assert home.start(votes=1) is None
+        home.swap(away="old", back="new")
+        assert home.start() is not None
+
+
+def test_a_database_with_a_floor_is_not_taken_for_one_that_never_started(home: Home) -> None:
+    home.data.rename(home.path / "old")
+    home.create(rejoin=True)
+    home.end_quarantine(votes=0)
+    home.swap(away="new", back="old")
+    assert home.start(votes=1) is None
+    home.marker.unlink()
+    home.swap(away="old", back="new")
+    assert home.start() is not None
+
+
+def test_only_one_of_two_replacements_with_a_floor_may_vote(home: Home) -> None:
+    rejoin(home)
+    home.end_quarantine(votes=0)
+    home.data.rename(home.path / "first")
+    home.create(rejoin=True)
+    home.end_quarantine(votes=0)
+    assert home.start(votes=1) is None
+    home.swap(away="second", back="first")
     assert home.start() is not None
 
 

@@ -15,6 +15,7 @@ from ledger.validators import VoteKind
 from ledger.values import Height
 from node.blocks.driver import Driver
 from node.blocks.pool import BlockPool, PoolBlock
+from tests.unit.storage.builders import make_round
 from tests.world.chain import Chain
 from tests.world.genesis import make_network
 from tests.world.node import DEADLINE_S, make_core, until
@@ -95,6 +96,15 @@ def test_writing_certificates_alone_is_not_a_signing_write() -> None:
     certificate = host.chain.certify(host.chain.next_block().header, VoteKind.NOTARIZE)
     host.write(ports.Store((certificate,)))
     assert host.core.database.votes.restore(nonce=NONCE).certificates == (certificate,)
+    host.signer.count_signing_write.assert_not_called()
+
+
+def test_writing_a_sign_floor_alone_is_not_a_signing_write() -> None:
+    """The replacement of a database can be undone until the first signing write."""
+    host = Host()
+    floor = make_round(5)
+    host.write(ports.Persist(sign_floor=floor))
+    assert host.core.database.votes.restore(nonce=NONCE).sign_floor == floor
     host.signer.count_signing_write.assert_not_called()
 
 
