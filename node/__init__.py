@@ -5,7 +5,7 @@ threads and configuration. A transaction passes through these subpackages in ord
 
 1. ``node.http`` receives it from a client.
 2. ``node.admission`` validates it and adds it to the pending transactions (``node.core.mempool``).
-3. ``node.gossip`` sends it to the other nodes.
+3. ``node.admission.gossip`` sends it to the other nodes.
 4. ``node.blocks`` puts it into a block, runs consensus on the block, and executes the block.
 
 ``node.sync`` fetches the blocks and transactions that a node has missed. Start reading at

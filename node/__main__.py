@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 
 from node.errors import ConfigError, HaltedError, HomeError
-from node.keyfiles import KeyFileError
+from node.home.keyfiles import KeyFileError
 from storage.errors import OpenError, StorageError
 
 
@@ -32,7 +32,7 @@ def main() -> int:
     # start-up time. A node trusts only the keys of its peers, so the system's list
     # is replaced by an empty file before that import.
     os.environ["SSL_CERT_FILE"] = os.devnull
-    from node.process import EXIT_FAILED, EXIT_NEEDS_OPERATOR, exit_code_for, run_process
+    from node.process.run import EXIT_FAILED, EXIT_NEEDS_OPERATOR, exit_code_for, run_process
 
     try:
         return run_process(home, os.environ)

@@ -6,9 +6,9 @@
     ├── ConfigError       the configuration is invalid
     ├── HomeError         the home directory is incomplete or damaged
     ├── HaltedError       the node halted in an earlier run
-    ├── KeyFileError      a key file is unusable (``node.keyfiles``)
+    ├── KeyFileError      a key file is unusable (``node.home.keyfiles``)
     ├── InvalidSnapshot   a snapshot is forged, truncated or damaged
-    ├── Mismatch          an audit has found an inconsistency (``node.audit``)
+    ├── Mismatch          an audit has found an inconsistency (``node.history.audit``)
     └── FatalError        the process must stop, for example after a failed disk write
 
 The ledger's ``InvariantViolation`` is not a ``NodeError``. It indicates a bug and stops the node.

@@ -20,18 +20,18 @@ VIOLATIONS = [
     ("consensus/rules.py", "leader = hash(view)"),
     ("consensus/rules.py", "for key in set(keys): vote(key)"),
     ("consensus/rules.py", "order = [k for k in {a, b}]"),
-    ("node/config.py", "ok = token == expected"),
-    ("node/config.py", "ok = b'x' != request.api_token"),
-    ("node/config.py", "limit = eval(text)"),
-    ("node/process.py", "pool = ProcessPoolExecutor()"),
+    ("node/home/config.py", "ok = token == expected"),
+    ("node/home/config.py", "ok = b'x' != request.api_token"),
+    ("node/home/config.py", "limit = eval(text)"),
+    ("node/process/run.py", "pool = ProcessPoolExecutor()"),
     ("p2p/protocol.py", "ok = hmac.digest(k, m, 'sha256') == x"),
 ]
 
 ALLOWED = [
     ("ledger/state.py", "half = amount // 2\nfor key in sorted(set(keys)): use(key)"),
-    ("node/config.py", "ok = hmac.compare_digest(token, expected)"),
-    ("node/config.py", "missing = token is None"),
-    ("node/config.py", "print(0.5)"),
+    ("node/home/config.py", "ok = hmac.compare_digest(token, expected)"),
+    ("node/home/config.py", "missing = token is None"),
+    ("node/home/config.py", "print(0.5)"),
 ]
 
 

@@ -12,7 +12,7 @@ import pytest
 
 import node.http.server  # noqa: F401 - registers the routes
 from mbi.cli import cli
-from node.config import NodeConfig
+from node.home.config import NodeConfig
 from node.http.routing import ROUTES
 from tests.world.node import metrics_page
 

@@ -35,7 +35,7 @@ from ledger.values import Digest, TimeField, Wire
 from mbi.cli.base import read_file
 from mbi.cli.confirm import fingerprint
 from mbi.errors import UsageError
-from node.files import replace_file
+from node.home.files import replace_file
 
 FILE_BYTES_MAX: Final = 256 * 1024
 """Maximum size of a change file, which is enough for 128 validators and their signatures."""

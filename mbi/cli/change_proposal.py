@@ -26,7 +26,7 @@ from mbi.cli.node import node_key
 from mbi.errors import UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
-from node.members import read_members
+from node.home.members import read_members
 
 
 @dataclass(frozen=True)

@@ -36,10 +36,10 @@ from mbi.cli.checks import CheckResult
 from mbi.cli.homes import use_own_node
 from mbi.errors import MbiError, command_line
 from mbi.results import Json
-from node.clocks import OFFSET_MS_MAX
-from node.config import NodeConfig, PeerEntry, load_config
 from node.errors import NodeError
-from node.home import (
+from node.health.clock_offsets import OFFSET_MS_MAX
+from node.home.config import NodeConfig, PeerEntry, load_config
+from node.home.directory import (
     DATA,
     MARKER,
     read_genesis,
@@ -48,7 +48,7 @@ from node.home import (
     require_not_halted,
     validate_config_for_network,
 )
-from node.members import MEMBERS, load_peers, member_paths, read_members
+from node.home.members import MEMBERS, load_peers, member_paths, read_members
 from p2p.addresses import join_host_port, split_host_port
 from p2p.errors import ChannelError
 from p2p.identity import Identity, node_id_of

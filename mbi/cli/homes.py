@@ -20,10 +20,10 @@ from ledger.values import PublicKey
 from mbi.cli.base import Session, read_file
 from mbi.cli.confirm import Preview, change_text, fingerprint
 from mbi.errors import UsageError
-from node.config import PEERS_MAX, NodeConfig, load_config
-from node.files import replace_file
-from node.home import VALIDATOR_KEY, read_genesis, read_node_key, read_validator_keys
-from node.members import (
+from node.home.config import PEERS_MAX, NodeConfig, load_config
+from node.home.directory import VALIDATOR_KEY, read_genesis, read_node_key, read_validator_keys
+from node.home.files import replace_file
+from node.home.members import (
     MEMBERS,
     Member,
     MemberNode,

@@ -53,8 +53,8 @@ from mbi.localnet.network import (
     plan_nodes,
     require_free_ports,
 )
-from node.files import create_file, replace_file
-from node.keyfiles import PRIVATE_FILE_MODE
+from node.home.files import create_file, replace_file
+from node.home.keyfiles import PRIVATE_FILE_MODE
 
 DIRECTORY_DEFAULT: Final = Path("localnet")
 REFRESH_INTERVAL_S: Final = 1.0

@@ -1,6 +1,6 @@
 """``mbi member``: creates an organisation's keys and nodes, and maintains its member file.
 
-A *member* is an organisation in the network. Its *member file* (:mod:`node.members`) lists the
+A *member* is an organisation in the network. Its *member file* (:mod:`node.home.members`) lists the
 addresses of its nodes, and three kinds of public key:
 
 - The *admin key* signs the organisation's transactions.
@@ -41,23 +41,23 @@ from mbi.cli.keys import SEED_BYTES
 from mbi.cli.sending import send, sending_options
 from mbi.cli.tx_files import UnsignedTransaction
 from mbi.errors import OperationFailed, UsageError, command_line
-from node.config import NodeConfig, P2pConfig, load_config
-from node.files import create_file, replace_file
-from node.home import (
+from node.home.config import NodeConfig, P2pConfig, load_config
+from node.home.directory import (
     NEXT_VALIDATOR_KEY,
     NODE_KEY,
     VALIDATOR_KEY,
     read_node_key,
     read_validator_passphrase,
 )
-from node.keyfiles import (
+from node.home.files import create_file, replace_file
+from node.home.keyfiles import (
     create_private_file,
     read_key,
     read_passphrase_file,
     replace_private_file,
     write_key,
 )
-from node.members import (
+from node.home.members import (
     Member,
     MemberNode,
     MemberOrganisation,

@@ -102,8 +102,8 @@ def _create_database(
     from ledger.validators import ValidatorSet
     from mbi.cli.homes import MemberUpdate, install_genesis, setup_warnings
     from mbi.cli.recovery import check_recovery
-    from node.home import init_home
-    from node.members import read_members
+    from node.home.directory import init_home
+    from node.home.members import read_members
 
     warnings = []
     # The member files are validated now, but are copied only once the database has been created.
@@ -151,8 +151,8 @@ def peers(
       mbi node peers --home node bank.toml
     """
     from mbi.cli.homes import MemberUpdate
-    from node.config import load_config
-    from node.members import load_peers, read_members
+    from node.home.config import load_config
+    from node.home.members import load_peers, read_members
 
     config = load_config(home, os.environ)
     update = MemberUpdate(home, read_members(member_files), removed)
@@ -211,6 +211,6 @@ def node_id(session: Session, home: Path) -> None:
 
 def node_key(home: Path) -> bytes:
     """Return a node's 32-byte peer-to-peer public key, which is also its node id."""
-    from node.home import read_node_key
+    from node.home.directory import read_node_key
 
     return read_node_key(home).node_id

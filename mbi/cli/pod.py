@@ -30,8 +30,8 @@ from mbi.pods.home import Pod, Restore, read_seed
 from mbi.pods.trial import store_trial_files, trial_files
 from mbi.results import Json
 from mbi.sdk.client import Client
-from node.config import load_config
-from node.home import DATA, init_home, read_genesis
+from node.home.config import load_config
+from node.home.directory import DATA, init_home, read_genesis
 
 POLL_INTERVAL_S: Final = 1.0
 

@@ -17,7 +17,7 @@ from mbi.cli.base import Session
 from mbi.errors import MbiError, OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
-from node.home import NODE_KEY, is_observer_home, read_node_key
+from node.home.directory import NODE_KEY, is_observer_home, read_node_key
 
 ALTERNATIVES: Final = (
     "If the previous database is intact, put it back: run the release that wrote it, and add an "

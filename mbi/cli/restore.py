@@ -36,8 +36,8 @@ from mbi.errors import ApiProblem, IntegrityViolation, Unreachable, UsageError, 
 if TYPE_CHECKING:
     from ledger.genesis import Genesis
     from ledger.values import Digest, Epoch, Height
-    from node.snapshots.format import FrameReader, Readable
-    from node.snapshots.restore import ProvenHead
+    from node.history.snapshots.format import FrameReader, Readable
+    from node.history.snapshots.restore import ProvenHead
 
 SNAPSHOT_PATH: Final = "/v1/snapshot"
 READ_TIMEOUT_S: Final = 60.0
@@ -133,9 +133,9 @@ def restore(
     from mbi.cli.audit import parse_checkpoints
     from mbi.cli.homes import MemberUpdate, install_genesis
     from mbi.cli.recovery import check_recovery
-    from node.home import DATA
-    from node.members import read_members
-    from node.snapshots.restore import GenesisBlock, restore_home
+    from node.history.snapshots.restore import GenesisBlock, restore_home
+    from node.home.directory import DATA
+    from node.home.members import read_members
     from storage.signer import require_no_database
 
     warnings: list[str] = []
@@ -178,7 +178,7 @@ def _is_url(source: str) -> bool:
 def _read_snapshot(session: Session, source: str) -> Iterator[FrameReader]:
     """Yield a reader for the source, and report a failed verification as SnapshotRejected."""
     from node.errors import InvalidSnapshot
-    from node.snapshots.format import FrameReader
+    from node.history.snapshots.format import FrameReader
 
     try:
         with _open_source(session, source) as file:
@@ -192,7 +192,7 @@ def _verify_head(
 ) -> ProvenHead:
     """Verify the snapshot's first frame, which proves the head block and the state root."""
     from mbi.cli.audit import PROOF_BYTES_MAX, verify_proof
-    from node.snapshots.restore import ProvenHead
+    from node.history.snapshots.restore import ProvenHead
 
     proof = reader.read_bytes(PROOF_BYTES_MAX)
     try:
@@ -212,7 +212,7 @@ def _print_result(
     first_height: Height,
     warnings: list[str],
 ) -> None:
-    from node.home import DATA, recovery_advice
+    from node.home.directory import DATA, recovery_advice
 
     result = {
         "home": str(home),

@@ -19,8 +19,8 @@ import click
 from ledger.values import time_text, units_text
 from mbi.cli.base import KEY_OPTIONS, PATH, MbiCommand, Session, path_segment, require_asset_id
 from mbi.errors import IntegrityViolation, UsageError
-from node import statement_csv
-from node.files import create_file
+from node.home.files import create_file
+from node.http import statement_csv
 
 PAGE_ITEMS: Final = 100
 """The largest page that a node serves."""

@@ -185,7 +185,7 @@ def _check_node(session: Session) -> CheckResult:
 
 
 def _check_key_file(path: Path) -> CheckResult:
-    from node.keyfiles import KeyFileError, is_encrypted
+    from node.home.keyfiles import KeyFileError, is_encrypted
 
     name = f"key {path.stem}"
     try:

@@ -26,7 +26,7 @@ from mbi.cli.output import json_text, print_line
 from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.results import Json
 from mbi.sdk.settlements import Terms
-from node.files import create_file
+from node.home.files import create_file
 
 FILE_BYTES_MAX: Final = 16 * TRANSACTION_BYTES_MAX
 """Maximum size of a transaction file. JSON and hex are larger than the binary encoding, and each

@@ -28,12 +28,12 @@ from msgspec import Struct
 from mbi.errors import UsageError
 from mbi.localnet.genesis import KeySource
 from mbi.pods.founding import Founding
-from node.config import NodeConfig
-from node.files import replace_file
-from node.home import NODE_KEY, read_node_key
-from node.keyfiles import encode_key, replace_private_file
-from node.members import MEMBERS, read_members
-from node.settings import parse_settings
+from node.home.config import NodeConfig
+from node.home.directory import NODE_KEY, read_node_key
+from node.home.files import replace_file
+from node.home.keyfiles import encode_key, replace_private_file
+from node.home.members import MEMBERS, read_members
+from node.home.settings import parse_settings
 
 P2P_PORT: Final = 26100
 HTTP_PORT: Final = 26101

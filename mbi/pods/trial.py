@@ -22,8 +22,8 @@ from mbi.localnet.genesis import DEV_ACCOUNTS, FAUCET, KeySource, admin_label, d
 from mbi.localnet.network import plan_nodes
 from mbi.pods import api
 from mbi.pods.home import NAMES_FILE
-from node.keyfiles import encode_key
-from node.members import Member, MemberOrganisation, MemberValidator
+from node.home.keyfiles import encode_key
+from node.home.members import Member, MemberOrganisation, MemberValidator
 
 
 class TrialFiles(NamedTuple):

@@ -49,7 +49,10 @@ class Key(SigningKey):
             UsageError: The file is missing, malformed or readable by other users, or the
                 passphrase is wrong.
         """
-        from node.keyfiles import KeyFileError, read_key  # This import is slow and rarely needed.
+        from node.home.keyfiles import (  # This import is slow and rarely needed.
+            KeyFileError,
+            read_key,
+        )
 
         try:
             return cls(read_key(expand_home(path), passphrase))
@@ -62,7 +65,7 @@ class Key(SigningKey):
         Raises:
             UsageError: The file exists or cannot be created, or the passphrase is empty.
         """
-        from node.keyfiles import KeyFileError, write_key
+        from node.home.keyfiles import KeyFileError, write_key
 
         try:
             write_key(expand_home(path), self._seed, passphrase)

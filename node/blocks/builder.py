@@ -9,7 +9,7 @@ from ledger.block import HEADER_VERSION, Header, block_hash, transactions_root
 from ledger.block_rules import AncestorNonces
 from ledger.transaction import DecodedTransaction
 from ledger.values import ZERO_DIGEST, Digest, Height, TimeMs, View, encode
-from node.blocks.pacing import Pacing
+from node.blocks.block_size import Pacing
 from node.blocks.pool import BlockPool, PoolBlock, assemble
 from node.core.shared import Core
 

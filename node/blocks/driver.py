@@ -33,7 +33,7 @@ from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BLOCKS_MAX, BlockPool, PoolBlock
 from node.core.clock import without_clock_moves
 from node.core.shared import Charging, Core
-from node.home import ValidatorIdentity
+from node.home.directory import ValidatorIdentity
 from storage.kv import Batch
 
 INBOX_MAX: Final = 8_192

@@ -22,7 +22,7 @@ from ledger.errors import InvariantViolation
 from ledger.execution import BlockExecution, BlockOutcome
 from ledger.transaction import DecodedTransaction
 from ledger.validators import RoundNumber
-from node.blocks.pacing import Pacing
+from node.blocks.block_size import Pacing
 from node.blocks.pool import PoolBlock
 from node.core.clock import Stage
 from node.core.shared import Core

@@ -14,7 +14,7 @@ from node.core.epochs import Epochs
 from node.core.mempool import Mempool
 from node.core.metrics import Metrics
 from node.core.progress import Progress
-from node.home import Database
+from node.home.directory import Database
 
 Spawn = Callable[[object, Coroutine[Any, Any, None]], None]
 """Takes a key and a coroutine, and starts a task unless a task with that key is running."""

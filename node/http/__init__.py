@@ -2,12 +2,11 @@
 
 ``server.serve`` is the entry point. A request passes through these modules:
 
-1. ``listener`` accepts connections, and ``connection`` bounds their number and their memory.
-   ``clients`` determines which client a connection or a request belongs to.
-2. ``limits`` runs the request within the client's CPU budget, which ``budget`` keeps.
-3. ``middleware`` checks the Host and Origin headers, and turns exceptions into the error responses
+1. ``limits`` accepts the connection, and runs the request within the client's share of the node's
+   CPU time and memory.
+2. ``middleware`` checks the Host and Origin headers, and turns exceptions into the error responses
    that ``problems`` defines. A route that streams its response starts it with ``start_stream``.
-4. ``routing`` parses the parameters, calls a function in ``routes``, and serializes its result.
+3. ``routing`` parses the parameters, calls a function in ``routes``, and serializes its result.
 
 ``openapi`` and ``wire_schema`` generate machine-readable descriptions from the same functions and
 types. The docstrings of routes, response models and problems are therefore published: they are

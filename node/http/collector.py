@@ -20,11 +20,11 @@ from prometheus_client.registry import Collector
 from ledger.validators import Chamber
 from node.core.clock import now_ms
 from node.core.metrics import PREFIX
-from node.home import DATA
-from node.http.connection import ConnectionTable
+from node.health.readiness import State
+from node.health.voters import spare_validators
+from node.home.directory import DATA
+from node.http.limits.connection import ConnectionTable
 from node.node import Node
-from node.readiness import State
-from node.voters import spare_validators
 
 _PROCESS_COLLECTOR = ProcessCollector(PREFIX, registry=None)
 

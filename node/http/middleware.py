@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 from aiohttp import web
 
 from ledger.errors import InvariantViolation, LedgerError, PicklableError
-from node.config import HttpConfig
+from node.home.config import HttpConfig
 from node.http import problems
-from node.http.limits import Handler
+from node.http.limits.per_request import Handler
 from node.http.problems import COMMON_HEADERS, Problem
 from node.http.routing import HEIGHT_HEADER, NODE
 from node.node import Node

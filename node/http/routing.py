@@ -62,7 +62,7 @@ from ledger.json_codec import (
     union_members,
 )
 from ledger.values import AMOUNT_MAX, DIGEST_BYTES, Address, Digest, Height, Wire, parse_address
-from node.http.connection import CONNECTION
+from node.http.limits.connection import CONNECTION
 from node.http.problems import (
     COMMON_HEADERS,
     BadRequest,

@@ -11,8 +11,8 @@ from typing import Final
 
 import click
 
-from node.config import DEV_RETENTION_S_MIN
-from node.tuning import tune_garbage_collector
+from node.home.config import DEV_RETENTION_S_MIN
+from node.process.tuning import tune_garbage_collector
 from tests.aged_chain import measurements
 from tests.aged_chain.builder import AgedChain, open_network
 from tests.aged_chain.synthetic_state import measure_state_memory

@@ -43,7 +43,7 @@ from ledger.values import (
 from mbi.localnet.builder import build_network
 from mbi.localnet.genesis import DEV_ASSET, ISSUER, KeySource
 from mbi.localnet.network import NETWORK_FILE, LocalNetwork, load_network, plan_nodes
-from node.home import DATA, MARKER, Database, read_genesis
+from node.home.directory import DATA, MARKER, Database, read_genesis
 from storage.leveldb import LevelDBStore
 
 SEED: Final = "aged chain"

@@ -27,8 +27,8 @@ from mbi.localnet.processes import process_of, start_node, stop_nodes, wait_read
 from node.core.clock import now_ms
 from node.core.shared import Core
 from node.core.threads import Writer
-from node.home import DATA, read_genesis
-from node.pruning import Pruning
+from node.history.pruning import Pruning
+from node.home.directory import DATA, read_genesis
 from storage.chain import ChainStore
 from storage.leveldb import LevelDBStore
 from storage.schema import SPAN_HEIGHTS

@@ -15,7 +15,7 @@ from ledger.merkle import History
 from ledger.records import Account
 from ledger.state import State, StateRecord
 from ledger.values import ADDRESS_BYTES, ZERO_DIGEST
-from node.tuning import tune_process
+from node.process.tuning import tune_process
 from storage.chain import StateStore
 from storage.kv import MemoryStore
 from tests.aged_chain.measurements import MIB, Row

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from node.audit import audit_home
+from node.history.audit import audit_home
 from tests.aged_chain.builder import BLOCK_REGISTRATIONS, AgedChain, open_network
 from tests.aged_chain.measurements import measure_pruning
 

@@ -20,8 +20,8 @@ from consensus.ports import PeerId
 from ledger.crypto import SigningKey
 from ledger.validators import Value, Vote, VoteKind, vote_signing_bytes
 from ledger.values import Digest, Epoch, View
-from node.home import read_node_key
-from node.keyfiles import read_key
+from node.home.directory import read_node_key
+from node.home.keyfiles import read_key
 from p2p.messages import EvidenceMessage, Priority
 from p2p.network import Network
 from p2p.peers import PeerConfig

@@ -23,8 +23,8 @@ from unittest import mock
 
 from mbi.cli.homes import own_node_url
 from mbi.localnet.processes import child_environment
-from node.config import load_config
-from node.keyfiles import create_private_file
+from node.home.config import load_config
+from node.home.keyfiles import create_private_file
 from tests.cluster.cluster import free_port
 from tests.cluster.programs import MBI
 from tests.cluster.waiting import DEADLINE_S

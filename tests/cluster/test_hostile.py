@@ -23,7 +23,7 @@ import msgpack
 import psutil
 import pytest
 
-from node.home import read_node_key
+from node.home.directory import read_node_key
 from p2p.protocol import Limits, encode_frame
 from tests.cluster.api import NoResponse
 from tests.cluster.cluster import Cluster, Node

@@ -20,14 +20,14 @@ from ledger.execution import AdmissionRules, BlockExecution, BlockOutcome
 from ledger.transaction import DecodedTransaction
 from ledger.validators import ValidatorSet
 from ledger.values import Digest
+from node.blocks.block_size import Pacing
 from node.blocks.builder import BlockBuilder
 from node.blocks.driver import Driver
-from node.blocks.pacing import Pacing
 from node.blocks.pool import BlockPool, PoolBlock
 from node.blocks.validation import BlockValidator
 from node.core.clock import CpuTimers, Stage
 from node.core.shared import Core
-from node.home import Database, ValidatorIdentity
+from node.home.directory import Database, ValidatorIdentity
 from node.sync.fetches import FetchContext
 from node.sync.server import SyncServer
 from storage.chain import ChainStore

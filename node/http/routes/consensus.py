@@ -10,12 +10,12 @@ from __future__ import annotations
 from ledger.records import Parameters
 from ledger.validators import Chamber, Validator, Vote
 from ledger.values import PublicKey
+from node.health.readiness import Health, State
+from node.health.voters import Voters
 from node.http.problems import NotFound
 from node.http.routing import ResponseModel, get
 from node.http.transaction_models import organisation_name
 from node.node import Node
-from node.readiness import Health, State
-from node.voters import Voters
 
 
 class ValidatorStatus(ResponseModel):

@@ -14,7 +14,7 @@ from ledger.json_codec import record_to_json
 from ledger.transaction import decode_transaction
 from ledger.values import encode, name_of
 from node.core.clock import now_ms
-from node.http.connection import CONNECTION
+from node.http.limits.connection import CONNECTION
 from node.http.routes.submission import (
     DECODED_SIZE_FACTOR,
     TRANSACTION_BODY,

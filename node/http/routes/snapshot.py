@@ -18,12 +18,12 @@ from typing import Final
 
 from aiohttp import web
 
-from node.http.connection import CONNECTION, CONNECTION_TABLE
+from node.history.snapshots.export import Export, can_export
+from node.http.limits.connection import CONNECTION, CONNECTION_TABLE
 from node.http.middleware import start_stream
 from node.http.problems import COMMON_HEADERS, SnapshotForbidden, SnapshotUnavailable
 from node.http.routing import get
 from node.node import Node
-from node.snapshots.export import Export, can_export
 
 MEDIA_TYPE: Final = "application/octet-stream"
 

@@ -24,8 +24,8 @@ from ledger.values import (
     TimeMs,
     format_address,
 )
-from node import statement_csv
-from node.http.connection import CONNECTION
+from node.http import statement_csv
+from node.http.limits.connection import CONNECTION
 from node.http.middleware import start_stream
 from node.http.periods import (
     EndTime,

@@ -13,13 +13,13 @@ from ledger.values import Digest, Height, PublicKey, TimeMs
 from node.core.clock import now_ms
 from node.core.mempool import WEIGHT_MAX
 from node.core.progress import SAMPLE_INTERVAL_MS, Sample
+from node.health.readiness import Check, State, failure_summary
 from node.http.collector import render_metrics
-from node.http.connection import CONNECTION_TABLE
+from node.http.limits.connection import CONNECTION_TABLE
 from node.http.middleware import start_stream
 from node.http.problems import COMMON_HEADERS, NotReady
 from node.http.routing import JSON_TYPE, VERSION, ResponseModel, get
 from node.node import Node
-from node.readiness import Check, State, failure_summary
 
 GENESIS_CHUNK_BYTES: Final = 64 * 1024
 """Amount of the genesis file that is read and sent at a time."""

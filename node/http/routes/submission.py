@@ -28,7 +28,7 @@ from node.admission.keys import KeyValidator
 from node.admission.pipeline import LOCAL_KEY_SLICE_WEIGHT
 from node.admission.queue import SubmitResult
 from node.core.clock import now_ms
-from node.http.connection import CONNECTION
+from node.http.limits.connection import CONNECTION
 from node.http.problems import InvalidBody, InvalidParameter, Problem, Pruned
 from node.http.request_body import read_body, read_json
 from node.http.routing import (

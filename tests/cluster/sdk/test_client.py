@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 import mbi
 from mbi import ops
 from mbi.testing import Devnet
-from node.keyfiles import encode_key
+from node.home.keyfiles import encode_key
 from tests.cluster.sdk.conftest import MYR, Connect, new_key, register
 from tests.cluster.sdk.proxy import (
     BATCH,

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from consensus.blocks import BlockTree, Gap, KnownBlock
 from consensus.errors import InvalidHeader
+from consensus.idle import jittered
 from consensus.messages import Certificate, certificate_hash
-from consensus.pacing import jittered
 from consensus.ports import Verdict
 from consensus.rounds import Rounds
 from consensus.rules import (

@@ -9,7 +9,7 @@ from typing import Any, get_args
 import pytest
 import yaml
 
-from node.readiness import State
+from node.health.readiness import State
 from tests.unit.deploy.monitoring import (
     COMPOSE,
     MONITORING,

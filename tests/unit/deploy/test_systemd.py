@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.process import EXIT_NEEDS_OPERATOR
+from node.process.run import EXIT_NEEDS_OPERATOR
 
 UNIT = Path(__file__).parents[3] / "deploy" / "systemd" / "mbi-node.service"
 

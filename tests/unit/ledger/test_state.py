@@ -18,7 +18,7 @@ from ledger.state import State, StateProof
 from ledger.transaction import DecodedTransaction
 from ledger.values import Height, encode
 from mbi.cli.check_proof import ProofRejected
-from node.home import Database
+from node.home.directory import Database
 from storage.chain import StateStore
 from storage.leveldb import LevelDBStore
 from storage.schema import STATE

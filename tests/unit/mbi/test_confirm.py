@@ -17,7 +17,7 @@ import pytest
 from mbi.cli.confirm import Preview, change_text, confirm, fingerprint
 from mbi.cli.output import Output
 from mbi.errors import Declined
-from node.files import replace_file
+from node.home.files import replace_file
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 from tests.unit.mbi.fake_node import SUBMIT, FakeNode
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from node.config import load_config
-from node.members import read_member
+from node.home.config import load_config
+from node.home.members import read_member
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 
 GENESIS = "genesis new --network N --start 2026-01-01"

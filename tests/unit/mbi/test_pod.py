@@ -17,9 +17,9 @@ from ledger.genesis import chain_id, parse_genesis
 from mbi.cli.pod import should_keep_running
 from mbi.localnet.genesis import KeySource
 from mbi.pods.trial import trial_files
-from node.config import load_config
-from node.home import OpenHome, read_node_key
-from node.members import load_peers
+from node.home.config import load_config
+from node.home.directory import OpenHome, read_node_key
+from node.home.members import load_peers
 from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.mbi.fake_node import FakeNode, problem
 

@@ -7,8 +7,15 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.config import ConsensusConfig, HttpConfig, LogConfig, P2pConfig, PeerEntry, load_config
 from node.errors import ConfigError
+from node.home.config import (
+    ConsensusConfig,
+    HttpConfig,
+    LogConfig,
+    P2pConfig,
+    PeerEntry,
+    load_config,
+)
 
 NODE_ID = "ab" * 32
 PEER = f'[[p2p.peers]]\nname = "com-1"\nnode_id = "{NODE_ID}"\n'

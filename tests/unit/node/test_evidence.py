@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consensus.ports import PeerId
 from ledger.crypto import verify
 from ledger.values import Epoch, encode
-from node.evidence import Case, EvidencePool
+from node.blocks.evidence import Case, EvidencePool
 from p2p.messages import EvidenceMessage, Priority, decode_message
 from p2p.network import Network
 from storage.chain import Evidence

@@ -22,16 +22,16 @@ from consensus.ports import PeerId
 from ledger.errors import InvariantViolation
 from ledger.validators import VoteKind
 from ledger.values import PublicKey, View
-from node import readiness, voters
-from node.config import NodeConfig, P2pConfig, PeerEntry, load_config
 from node.errors import FatalError
-from node.home import OpenHome
+from node.health import readiness, voters
+from node.home.config import NodeConfig, P2pConfig, PeerEntry, load_config
+from node.home.directory import OpenHome
 from node.http.collector import render_metrics
-from node.http.connection import ConnectionTable
+from node.http.limits.connection import ConnectionTable
 from node.http.routes.consensus import consensus
 from node.http.routes.status import status
 from node.node import Node
-from node.process import exit_code_for
+from node.process.run import exit_code_for
 from p2p.messages import HOPS_MAX, HealthReport
 from p2p.protocol import ClockOffset
 from storage.errors import StoreCorrupt, WriteError

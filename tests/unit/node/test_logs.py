@@ -6,7 +6,7 @@ import json
 import logging
 import sys
 
-from node.logs import EventFormatter
+from node.process.logs import EventFormatter
 
 
 def record(**fields: object) -> logging.LogRecord:

@@ -15,9 +15,9 @@ from ledger.block import transactions_root
 from ledger.validators import NULL_VALUE, Vote, VoteKind
 from ledger.values import Digest, Epoch, Signature, TimeMs, View
 from node import node as node_module
+from node.admission.gossip import RESEND_AFTER_MS, RESEND_TRANSACTIONS
 from node.blocks.driver import PEER_BACKLOG_MAX
-from node.config import NodeConfig, P2pConfig, PeerEntry
-from node.gossip import RESEND_AFTER_MS, RESEND_TRANSACTIONS
+from node.home.config import NodeConfig, P2pConfig, PeerEntry
 from node.node import Node
 from p2p.messages import EvidenceMessage, GetBlock, Priority, TransactionBatch
 from p2p.network import Network
@@ -164,7 +164,7 @@ def test_the_gossip_for_a_new_peer_is_limited_in_bytes(
     node: Node, network: Mock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     wires = add_pending(node, 5)
-    monkeypatch.setattr("node.gossip.RECONNECT_BYTES", sum(map(len, wires[:2])))
+    monkeypatch.setattr("node.admission.gossip.RECONNECT_BYTES", sum(map(len, wires[:2])))
     node.on_connected(OBSERVER)
     network.gossip.assert_called_once_with(wires[:2], exclude=[VALIDATOR])
 

@@ -11,7 +11,7 @@ from ledger.errors import InvariantViolation
 from ledger.records import Account, Organisation, ValidatorsRecord
 from ledger.values import Digest, encode
 from mbi.cli.check_proof import check_proof
-from node.proofs import Prover
+from node.history.proofs import Prover
 from storage.schema import (
     CERTIFICATES,
     encode_height,

@@ -10,12 +10,12 @@ import pytest
 
 from consensus.ports import PeerId
 from ledger.values import View
-from node.config import NodeConfig, P2pConfig, PeerEntry
+from node.health.readiness import Check
+from node.home.config import NodeConfig, P2pConfig, PeerEntry
 from node.http.collector import NodeCollector
-from node.http.connection import ConnectionTable
+from node.http.limits.connection import ConnectionTable
 from node.http.routes.status import peers
 from node.node import Node
-from node.readiness import Check
 from p2p.protocol import ClockOffset
 from tests.world.chain import Chain
 from tests.world.genesis import make_network

@@ -11,7 +11,7 @@ from consensus import ports
 from ledger.validators import NULL_VALUE, Vote, VoteKind
 from ledger.values import Epoch, Signature, View
 from node.errors import FatalError
-from node.home import MARKER
+from node.home.directory import MARKER
 from node.node import Node
 from storage.signer import read_identity, read_marker
 from tests.world.node import make_node

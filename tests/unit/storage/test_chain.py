@@ -14,7 +14,7 @@ from consensus.ports import Persist, Store
 from ledger.merkle import dense_path
 from ledger.validators import NULL_VALUE, RoundNumber, Vote, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, View
-from node.home import Database
+from node.home.directory import Database
 from storage.chain import ChainStore, Evidence, ReceiptSummary, StateStore
 from storage.errors import StoreCorrupt, WriteError
 from storage.kv import KeyValueStore, MemoryStore

@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 from consensus.ports import Persist
-from node.home import Database
+from node.home.directory import Database
 from storage import signer
 from storage.kv import KeyValueStore
 from storage.leveldb import LevelDBStore

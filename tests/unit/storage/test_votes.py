@@ -6,7 +6,7 @@ import pytest
 
 from consensus.ports import Persist, Restored, Store
 from ledger.validators import RoundNumber, VoteKind
-from node.home import Database
+from node.home.directory import Database
 from storage.kv import MemoryStore
 from storage.schema import VOTES, encode_round
 from storage.signer import (

@@ -38,7 +38,7 @@ from ledger.records import (
 from ledger.registry import RECORDS
 from ledger.transaction import Receipt
 from ledger.values import DAY_MS, Amount, Digest, StrictDecoder, TimeMs, encode
-from node.home import Database
+from node.home.directory import Database
 from tests.world.chain import Chain, proven_value
 from tests.world.genesis import INVOICES, LAND, MYR, THB, address, key_weight, make_economy
 from tests.world.operations import (

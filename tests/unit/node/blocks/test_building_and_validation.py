@@ -17,8 +17,8 @@ from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.transaction import DecodedTransaction
 from ledger.validators import ValidatorSet, VoteKind
 from ledger.values import Digest, Height, TimeMs, View, encode
+from node.blocks.block_size import Pacing
 from node.blocks.builder import BlockBuilder
-from node.blocks.pacing import Pacing
 from node.blocks.pool import BlockPool, PoolBlock, assemble
 from node.blocks.validation import BlockValidator, has_valid_payload, payload_matches_header
 from node.core.epochs import Epochs

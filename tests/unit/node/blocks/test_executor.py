@@ -15,8 +15,8 @@ from ledger.execution import BlockExecution, BlockOutcome, execute_genesis
 from ledger.instruments.assets import Transfer
 from ledger.values import ZERO_DIGEST
 from node.blocks import executor as executor_module
+from node.blocks.block_size import Pacing
 from node.blocks.executor import STEP_WEIGHT, Executor, block_batch
-from node.blocks.pacing import Pacing
 from node.blocks.pool import BlockPool, PoolBlock, assemble
 from node.core.threads import Writer
 from tests.world.chain import Chain, make_header

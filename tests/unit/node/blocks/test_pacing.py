@@ -12,9 +12,8 @@ from consensus.ports import Broadcast, Effect, Finalize, RequestVerification, St
 from ledger.block import block_hash
 from ledger.values import ZERO_DIGEST, View
 from ledger.weight import BLOCK_WEIGHT_MAX
-from node.blocks import pacing
-from node.blocks.builder import BlockBuilder
-from node.blocks.pacing import (
+from node.blocks import block_size as pacing
+from node.blocks.block_size import (
     EXECUTIONS_KEPT,
     FAST_BLOCK_S,
     SLOW_BLOCK_S,
@@ -23,6 +22,7 @@ from node.blocks.pacing import (
     WEIGHT_MIN,
     Pacing,
 )
+from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BlockPool, assemble
 from tests.world.chain import Chain, make_header
 from tests.world.engine import Net

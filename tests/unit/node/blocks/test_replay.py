@@ -11,8 +11,8 @@ from consensus.ports import RequestProposal, RequestVerification, Verdict
 from ledger.block import Header, block_hash
 from ledger.transaction import DecodedTransaction
 from ledger.values import Digest, TimeMs, View
+from node.blocks.block_size import Pacing
 from node.blocks.builder import BlockBuilder
-from node.blocks.pacing import Pacing
 from node.blocks.pool import BlockPool
 from node.blocks.validation import BlockValidator
 from tests.world.chain import Chain, make_header

@@ -13,8 +13,8 @@ from ledger.block import block_hash
 from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.transaction import DecodedTransaction
 from ledger.values import ZERO_DIGEST, Height, View
+from node.blocks.block_size import Pacing
 from node.blocks.builder import BlockBuilder
-from node.blocks.pacing import Pacing
 from node.blocks.pool import BlockPool, assemble
 from node.blocks.validation import BlockValidator
 from tests.world.chain import Chain

@@ -15,8 +15,8 @@ import pytest
 from ledger.crypto import SigningKey
 from mbi.localnet.builder import build_network
 from mbi.localnet.network import LocalNetwork, plan_nodes
-from node.config import load_config
-from node.home import OpenHome
+from node.home.config import load_config
+from node.home.directory import OpenHome
 from node.http import server
 from node.node import Node
 from tests.cluster.api import Api, Response

@@ -18,8 +18,8 @@ import pytest
 from msgspec.structs import replace
 
 from node.http import server
-from node.http.clients import Client, parse_ip_address
-from node.http.connection import ConnectionTable
+from node.http.limits.clients import Client, parse_ip_address
+from node.http.limits.connection import ConnectionTable
 from tests.cluster.api import Response
 from tests.cluster.cluster import free_port
 from tests.unit.node.http.conftest import Served

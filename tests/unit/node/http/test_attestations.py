@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from node import readiness
 from node.core.clock import now_ms
+from node.health import readiness
 from node.http.routes import attestations
 from tests.unit.mbi.commands import mbi_error, mbi_json
 from tests.unit.node.http.conftest import Served

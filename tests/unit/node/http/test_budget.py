@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from node.http import budget
-from node.http.budget import ClientBudget, Job, Scheduler
+from node.http.limits import budget
+from node.http.limits.budget import ClientBudget, Job, Scheduler
 from tests.unit.waiting import until
 
 TICK_S = 0.01

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from node.config import HttpConfig
-from node.http import clients
-from node.http.clients import ClientTable, parse_ip_address
+from node.home.config import HttpConfig
+from node.http.limits import clients
+from node.http.limits.clients import ClientTable, parse_ip_address
 
 CONFIG = HttpConfig(
     trusted_proxies=("10.0.0.0/24", "2001:db8:f::1"),

@@ -8,7 +8,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from ledger.validators import members_of
-from node.voters import spare_validators
+from node.health.voters import spare_validators
 from tests.world.engine import validators
 from tests.world.node import metrics_page
 

@@ -99,7 +99,7 @@ def test_connection_with_incomplete_headers_times_out(
 def test_connection_is_closed_if_the_client_stops_reading(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.http.connection.WRITE_STALL_S", 0.1)
+    monkeypatch.setattr("node.http.limits.connection.WRITE_STALL_S", 0.1)
     before = rejected_connections(served, "write_stall")
     with socket.socket() as connection:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)

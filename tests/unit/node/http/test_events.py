@@ -17,12 +17,12 @@ from aiohttp.test_utils import make_mocked_request
 
 from ledger.values import Height, format_address
 from mbi.sdk.client import Client
+from node.health.readiness import Readiness
 from node.http import routing
 from node.http.event_ids import END_INDEX, Position
 from node.http.routes import events
 from node.http.routing import NODE
 from node.http.transaction_models import final_transactions
-from node.readiness import Readiness
 from tests.unit.node.http.conftest import Served
 from tests.unit.waiting import DEADLINE_S, wait_until
 from tests.world.chain import Chain

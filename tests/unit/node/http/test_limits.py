@@ -11,8 +11,9 @@ from unittest.mock import patch
 
 import pytest
 
-from node.http import budget, limits
-from node.http.connection import HttpConnection
+from node.http.limits import budget
+from node.http.limits import per_request as limits
+from node.http.limits.connection import HttpConnection
 from node.http.routes import events, submission
 from tests.unit.node.http.conftest import Served
 from tests.unit.node.http.limited import (
@@ -330,7 +331,7 @@ def test_a_new_connection_overtakes_a_flood_of_new_connections(
     served: Served, monkeypatch: pytest.MonkeyPatch, source: str
 ) -> None:
     """The flood also exceeds the number of connections that may wait."""
-    monkeypatch.setattr("node.http.listener.WAITING_MAX", 50)
+    monkeypatch.setattr("node.http.limits.listener.WAITING_MAX", 50)
     with limited_server(served) as limited:
         started: list[str] = []
         add = limited.table.add

@@ -11,7 +11,7 @@ from ledger.instruments.accounts import address_of
 from ledger.operation import Operation
 from ledger.values import format_address
 from node.core.clock import now_ms
-from node.keyfiles import read_key
+from node.home.keyfiles import read_key
 from storage.relations import related_ids
 from storage.schema import Topic
 from tests.unit.node.http.conftest import Served

@@ -16,9 +16,8 @@ from msgspec.structs import replace
 
 from ledger.values import DAY_MS, Height, format_address, time_text
 from mbi.cli import run
-from node import statement_csv
-from node.config import HttpConfig, NodeConfig
-from node.http import server
+from node.home.config import HttpConfig, NodeConfig
+from node.http import server, statement_csv
 from node.http.routes import statements
 from node.node import Node
 from storage.schema import SPAN_HEIGHTS

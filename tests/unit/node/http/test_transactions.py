@@ -17,7 +17,8 @@ from ledger.instruments.assets import Transfer
 from ledger.json_codec import load_json
 from ledger.values import Address, Amount, Digest, Height, format_address, parse_address
 from node.core.mempool import Dropped
-from node.http import budget, request_body
+from node.http import request_body
+from node.http.limits import budget
 from node.http.request_body import BODY_BYTES_MAX
 from node.http.routes import faucet
 from node.http.routes.submission import BATCH_TRANSACTIONS_MAX

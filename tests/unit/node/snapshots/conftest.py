@@ -18,16 +18,16 @@ from ledger.instruments.anchors import AnchorRecord
 from ledger.instruments.assets import Burn
 from ledger.values import Amount
 from mbi.cli.audit import PROOF_BYTES_MAX, verify_proof
-from node.config import DEV_RETENTION_S_MIN
 from node.core.clock import now_ms
 from node.core.shared import Core
 from node.core.threads import Writer
-from node.home import Database
-from node.proofs import Prover
-from node.pruning import Pruning
-from node.snapshots.export import Export, can_export
-from node.snapshots.format import FrameReader
-from node.snapshots.restore import GenesisBlock, ProvenHead, restore_store
+from node.history.proofs import Prover
+from node.history.pruning import Pruning
+from node.history.snapshots.export import Export, can_export
+from node.history.snapshots.format import FrameReader
+from node.history.snapshots.restore import GenesisBlock, ProvenHead, restore_store
+from node.home.config import DEV_RETENTION_S_MIN
+from node.home.directory import Database
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, KeyValueStore, MemoryStore
 from storage.schema import SPAN_HEIGHTS
 from tests.world.chain import Chain

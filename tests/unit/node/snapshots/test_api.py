@@ -15,12 +15,12 @@ from msgspec.structs import replace
 
 from ledger.genesis import genesis_json
 from ledger.values import format_address
-from node.config import HttpConfig, NodeConfig
-from node.home import Database
+from node.history.snapshots.export import Export
+from node.home.config import HttpConfig, NodeConfig
+from node.home.directory import Database
 from node.http import server
 from node.http.routes import snapshot
 from node.node import Node
-from node.snapshots.export import Export
 from tests.cluster.api import Api, Response
 from tests.cluster.cluster import free_port
 from tests.unit.mbi.commands import mbi, mbi_json
@@ -258,7 +258,7 @@ def test_a_slow_reader_cannot_keep_the_export_open(
     archive: Chain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The timeout of a single write is disabled, because a slow reader can always avoid it."""
-    monkeypatch.setattr("node.http.connection.WRITE_STALL_S", NEVER_S)
+    monkeypatch.setattr("node.http.limits.connection.WRITE_STALL_S", NEVER_S)
     monkeypatch.setattr(snapshot, "READ_GRACE_S", 0.1)
     monkeypatch.setattr(snapshot, "READ_BYTES_PER_S_MIN", 10**12)
     # The test chain's snapshot would fit into the buffers of the sockets.

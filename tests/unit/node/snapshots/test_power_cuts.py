@@ -19,7 +19,7 @@ import pytest
 from consensus.ports import Persist
 from ledger.genesis import chain_id, genesis_json
 from node.errors import HomeError
-from node.home import DATA, MARKER, Database, init_home, read_genesis
+from node.home.directory import DATA, MARKER, Database, init_home, read_genesis
 from storage.errors import OpenError
 from storage.signer import open_database
 from tests.unit.mbi.commands import mbi

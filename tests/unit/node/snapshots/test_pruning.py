@@ -13,10 +13,10 @@ from ledger.execution import BlockExecution
 from ledger.genesis import genesis_json
 from ledger.merkle import History, history_leaf, history_path
 from ledger.values import Height
-from node.audit import Mismatch, audit_home
-from node.config import NodeConfig, StorageConfig, load_config
 from node.errors import ConfigError
-from node.home import DATA, Database, OpenHome
+from node.history.audit import Mismatch, audit_home
+from node.home.config import NodeConfig, StorageConfig, load_config
+from node.home.directory import DATA, Database, OpenHome
 from storage import index, pruning
 from storage.chain import StateStore, put_state
 from storage.errors import HistoryPruned

@@ -23,12 +23,20 @@ from ledger.state import StateRecord
 from ledger.values import ZERO_DIGEST, Height, encode
 from mbi.errors import IntegrityViolation
 from node.errors import InvalidSnapshot
-from node.home import DATA, MARKER, NODE_KEY, REJOIN_ADVICE, VALIDATOR_KEY, Database, init_home
-from node.keyfiles import write_key
-from node.proofs import Prover
-from node.snapshots import export as export_module
-from node.snapshots.export import Export, can_export
-from node.snapshots.format import LENGTH_BYTES, SNAPSHOT_TAG, SnapshotBlock, frame
+from node.history.proofs import Prover
+from node.history.snapshots import export as export_module
+from node.history.snapshots.export import Export, can_export
+from node.history.snapshots.format import LENGTH_BYTES, SNAPSHOT_TAG, SnapshotBlock, frame
+from node.home.directory import (
+    DATA,
+    MARKER,
+    NODE_KEY,
+    REJOIN_ADVICE,
+    VALIDATOR_KEY,
+    Database,
+    init_home,
+)
+from node.home.keyfiles import write_key
 from storage.chain import ChainStore, StateStore
 from storage.errors import OpenError
 from storage.schema import VOTES

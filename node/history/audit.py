@@ -53,7 +53,7 @@ from ledger.transaction import DecodedTransaction, decode_transaction, receipt_l
 from ledger.validators import Validator, ValidatorSet, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, StrictDecoder, encode
 from node.errors import NodeError
-from node.home import DATA, read_genesis
+from node.home.directory import DATA, read_genesis
 from node.sync.fetches import BadResponse, decode_and_match
 from storage.chain import ChainStore, StateStore, put_chunk_digests, put_receipts, put_state
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, KeyValueStore, MemoryBatch, MemoryStore, prefix_end

@@ -6,8 +6,8 @@ budget, and counts the memory that the connection occupies. ``ConnectionTable`` 
 connections and their memory. When either limit is reached, it closes a connection of the client
 that has the most connections or memory, so a new client can always connect (ADR 0038).
 
-A *turn* is a short piece of work that the scheduler in ``node.http.budget`` allows a client to do,
-and a *job* is a sequence of such turns.
+A *turn* is a short piece of work that the scheduler in ``node.http.limits.budget`` allows a client
+to do, and a *job* is a sequence of such turns.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from typing import Final, cast
 
 from aiohttp import web
 
-from node.config import HttpConfig
 from node.core.metrics import Metrics
-from node.http.budget import Job, Scheduler
-from node.http.clients import Client, ClientTable, parse_ip_address
+from node.home.config import HttpConfig
+from node.http.limits.budget import Job, Scheduler
+from node.http.limits.clients import Client, ClientTable, parse_ip_address
 
 WRITE_STALL_S: Final = 30.0
 """A connection is closed if output stays in its send buffer for this long."""

@@ -2,7 +2,7 @@
 
 ::
 
-    HOME/config.toml               settings of this node (``node.config``)
+    HOME/config.toml               settings of this node (``node.home.config``)
     HOME/genesis.json              the network's genesis file, identical on every node
     HOME/members/*.toml            files from the network's members, which name this node's peers
     HOME/keys/validator.pem        the consensus key; absent on an observer
@@ -35,10 +35,10 @@ from ledger.state import ENCODED_CACHE_BYTES, State
 from ledger.transaction import DecodedTransaction, decode_transaction, read_expiry_and_nonce_key
 from ledger.validators import Validator, ValidatorSet
 from ledger.values import Digest, Epoch, PublicKey, Signature
-from node.config import NodeConfig
 from node.errors import HaltedError, HomeError
-from node.files import replace_file
-from node.keyfiles import read_key, read_passphrase_file
+from node.home.config import NodeConfig
+from node.home.files import replace_file
+from node.home.keyfiles import read_key, read_passphrase_file
 from p2p.identity import Identity
 from storage.chain import ChainStore, StateStore
 from storage.errors import replacement_advice

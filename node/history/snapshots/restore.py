@@ -1,8 +1,8 @@
 """Verifies a snapshot and builds a node's database from it (protocol section 11.2).
 
-``node.snapshots.format`` describes the file. Its first frame is a proof file, which the caller
-verifies with the light client. That gives two trusted Merkle roots: the *state root* covers all
-state records, and the *history root* covers all blocks and the results of their execution.
+``node.history.snapshots.format`` describes the file. Its first frame is a proof file, which the
+caller verifies with the light client. That gives two trusted Merkle roots: the *state root* covers
+all state records, and the *history root* covers all blocks and the results of their execution.
 
 Each block is checked against the history root before it is stored. The state is stored as it
 arrives, and is checked against the state root at the end. Until then, the database is in a
@@ -37,10 +37,10 @@ from ledger.state import StateProof, StateRecord, build_tree
 from ledger.transaction import Receipt, receipt_leaf, wire_hash
 from ledger.validators import Validator, ValidatorSet
 from ledger.values import DECODING_ERRORS, STATE_KEY_BYTES_MAX, Digest, Height, encode
-from node.audit import Mismatch, verify_finalization
 from node.errors import InvalidSnapshot
-from node.home import DATA, MARKER
-from node.snapshots.format import FRAME_RECORDS_MAX, FrameReader, SnapshotBlock
+from node.history.audit import Mismatch, verify_finalization
+from node.history.snapshots.format import FRAME_RECORDS_MAX, FrameReader, SnapshotBlock
+from node.home.directory import DATA, MARKER
 from node.sync.fetches import BadResponse, decode_and_match
 from storage.chain import ChainStore
 from storage.kv import KeyValueStore, prefix_end

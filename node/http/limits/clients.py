@@ -13,8 +13,8 @@ from ipaddress import IPv4Address, IPv6Address, IPv6Network, ip_address, ip_netw
 from typing import Final
 from weakref import WeakValueDictionary
 
-from node.config import HttpConfig
-from node.http.budget import ClientBudget, Consumer
+from node.home.config import HttpConfig
+from node.http.limits.budget import ClientBudget, Consumer
 
 RECENT_CLIENTS_MAX: Final = 4096
 """Number of the newest clients that are kept even without a connection, at about 1 KB each. An
@@ -32,7 +32,7 @@ IpAddress = IPv4Address | IPv6Address
 class Client(Consumer):
     """The state that all connections and requests of one client share.
 
-    Its ``used_s`` orders the queue of new connections in ``node.http.listener``.
+    Its ``used_s`` orders the queue of new connections in ``node.http.limits.listener``.
     """
 
     def __init__(self, name: str, budget: ClientBudget | None, *, is_trusted: bool) -> None:

@@ -17,9 +17,9 @@ from contextlib import ExitStack, suppress
 from typing import Final
 
 from node.core.metrics import Metrics
-from node.http.budget import FairQueue
-from node.http.clients import Client, ClientTable, parse_ip_address
-from node.http.connection import CONNECTION_COST_S
+from node.http.limits.budget import FairQueue
+from node.http.limits.clients import Client, ClientTable, parse_ip_address
+from node.http.limits.connection import CONNECTION_COST_S
 
 LISTEN_BACKLOG: Final = 4096
 """Number of connections that the kernel holds until the node accepts them."""

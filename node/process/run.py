@@ -25,15 +25,15 @@ import uvloop
 
 from ledger.crypto import IS_NATIVE, self_test
 from ledger.errors import InvariantViolation
-from node.config import load_config
 from node.core.clock import use_clock_file
 from node.errors import ConfigError, FatalError
-from node.home import OpenHome, require_not_halted
+from node.home.config import load_config
+from node.home.directory import OpenHome, require_not_halted
+from node.home.members import load_peers, member_paths
 from node.http.server import serve as serve_http
-from node.logs import configure_logging
-from node.members import load_peers, member_paths
 from node.node import Node
-from node.tuning import tune_garbage_collector, tune_process
+from node.process.logs import configure_logging
+from node.process.tuning import tune_garbage_collector, tune_process
 from storage.errors import StorageError
 
 SHUTDOWN_TIMEOUT_S: Final = 5.0

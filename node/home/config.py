@@ -18,7 +18,7 @@ from msgspec import Meta, Struct
 
 from ledger.state import ENCODED_CACHE_BYTES
 from node.errors import ConfigError
-from node.settings import parse_settings, read_toml
+from node.home.settings import parse_settings, read_toml
 from p2p.addresses import PORT_MAX, split_host_port
 
 ENVIRONMENT_PREFIX: Final = "MBI_"

@@ -12,8 +12,8 @@ from time import thread_time
 from typing import Final
 
 from consensus.ports import PeerId
-from node.config import PeerEntry
 from node.core.epochs import Epochs
+from node.home.config import PeerEntry
 from p2p.addresses import split_host_port
 from p2p.network import Network
 from p2p.peers import PeerConfig

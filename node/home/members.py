@@ -28,9 +28,9 @@ from ledger.records import AssetClass, AssetClassesField, Organisation
 from ledger.text import validate_text_fields
 from ledger.validators import Validator
 from ledger.values import Digest, PublicKey, format_address, validate_organisation_id
-from node.config import PEERS_MAX, Name, NodeConfig, PeerEntry, Section
 from node.errors import ConfigError
-from node.settings import parse_settings, read_toml
+from node.home.config import PEERS_MAX, Name, NodeConfig, PeerEntry, Section
+from node.home.settings import parse_settings, read_toml
 from p2p.addresses import split_host_port
 
 MEMBERS: Final = "members"

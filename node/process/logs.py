@@ -12,7 +12,7 @@ import logging
 from datetime import UTC, datetime
 from typing import Final
 
-from node.config import LogConfig
+from node.home.config import LogConfig
 
 _STANDARD_ATTRIBUTES: Final = frozenset(vars(logging.makeLogRecord({})))
 """The attributes of every log record. Any other attribute came from ``extra``."""

@@ -28,7 +28,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from node.errors import NodeError
-from node.files import create_file, replace_file
+from node.home.files import create_file, replace_file
 
 KEY_FILE_BYTES_MAX: Final = 16 * 1024
 """Limit on the size of a key file. A real one has about 500 bytes."""

@@ -1,8 +1,9 @@
 """Runs every request within the limits of its client (ADR 0038).
 
 A client may have only a limited number of requests in progress. Each request runs in *turns*, short
-pieces of work that are charged to the client's CPU budget (see ``node.http.budget``). A *scheduler*
-grants the turns. A connection's *job* is the sequence of turns in which its requests run.
+pieces of work that are charged to the client's CPU budget (see ``node.http.limits.budget``). A
+*scheduler* grants the turns. A connection's *job* is the sequence of turns in which its requests
+run.
 
 ``RequestLimiter`` wraps ``node.http.middleware`` and the whole aiohttp application, so that the
 work of checking the headers and finding the route is charged too.
@@ -17,7 +18,7 @@ from typing import Final, cast
 from aiohttp import web
 
 from node.core.metrics import Metrics
-from node.http.connection import CONNECTION, ConnectionTable, HttpConnection
+from node.http.limits.connection import CONNECTION, ConnectionTable, HttpConnection
 from node.http.problems import Problem, RateLimited, TooManyConnections
 
 QUEUE_WAIT_S_MAX: Final = 5.0

@@ -1,8 +1,8 @@
 """Reads a snapshot from the database of a running node.
 
 The node keeps executing and pruning blocks meanwhile. The snapshot is therefore read from a
-*frozen* view of the database, which no later write changes. ``node.snapshots.format`` describes the
-file and its frames.
+*frozen* view of the database, which no later write changes. ``node.history.snapshots.format``
+describes the file and its frames.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from ledger.merkle import history_path
 from ledger.records import ValidatorsRecord
 from ledger.values import Epoch, Height, encode
 from node.core.shared import Core
-from node.proofs import Prover
-from node.snapshots.format import FRAME_RECORDS_MAX, SNAPSHOT_TAG, SnapshotBlock, frame
+from node.history.proofs import Prover
+from node.history.snapshots.format import FRAME_RECORDS_MAX, SNAPSHOT_TAG, SnapshotBlock, frame
 from storage.chain import ChainStore, StateStore
 from storage.kv import prefix_end
 from storage.schema import STATE

@@ -7,8 +7,8 @@ if it also votes. :meth:`Readiness.assess` is the only source of all health sign
 
 A node is *cut off* if it cannot reach any other validator, directly or through observers. A
 validator that forms a quorum alone is never cut off. A node's *sources* are the connected peers
-with the fewest network links to a validator (``node.voters``). An observer may have no direct
-connection to a validator, so it learns about votes, clock offsets and stalls from the health
+with the fewest network links to a validator (``node.health.voters``). An observer may have no
+direct connection to a validator, so it learns about votes, clock offsets and stalls from the health
 reports of its sources.
 
 There is *pending work* if this node's mempool contains a transaction, or the validators are working
@@ -31,11 +31,11 @@ from consensus.ports import EngineStatus, PeerId
 from ledger.validators import mask_of, quorum_size
 from ledger.values import Height
 from node.blocks.validation import TIME_AHEAD_MS_MAX
-from node.clocks import OFFSET_MS_MAX, ClockComparison
 from node.core.shared import Core
 from node.core.threads import Writer
-from node.home import VALIDATOR_KEY
-from node.voters import Source, Voters, VoterTracker
+from node.health.clock_offsets import OFFSET_MS_MAX, ClockComparison
+from node.health.voters import Source, Voters, VoterTracker
+from node.home.directory import VALIDATOR_KEY
 from p2p.messages import REPORTED_NUMBER_MAX, HealthReport
 from p2p.network import Network
 

@@ -1,0 +1,1 @@
+"""Work on blocks that are already final: proofs, audits, pruning and snapshots."""

@@ -1,0 +1,6 @@
+"""The limits that keep HTTP clients from starving consensus or each other (ADR 0038).
+
+``listener`` accepts connections, and ``connection`` bounds their number and their memory.
+``clients`` determines which client a connection or a request belongs to. ``per_request`` runs each
+request within that client's CPU budget, which ``budget`` keeps.
+"""
