@@ -16,8 +16,8 @@ from typing import NamedTuple, cast
 import click
 
 from ledger.errors import LedgerError
-from mbi.cli.base import MbiGroup, Session
-from mbi.cli.catalog import COMMANDS, RECORD_COMMANDS
+from mbi.cli.common.base import MbiGroup, Session
+from mbi.cli.common.catalog import COMMANDS, RECORD_COMMANDS
 from mbi.errors import ExitCode, MbiError, hide_credentials
 from node.errors import NodeError
 from storage.errors import OpenError, StorageError

@@ -9,8 +9,8 @@ from typing import Final
 import click
 
 from ledger.values import time_text
-from mbi.cli.base import PATH, MbiCommand, Session
-from mbi.cli.units import parse_time
+from mbi.cli.common.base import PATH, MbiCommand, Session
+from mbi.cli.common.units import parse_time
 from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.localnet import processes
 from mbi.localnet.network import NETWORK_FILE, load_network

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from mbi.cli.output import ERASE_LINE, Output
+from mbi.cli.common.output import ERASE_LINE, Output
 
 BAR_CHARACTERS: Final = 24
 TERMINAL_INTERVAL_S: Final = 0.2

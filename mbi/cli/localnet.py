@@ -27,9 +27,9 @@ import click
 
 from ledger.values import units_text
 from mbi.cli.advance import advance
-from mbi.cli.base import PATH, MbiCommand, MbiGroup, Session
-from mbi.cli.confirm import YES_OPTION, confirm
-from mbi.cli.output import Output, escape_controls, print_stream_line
+from mbi.cli.common.base import PATH, MbiCommand, MbiGroup, Session
+from mbi.cli.common.confirm import YES_OPTION, confirm
+from mbi.cli.common.output import Output, escape_controls, print_stream_line
 from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.localnet import processes
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network

@@ -2,7 +2,7 @@
 
 A *record* is one value in the ledger's state, such as an account or an asset. The ``list`` and
 ``show`` commands for records are generic: they print the fields that the HTTP API returns. To get
-both commands for a new kind of record, add an entry to ``mbi.cli.catalog.RECORD_COMMANDS``.
+both commands for a new kind of record, add an entry to ``mbi.cli.common.catalog.RECORD_COMMANDS``.
 """
 
 from __future__ import annotations
@@ -16,11 +16,17 @@ import click
 
 from ledger.registry import COLLECTIONS
 from ledger.values import time_text, units_text
-from mbi.cli.base import KEY_OPTIONS, MbiCommand, MbiGroup, Session, path_segment, require_asset_id
-from mbi.cli.catalog import RECORD_COMMANDS
-from mbi.cli.effects import describe_fields, field_label
+from mbi.cli.common.base import (
+    KEY_OPTIONS,
+    MbiCommand,
+    MbiGroup,
+    Session,
+    path_segment,
+    require_asset_id,
+)
+from mbi.cli.common.catalog import RECORD_COMMANDS
+from mbi.cli.common.effects import describe_fields, field_label
 from mbi.cli.keys import new_account
-from mbi.cli.operation_options import resolve_hash
 from mbi.cli.statements import (
     account_balances,
     account_statement,
@@ -28,6 +34,7 @@ from mbi.cli.statements import (
     complete_account,
     print_balances,
 )
+from mbi.cli.tx.operation_options import resolve_hash
 from mbi.errors import ExitCode, OperationFailed, Unreachable, UsageError
 from mbi.results import Json
 from mbi.sdk.settlements import verify_terms

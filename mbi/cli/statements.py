@@ -17,7 +17,14 @@ from typing import Any, Final
 import click
 
 from ledger.values import time_text, units_text
-from mbi.cli.base import KEY_OPTIONS, PATH, MbiCommand, Session, path_segment, require_asset_id
+from mbi.cli.common.base import (
+    KEY_OPTIONS,
+    PATH,
+    MbiCommand,
+    Session,
+    path_segment,
+    require_asset_id,
+)
 from mbi.errors import IntegrityViolation, UsageError
 from node.home.files import create_file
 from node.http import statement_csv

@@ -11,9 +11,9 @@ from typing import Any, Final
 import click
 from click.shell_completion import get_completion_class
 
-from mbi.cli.base import EXISTING_DIRECTORY, MbiCommand, Session
-from mbi.cli.checks import CheckResult
-from mbi.cli.output import print_line
+from mbi.cli.common.base import EXISTING_DIRECTORY, MbiCommand, Session
+from mbi.cli.common.output import print_line
+from mbi.cli.operator.checks import CheckResult
 from mbi.errors import ExitCode, MbiError, NotReady, OutcomeUnknown, Unreachable, UsageError
 from mbi.versions import dependency_versions, installed_version
 
@@ -110,7 +110,7 @@ def doctor(session: Session, home: Path | None) -> None:
         results += [_check_disk_space(), _check_ports(), _check_node(session)]
         results += [_check_key_file(path) for path in session.keys.paths()]
     else:
-        from mbi.cli.home_checks import check_home
+        from mbi.cli.operator.home_checks import check_home
 
         results += check_home(session, home)
     session.output.document({"checks": [result._asdict() for result in results]})

@@ -4,7 +4,7 @@ A proof file (``docs/protocol.md``, section 10.3) contains a claim about one blo
 that links the block to the genesis: each change of the validator set, and a certified header that
 covers the block. A header is *certified* if it has a finalization certificate of its own. It
 *covers* a block if its history root, the Merkle root over all blocks up to the header's
-``executed_height``, includes that block. ``mbi/cli/check_proof.py`` verifies a proof file with only
+``executed_height``, includes that block. ``mbi/check_proof.py`` verifies a proof file with only
 the genesis file.
 
 Blocks are executed only after they are final, so the newest blocks are not yet covered by any

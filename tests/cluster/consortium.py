@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 from unittest import mock
 
-from mbi.cli.homes import own_node_url
+from mbi.cli.operator.homes import own_node_url
 from mbi.localnet.processes import child_environment
 from node.home.config import load_config
 from node.home.keyfiles import create_private_file
@@ -102,7 +102,7 @@ class Consortium:
         with (
             chdir(folder),
             mock.patch.dict(os.environ, settings),
-            mock.patch("mbi.cli.confirm._ask", return_value="y"),
+            mock.patch("mbi.cli.common.confirm._ask", return_value="y"),
         ):
             yield
 

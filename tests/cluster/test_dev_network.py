@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import pytest
 
-from mbi.cli.catalog import RECORD_COMMANDS
+from mbi.cli.common.catalog import RECORD_COMMANDS
 from mbi.localnet.processes import child_environment
 from mbi.sdk.client import Client
 from tests.cluster.cluster import free_port

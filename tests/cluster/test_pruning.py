@@ -122,7 +122,7 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
         # The command line reports an unknown outcome too (exit code 4), and not a failure.
         assert "may have been executed" in mbi(f"tx submit {signed} {node_option}", 4).err
         assert "ask an archive" in mbi(f"tx status {original.id} {node_option}", 4).err
-        with mock.patch("mbi.cli.sending.WAIT_TIMEOUT_S", 0):
+        with mock.patch("mbi.cli.tx.sending.WAIT_TIMEOUT_S", 0):
             assert "ask an archive" in mbi(f"tx wait {original.id} {node_option}", 4).err
 
         # No peer can provide the chain from the genesis any more.

@@ -25,7 +25,7 @@ from ledger.merkle import (
     path_through_page,
 )
 from ledger.values import Digest, Height
-from mbi.cli.check_proof import ProofRejected, merkle_root_from_path
+from mbi.check_proof import ProofRejected, merkle_root_from_path
 
 SIZES = [1, 2, 15, 16, 17, 31, 32, 33, 255, 256, 257, 272, 4096, 4097]
 

@@ -17,7 +17,7 @@ from ledger.records import Account, Holding
 from ledger.state import State, StateProof
 from ledger.transaction import DecodedTransaction
 from ledger.values import Height, encode
-from mbi.cli.check_proof import ProofRejected
+from mbi.check_proof import ProofRejected
 from node.home.directory import Database
 from storage.chain import StateStore
 from storage.leveldb import LevelDBStore

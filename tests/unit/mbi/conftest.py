@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mbi.cli.base import Session
+from mbi.cli.common.base import Session
 from mbi.sdk.client import Client
 from tests.unit.mbi.commands import mbi_json
 from tests.unit.mbi.fake_node import FakeNode, serving

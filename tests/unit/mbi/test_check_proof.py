@@ -23,8 +23,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mbi.cli import check_proof as checker
-from mbi.cli.check_proof import ProofRejected, check_proof, tagged_hash, verify_finalization
+from mbi import check_proof as checker
+from mbi.check_proof import ProofRejected, check_proof, tagged_hash, verify_finalization
 from node.history.proofs import with_checksum
 from tests.vectors.build_proofs import FILE
 from tests.world.genesis import consensus_key, names

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from mbi.cli.confirm import Preview, change_text, confirm, fingerprint
-from mbi.cli.output import Output
+from mbi.cli.common.confirm import Preview, change_text, confirm, fingerprint
+from mbi.cli.common.output import Output
 from mbi.errors import Declined
 from node.home.files import replace_file
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json

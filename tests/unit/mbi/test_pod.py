@@ -14,8 +14,8 @@ from typing import Any, Final
 import pytest
 
 from ledger.genesis import chain_id, parse_genesis
-from mbi.cli.pod import should_keep_running
 from mbi.localnet.genesis import KeySource
+from mbi.pods.command import should_keep_running
 from mbi.pods.trial import trial_files
 from node.home.config import load_config
 from node.home.directory import OpenHome, read_node_key
@@ -117,7 +117,7 @@ def test_validator_founds_only_once_and_only_before_the_first_block(
     height: int,
     expected: str,
 ) -> None:
-    monkeypatch.setattr("mbi.cli.pod.claim_founding", lambda *_: is_first_claim)
+    monkeypatch.setattr("mbi.pods.command.claim_founding", lambda *_: is_first_claim)
     node.status |= {"chain_id": CHAIN_ID, "height": height, "first_height": 0}
     restore = {"own_urls": [node.url], "min_height": 100}
     mounts.set_plan(founding=founding_in(hours=1), restore=restore)

@@ -10,7 +10,7 @@ import pytest
 from ledger.errors import InvariantViolation
 from ledger.records import Account, Organisation, ValidatorsRecord
 from ledger.values import Digest, encode
-from mbi.cli.check_proof import check_proof
+from mbi.check_proof import check_proof
 from node.history.proofs import Prover
 from storage.schema import (
     CERTIFICATES,

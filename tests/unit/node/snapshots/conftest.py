@@ -17,7 +17,7 @@ from ledger.genesis import Genesis
 from ledger.instruments.anchors import AnchorRecord
 from ledger.instruments.assets import Burn
 from ledger.values import Amount
-from mbi.cli.audit import PROOF_BYTES_MAX, verify_proof
+from mbi.cli.operator.audit import PROOF_BYTES_MAX, verify_proof
 from node.core.clock import now_ms
 from node.core.shared import Core
 from node.core.threads import Writer

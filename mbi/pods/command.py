@@ -20,10 +20,10 @@ from typing import Final
 import click
 
 from ledger.validators import ValidatorSet
-from mbi.cli.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session
-from mbi.cli.homes import install_genesis, use_own_node
-from mbi.cli.recovery import check_recovery
-from mbi.cli.restore import restore
+from mbi.cli.common.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session
+from mbi.cli.operator.homes import install_genesis, use_own_node
+from mbi.cli.operator.recovery import check_recovery
+from mbi.cli.operator.restore import restore
 from mbi.errors import MbiError, Unreachable, UsageError
 from mbi.pods.founding import claim_founding
 from mbi.pods.home import Pod, Restore, read_seed

@@ -20,13 +20,13 @@ from urllib.parse import quote
 import click
 from msgspec import Meta, Struct
 
-from mbi.cli.output import Output
+from mbi.cli.common.output import Output
 from mbi.errors import UsageError
 from node.home.settings import parse_settings, read_toml
 
 if TYPE_CHECKING:
-    from mbi.cli.keystore import KeyStore
-    from mbi.cli.node_view import NodeView
+    from mbi.cli.common.keystore import KeyStore
+    from mbi.cli.common.node_view import NodeView
     from mbi.sdk.client import Client
 
 NODE_DEFAULT: Final = "http://127.0.0.1:26101"
@@ -110,14 +110,14 @@ class Session:
     @cached_property
     def view(self) -> NodeView:
         """The source of facts about the network, such as its chain id and an asset's decimals."""
-        from mbi.cli.node_view import NodeView
+        from mbi.cli.common.node_view import NodeView
 
         return NodeView(self.client(), self.chain_id, self.asset_decimals)
 
     @cached_property
     def keys(self) -> KeyStore:
         """The user's key files."""
-        from mbi.cli.keystore import KeyStore
+        from mbi.cli.common.keystore import KeyStore
 
         directory = Path(self.settings.keys)
         passphrase_file = self.settings.passphrase_file

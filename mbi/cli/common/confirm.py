@@ -22,7 +22,7 @@ from typing import Any, Final
 
 import click
 
-from mbi.cli.output import Output
+from mbi.cli.common.output import Output
 from mbi.errors import Declined, UsageError
 
 FINGERPRINT_BYTES: Final = 16

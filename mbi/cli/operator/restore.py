@@ -28,9 +28,9 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from mbi.cli.base import MbiCommand, Session
-from mbi.cli.home_options import force_option, setup_options
-from mbi.cli.output import Output
+from mbi.cli.common.base import MbiCommand, Session
+from mbi.cli.common.output import Output
+from mbi.cli.operator.home_options import force_option, setup_options
 from mbi.errors import ApiProblem, IntegrityViolation, Unreachable, UsageError, command_line
 
 if TYPE_CHECKING:
@@ -130,9 +130,9 @@ def restore(
       mbi node restore --home HOME --checkpoint 3:9f2c... backup.snapshot
     """
     from ledger.validators import ValidatorSet
-    from mbi.cli.audit import parse_checkpoints
-    from mbi.cli.homes import MemberUpdate, install_genesis
-    from mbi.cli.recovery import check_recovery
+    from mbi.cli.operator.audit import parse_checkpoints
+    from mbi.cli.operator.homes import MemberUpdate, install_genesis
+    from mbi.cli.operator.recovery import check_recovery
     from node.history.snapshots.restore import GenesisBlock, restore_home
     from node.home.directory import DATA
     from node.home.members import read_members
@@ -191,7 +191,7 @@ def _verify_head(
     reader: FrameReader, genesis: Genesis, trusted_hashes: dict[Epoch, Digest]
 ) -> ProvenHead:
     """Verify the snapshot's first frame, which proves the head block and the state root."""
-    from mbi.cli.audit import PROOF_BYTES_MAX, verify_proof
+    from mbi.cli.operator.audit import PROOF_BYTES_MAX, verify_proof
     from node.history.snapshots.restore import ProvenHead
 
     proof = reader.read_bytes(PROOF_BYTES_MAX)

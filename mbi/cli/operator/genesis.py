@@ -25,11 +25,11 @@ from ledger.genesis import (
 from ledger.records import Account, Asset, Organisation, Record
 from ledger.validators import Validator
 from ledger.values import UNIX_EPOCH, TimeMs, time_text
-from mbi.cli.base import PATH, MbiGroup, Session
-from mbi.cli.confirm import YES_OPTION, Preview, confirm
-from mbi.cli.genesis_preview import RECORDS_SHOWN_MAX, chamber_sizes, preview_genesis
-from mbi.cli.homes import read_genesis_file
-from mbi.cli.output import print_line
+from mbi.cli.common.base import PATH, MbiGroup, Session
+from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
+from mbi.cli.common.output import print_line
+from mbi.cli.operator.genesis_preview import RECORDS_SHOWN_MAX, chamber_sizes, preview_genesis
+from mbi.cli.operator.homes import read_genesis_file
 from mbi.errors import UsageError
 from mbi.localnet.genesis import genesis_account, genesis_hash
 from mbi.localnet.network import describe_quorum

@@ -21,8 +21,8 @@ from ledger.json_codec import base_type, codec_for, field_types
 from ledger.operation import Operation
 from ledger.records import AssetPolicy
 from ledger.values import Address, Amount, Digest, PublicKey, TimeMs, Wire, name_of
-from mbi.cli.operation_options import THRESHOLD_FIELDS, OptionField, option_fields
-from mbi.cli.units import TIME_FORMATS, is_structure
+from mbi.cli.common.units import TIME_FORMATS, is_structure
+from mbi.cli.tx.operation_options import THRESHOLD_FIELDS, OptionField, option_fields
 
 EXAMPLE_WIDTH: Final = 72
 """Width at which an example command continues on the next line."""

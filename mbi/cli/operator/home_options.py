@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import click
 
-from mbi.cli.base import EXISTING_DIRECTORY, PATH
+from mbi.cli.common.base import EXISTING_DIRECTORY, PATH
 
 Command = TypeVar("Command", bound=Callable[..., None])
 

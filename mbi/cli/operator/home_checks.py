@@ -31,9 +31,9 @@ from consensus.ports import PeerId
 from ledger.crypto import SigningKey
 from ledger.genesis import Genesis, chain_id
 from ledger.values import time_text
-from mbi.cli.base import Session
-from mbi.cli.checks import CheckResult
-from mbi.cli.homes import use_own_node
+from mbi.cli.common.base import Session
+from mbi.cli.operator.checks import CheckResult
+from mbi.cli.operator.homes import use_own_node
 from mbi.errors import MbiError, command_line
 from mbi.results import Json
 from node.errors import NodeError

@@ -19,10 +19,10 @@ from ledger.json_codec import from_json, to_json
 from ledger.records import AssetClass, Parameters
 from ledger.validators import Chamber, Validator, ValidatorSet
 from ledger.values import PublicKey, parse_address
-from mbi.cli.base import path_segment
-from mbi.cli.change_preview import current_validators
-from mbi.cli.homes import load_config_and_keys
-from mbi.cli.node import node_key
+from mbi.cli.common.base import path_segment
+from mbi.cli.operator.change_preview import current_validators
+from mbi.cli.operator.homes import load_config_and_keys
+from mbi.cli.operator.node import node_key
 from mbi.errors import UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client

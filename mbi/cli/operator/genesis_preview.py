@@ -21,7 +21,7 @@ from ledger.json_codec import record_to_json, to_json
 from ledger.records import Account, Asset, AssetClass, Holding, Organisation, Record
 from ledger.validators import Chamber, Validator
 from ledger.values import TIME_MS_MAX, format_address, time_text
-from mbi.cli.confirm import Preview, fingerprint
+from mbi.cli.common.confirm import Preview, fingerprint
 from mbi.localnet.network import chamber_size_advice, describe_quorum
 
 RECORDS_SHOWN_MAX: Final = 100

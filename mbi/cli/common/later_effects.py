@@ -14,8 +14,8 @@ from ledger.instruments.orders import OrderHold
 from ledger.instruments.settlements import AffirmSettlement, ProposeSettlement
 from ledger.transaction import Transaction
 from ledger.values import TITLE_SEPARATOR, Address, format_address, time_text
-from mbi.cli.confirm import Preview
-from mbi.cli.node_view import NodeView
+from mbi.cli.common.confirm import Preview
+from mbi.cli.common.node_view import NodeView
 
 
 def add_later_effects(preview: Preview, view: NodeView, transaction: Transaction) -> None:

@@ -24,8 +24,8 @@ from ledger.json_codec import from_json, to_json
 from ledger.records import Account, AccountStatus
 from ledger.validators import Validator, ValidatorSet, mask_of
 from ledger.values import format_address, time_text
-from mbi.cli.confirm import Preview, change_text
-from mbi.cli.genesis_preview import (
+from mbi.cli.common.confirm import Preview, change_text
+from mbi.cli.operator.genesis_preview import (
     chamber_sizes,
     describe_classes,
     describe_keys,

@@ -32,11 +32,11 @@ from ledger.records import EMPTY_HOLDING, Holding, Record
 from ledger.registry import RECORDS
 from ledger.transaction import DecodedTransaction
 from ledger.values import Address, Amount, TimeMs, Wire, format_address, name_of, time_text
-from mbi.cli.base import Session
-from mbi.cli.confirm import Preview, change_text, fingerprint
-from mbi.cli.later_effects import add_later_effects
-from mbi.cli.node_view import NodeView
-from mbi.cli.units import (
+from mbi.cli.common.base import Session
+from mbi.cli.common.confirm import Preview, change_text, fingerprint
+from mbi.cli.common.later_effects import add_later_effects
+from mbi.cli.common.node_view import NodeView
+from mbi.cli.common.units import (
     PLAUSIBLE_TIMES_MS,
     asset_of,
     is_structure,

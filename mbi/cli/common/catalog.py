@@ -51,13 +51,15 @@ COMMANDS: Final = {
     "localnet": CommandEntry(
         "mbi.cli.localnet", "Create and run a local network in the background."
     ),
-    "status": CommandEntry("mbi.cli.node", "Show the height, role and readiness of a node."),
-    "node": CommandEntry("mbi.cli.node", "Run and inspect a single node."),
-    "pod": CommandEntry("mbi.cli.pod", "Prepare and stop nodes on Kubernetes."),
-    "member": CommandEntry(
-        "mbi.cli.member", "Create an organisation's keys, nodes and member file."
+    "status": CommandEntry(
+        "mbi.cli.operator.node", "Show the height, role and readiness of a node."
     ),
-    "genesis": CommandEntry("mbi.cli.genesis", "Create and validate genesis files."),
+    "node": CommandEntry("mbi.cli.operator.node", "Run and inspect a single node."),
+    "pod": CommandEntry("mbi.pods.command", "Prepare and stop nodes on Kubernetes."),
+    "member": CommandEntry(
+        "mbi.cli.operator.member", "Create an organisation's keys, nodes and member file."
+    ),
+    "genesis": CommandEntry("mbi.cli.operator.genesis", "Create and validate genesis files."),
     "keys": CommandEntry("mbi.cli.keys", "Create and manage key files."),
     **{
         name: CommandEntry("mbi.cli.queries", record.summary)
@@ -66,12 +68,14 @@ COMMANDS: Final = {
     "attestation": CommandEntry("mbi.cli.queries", "Show who has attested a document."),
     "block": CommandEntry("mbi.cli.queries", "Show blocks."),
     "validators": CommandEntry("mbi.cli.queries", "List the current validators."),
-    "tx": CommandEntry("mbi.cli.tx", "Build, sign, submit and track transactions."),
+    "tx": CommandEntry("mbi.cli.tx.commands", "Build, sign, submit and track transactions."),
     "network": CommandEntry(
-        "mbi.cli.network", "Change validators, parameters or organisation settings."
+        "mbi.cli.operator.network", "Change validators, parameters or organisation settings."
     ),
     "bench": CommandEntry("mbi.cli.bench", "Measure throughput and latency."),
-    "audit": CommandEntry("mbi.cli.audit", "Verify the chain and proofs without trusting a node."),
+    "audit": CommandEntry(
+        "mbi.cli.operator.audit", "Verify the chain and proofs without trusting a node."
+    ),
     "wait": CommandEntry("mbi.cli.tools", "Wait until a node is ready or reaches a block height."),
     "doctor": CommandEntry(
         "mbi.cli.tools", "Check this machine, or one node, for common problems."

@@ -27,18 +27,18 @@ from ledger.instruments.settlements import AffirmSettlement
 from ledger.json_codec import validate_asset_ids
 from ledger.transaction import DecodedTransaction, decode_transaction, sign_transaction
 from ledger.values import DAY_MS, Address, Nonce, PublicKey, encode, parse_address, time_text
-from mbi.cli.base import KEY_OPTIONS, OFFLINE_OPTIONS, Session, path_segment
-from mbi.cli.confirm import YES_OPTION, Preview, confirm
-from mbi.cli.effects import (
+from mbi.cli.common.base import KEY_OPTIONS, OFFLINE_OPTIONS, Session, path_segment
+from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
+from mbi.cli.common.effects import (
     add_operations,
     created_ids,
     describe_transaction,
     failure_text,
     request_simulation,
 )
-from mbi.cli.later_effects import add_later_effects
-from mbi.cli.tx_files import UnsignedTransaction
-from mbi.cli.units import parse_time, relative_time_text
+from mbi.cli.common.later_effects import add_later_effects
+from mbi.cli.common.units import parse_time, relative_time_text
+from mbi.cli.tx.files import UnsignedTransaction
 from mbi.errors import (
     ApiProblem,
     MbiError,

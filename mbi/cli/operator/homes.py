@@ -17,8 +17,8 @@ from ledger.crypto import SigningKey
 from ledger.errors import GenesisError
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, chain_id, parse_genesis
 from ledger.values import PublicKey
-from mbi.cli.base import Session, read_file
-from mbi.cli.confirm import Preview, change_text, fingerprint
+from mbi.cli.common.base import Session, read_file
+from mbi.cli.common.confirm import Preview, change_text, fingerprint
 from mbi.errors import UsageError
 from node.home.config import PEERS_MAX, NodeConfig, load_config
 from node.home.directory import VALIDATOR_KEY, read_genesis, read_node_key, read_validator_keys

@@ -21,8 +21,8 @@ from ledger.registry import AnyOperation
 from ledger.text import validate_text_fields
 from ledger.transaction import OPERATIONS_MAX
 from ledger.values import Address, Wire
-from mbi.cli.base import Session
-from mbi.cli.output import json_text, print_line
+from mbi.cli.common.base import Session
+from mbi.cli.common.output import json_text, print_line
 from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.results import Json
 from mbi.sdk.settlements import Terms

@@ -7,8 +7,9 @@ Changes are numbered, and the network applies them only in sequence.
 A *danger* is a reason why a change could stop the network. Unlike a warning, it makes a command
 fail unless the user passes ``--allow-unsafe``.
 
-This module has the commands. :mod:`mbi.cli.change_proposal` builds a change from the options,
-:mod:`mbi.cli.change_file` stores it, and :mod:`mbi.cli.change_preview` describes its effect.
+This module has the commands. :mod:`mbi.cli.operator.change_proposal` builds a change from the
+options, :mod:`mbi.cli.operator.change_file` stores it, and :mod:`mbi.cli.operator.change_preview`
+describes its effect.
 """
 
 from __future__ import annotations
@@ -25,8 +26,9 @@ from ledger.instruments.governance import Change, SetValidators, approve
 from ledger.json_codec import to_json
 from ledger.records import AssetClass
 from ledger.values import DAY_MS, WEIGHT_MAX, Digest, PublicKey, TimeMs, time_text
-from mbi.cli.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session
-from mbi.cli.change_file import (
+from mbi.cli.common.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session
+from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
+from mbi.cli.operator.change_file import (
     ChangeFile,
     merge_approvals,
     read_change_file,
@@ -35,13 +37,17 @@ from mbi.cli.change_file import (
     validate_change,
     write_change_file,
 )
-from mbi.cli.change_preview import add_effect, current_validators, parameter_dangers, quorum_dangers
-from mbi.cli.change_proposal import ProposalOptions, build_change
-from mbi.cli.confirm import YES_OPTION, Preview, confirm
-from mbi.cli.homes import load_config_and_keys, use_own_node
-from mbi.cli.node import node_key
-from mbi.cli.sending import send, sending_options
-from mbi.cli.tx_files import UnsignedTransaction
+from mbi.cli.operator.change_preview import (
+    add_effect,
+    current_validators,
+    parameter_dangers,
+    quorum_dangers,
+)
+from mbi.cli.operator.change_proposal import ProposalOptions, build_change
+from mbi.cli.operator.homes import load_config_and_keys, use_own_node
+from mbi.cli.operator.node import node_key
+from mbi.cli.tx.files import UnsignedTransaction
+from mbi.cli.tx.sending import send, sending_options
 from mbi.errors import UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client

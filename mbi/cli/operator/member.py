@@ -34,12 +34,12 @@ from ledger.instruments.organisations import RegisterOrganisation
 from ledger.records import AssetClass, KeyWeight
 from ledger.validators import Chamber
 from ledger.values import WEIGHT_MAX, validate_organisation_id
-from mbi.cli.base import EXISTING_DIRECTORY, KEY_OPTIONS, PATH, MbiGroup, Session
-from mbi.cli.confirm import Preview, fingerprint
-from mbi.cli.homes import use_own_node
+from mbi.cli.common.base import EXISTING_DIRECTORY, KEY_OPTIONS, PATH, MbiGroup, Session
+from mbi.cli.common.confirm import Preview, fingerprint
 from mbi.cli.keys import SEED_BYTES
-from mbi.cli.sending import send, sending_options
-from mbi.cli.tx_files import UnsignedTransaction
+from mbi.cli.operator.homes import use_own_node
+from mbi.cli.tx.files import UnsignedTransaction
+from mbi.cli.tx.sending import send, sending_options
 from mbi.errors import OperationFailed, UsageError, command_line
 from node.home.config import NodeConfig, P2pConfig, load_config
 from node.home.directory import (

@@ -13,7 +13,7 @@ from typing import Final
 from ledger.errors import InvalidValueError
 from ledger.json_codec import from_json
 from ledger.validators import Validator, ValidatorSet, mask_of
-from mbi.cli.base import Session
+from mbi.cli.common.base import Session
 from mbi.errors import MbiError, OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client

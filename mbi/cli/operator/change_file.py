@@ -32,8 +32,8 @@ from ledger.json_codec import from_json, load_json, to_json
 from ledger.text import validate_text_fields
 from ledger.validators import VALIDATORS_MAX, ValidatorSet
 from ledger.values import Digest, TimeField, Wire
-from mbi.cli.base import read_file
-from mbi.cli.confirm import fingerprint
+from mbi.cli.common.base import read_file
+from mbi.cli.common.confirm import fingerprint
 from mbi.errors import UsageError
 from node.home.files import replace_file
 

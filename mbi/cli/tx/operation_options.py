@@ -5,7 +5,7 @@ option. A field that is a structure, such as an asset's policy, becomes one opti
 own fields. Values have these forms:
 
 * An amount is a decimal number in the units of its asset, such as ``100.50``.
-* A time has one of the forms in :mod:`mbi.cli.units`.
+* A time has one of the forms in :mod:`mbi.cli.common.units`.
 * An address or a public key can be the name of one of the user's keys.
 * A hash can be the path of a file, which is then hashed.
 * The secret that unlocks a settlement can be the path of a file that contains the secret.
@@ -50,8 +50,8 @@ from ledger.values import (
     time_text,
     units_text,
 )
-from mbi.cli.base import Session, require_asset_id
-from mbi.cli.units import asset_of, is_structure, parse_time
+from mbi.cli.common.base import Session, require_asset_id
+from mbi.cli.common.units import asset_of, is_structure, parse_time
 from mbi.errors import UsageError
 from mbi.sdk.requests import minor_units
 

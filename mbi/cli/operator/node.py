@@ -16,10 +16,10 @@ from typing import Any
 
 import click
 
-from mbi.cli.base import MbiGroup, Session
-from mbi.cli.confirm import YES_OPTION, confirm
-from mbi.cli.home_options import force_option, home_option, members_argument, setup_options
-from mbi.cli.restore import restore
+from mbi.cli.common.base import MbiGroup, Session
+from mbi.cli.common.confirm import YES_OPTION, confirm
+from mbi.cli.operator.home_options import force_option, home_option, members_argument, setup_options
+from mbi.cli.operator.restore import restore
 
 
 @click.group(cls=MbiGroup)
@@ -100,8 +100,8 @@ def _create_database(
     force: bool = False,
 ) -> None:
     from ledger.validators import ValidatorSet
-    from mbi.cli.homes import MemberUpdate, install_genesis, setup_warnings
-    from mbi.cli.recovery import check_recovery
+    from mbi.cli.operator.homes import MemberUpdate, install_genesis, setup_warnings
+    from mbi.cli.operator.recovery import check_recovery
     from node.home.directory import init_home
     from node.home.members import read_members
 
@@ -150,7 +150,7 @@ def peers(
       mbi node peers --home node
       mbi node peers --home node bank.toml
     """
-    from mbi.cli.homes import MemberUpdate
+    from mbi.cli.operator.homes import MemberUpdate
     from node.home.config import load_config
     from node.home.members import load_peers, read_members
 

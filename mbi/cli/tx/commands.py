@@ -2,9 +2,9 @@
 
 A transaction contains one or more *operations*, such as transfers. ``mbi tx op`` and
 ``mbi tx build`` have one subcommand for each kind of operation, with the options from
-:mod:`mbi.cli.operation_options`.
+:mod:`mbi.cli.tx.operation_options`.
 
-The commands pass two kinds of file to each other (:mod:`mbi.cli.tx_files`). A *draft* has only the
+The commands pass two kinds of file to each other (:mod:`mbi.cli.tx.files`). A *draft* has only the
 operations, the memo and the sender. The first signature turns a draft into a *signed transaction*
 and fixes its expiry and its list of signers. The other signers can add their signatures later.
 
@@ -29,7 +29,7 @@ from ledger.registry import EVENT_NAMES, OPERATIONS
 from ledger.text import validate_text
 from ledger.transaction import NO_SIGNATURE, OPERATIONS_MAX, DecodedTransaction, decode_transaction
 from ledger.values import MEMO_BYTES_MAX, PublicKey, encode, parse_address, time_text
-from mbi.cli.base import (
+from mbi.cli.common.base import (
     ASSET_DECIMALS_OPTION,
     CHAIN_ID_OPTION,
     KEY_OPTIONS,
@@ -39,11 +39,24 @@ from mbi.cli.base import (
     MbiGroup,
     Session,
 )
-from mbi.cli.confirm import YES_OPTION, Preview, confirm
-from mbi.cli.effects import add_operations, created_ids, describe_fields, describe_transaction
-from mbi.cli.operation_help import FieldOption, example_paragraph
-from mbi.cli.operation_options import option_fields, parse_operation, resolve_public_key
-from mbi.cli.sending import (
+from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
+from mbi.cli.common.effects import (
+    add_operations,
+    created_ids,
+    describe_fields,
+    describe_transaction,
+)
+from mbi.cli.tx.files import (
+    UnsignedTransaction,
+    encode_file,
+    load_file,
+    load_signed_file,
+    signed_document,
+    write_file,
+)
+from mbi.cli.tx.operation_help import FieldOption, example_paragraph
+from mbi.cli.tx.operation_options import option_fields, parse_operation, resolve_public_key
+from mbi.cli.tx.sending import (
     AT_OPTION,
     FINAL_STATUSES,
     MEMO_OPTION,
@@ -63,14 +76,6 @@ from mbi.cli.sending import (
     simulate_signed,
     submit_signed,
     wait_for_outcome,
-)
-from mbi.cli.tx_files import (
-    UnsignedTransaction,
-    encode_file,
-    load_file,
-    load_signed_file,
-    signed_document,
-    write_file,
 )
 from mbi.errors import ExitCode, UsageError
 from mbi.results import Json

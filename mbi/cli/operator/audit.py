@@ -35,11 +35,18 @@ from ledger.values import (
     encode,
     time_text,
 )
-from mbi.cli.base import ASSET_DECIMALS_OPTION, PATH, MbiGroup, Session, path_segment, read_file
-from mbi.cli.check_proof import ProofRejected, check_proof
-from mbi.cli.effects import describe_fields
-from mbi.cli.homes import read_genesis_file
-from mbi.cli.node_view import OfflineView
+from mbi.check_proof import ProofRejected, check_proof
+from mbi.cli.common.base import (
+    ASSET_DECIMALS_OPTION,
+    PATH,
+    MbiGroup,
+    Session,
+    path_segment,
+    read_file,
+)
+from mbi.cli.common.effects import describe_fields
+from mbi.cli.common.node_view import OfflineView
+from mbi.cli.operator.homes import read_genesis_file
 from mbi.errors import ApiProblem, ExitCode, IntegrityViolation, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
