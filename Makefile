@@ -22,7 +22,9 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.setup-done
 NATIVE_STAMP := $(VENV)/.native-done
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
-CODE := ledger consensus storage p2p node mbi tests
+CODE := ledger consensus storage p2p node mbi tests tools
+# The property-based tests are left to `make test`, because they are slow.
+UNIT_TESTS := tests/unit --ignore tests/unit/property
 
 # The tool that writes requirements.lock. It is installed into a temporary environment.
 LOCK_TOOL := uv==0.13.9
@@ -102,7 +104,7 @@ check: setup ## check formatting, lint, types and import layers, and run the fas
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo
-	$(BIN)/pytest -q -m "not slow and not simulation and not cluster" tests/test_*.py tests/unit
+	$(BIN)/pytest -q -m "not slow and not simulation and not cluster" tests/test_*.py $(UNIT_TESTS)
 
 .PHONY: format
 format: setup ## format the code and apply automatic lint fixes
@@ -116,7 +118,7 @@ test: setup ## run all tests that need neither a browser nor containers
 
 .PHONY: unit-test
 unit-test: $(STAMP) ## run only the unit tests
-	$(BIN)/pytest -n 2 tests/unit $(ARGS)
+	$(BIN)/pytest -n 2 $(UNIT_TESTS) $(ARGS)
 
 .PHONY: cluster
 cluster: setup ## run only the tests that start real node processes
@@ -124,8 +126,8 @@ cluster: setup ## run only the tests that start real node processes
 
 .PHONY: compose-test
 compose-test: setup ## test the Docker Compose network (needs a running Docker engine; may install Compose)
-	tests/docker/install
-	$(BIN)/pytest -m "docker and not slow" tests/docker $(ARGS)
+	tests/deploy/docker/install
+	$(BIN)/pytest -m "docker and not slow" tests/deploy/docker $(ARGS)
 
 .PHONY: web-test
 web-test: setup ## test the explorer, the other languages and nginx (may install Chromium, nginx and Go)
@@ -133,45 +135,45 @@ web-test: setup ## test the explorer, the other languages and nginx (may install
 
 .PHONY: deploy-test
 deploy-test: setup ## run the slow Docker tests: Prometheus and load
-	tests/docker/install
-	$(BIN)/pytest -m "docker and slow" tests/docker $(ARGS)
+	tests/deploy/docker/install
+	$(BIN)/pytest -m "docker and slow" tests/deploy/docker $(ARGS)
 
 .PHONY: alert-test
 alert-test: $(STAMP) ## test the alert rules with promtool (may download Debian's Prometheus)
-	tests/alerts/install $(VENV)/prometheus
+	tests/deploy/alerts/install $(VENV)/prometheus
 	$(VENV)/prometheus/promtool check config deploy/monitoring/prometheus.yml
-	$(VENV)/prometheus/promtool test rules tests/alerts/rules_test.yml
+	$(VENV)/prometheus/promtool test rules tests/deploy/alerts/rules_test.yml
 
 # The tests mostly wait for the delays of the rules, so several networks run at once.
 .PHONY: alert-drill
 alert-drill: $(STAMP) ## produce the fault of each alert and watch a real Prometheus (about 11 minutes)
-	tests/alerts/install $(VENV)/prometheus
-	PATH="$(abspath $(VENV))/prometheus:$$PATH" $(BIN)/pytest -n 4 --maxschedchunk 1 -rA -m prometheus tests/alerts $(ARGS)
+	tests/deploy/alerts/install $(VENV)/prometheus
+	PATH="$(abspath $(VENV))/prometheus:$$PATH" $(BIN)/pytest -n 4 --maxschedchunk 1 -rA -m prometheus tests/deploy/alerts $(ARGS)
 
 .PHONY: chart-test
 chart-test: setup ## lint and render the Helm chart (needs helm, but no cluster)
-	$(BIN)/pytest -m helm tests/kubernetes $(ARGS)
+	$(BIN)/pytest -m helm tests/deploy/kubernetes $(ARGS)
 
 # Each test continues with the release that the previous one left, so the first failure ends the run.
 .PHONY: kubernetes-test
 kubernetes-test: setup ## test the Helm chart on kubectl's current cluster, with the image in MBI_IMAGE
-	$(BIN)/pytest -m kubernetes --exitfirst --verbose --durations=0 tests/kubernetes $(ARGS)
+	$(BIN)/pytest -m kubernetes --exitfirst --verbose --durations=0 tests/deploy/kubernetes $(ARGS)
 
 .PHONY: simulate
 simulate: setup ## run the simulator, for example SEEDS=0..2000 JOBS=2; ARGS=--mutants checks that it finds planted bugs
-	$(BIN)/python -m tests.simulation --seeds $(SEEDS) --jobs $(JOBS) $(ARGS)
+	$(BIN)/python -m tests.consensus.simulation --seeds $(SEEDS) --jobs $(JOBS) $(ARGS)
 
 .PHONY: model
 model: setup ## model-check the voting rules exhaustively
-	$(BIN)/python -m tests.model $(ARGS)
+	$(BIN)/python -m tests.consensus.model $(ARGS)
 
 .PHONY: twins
 twins: setup ## run Twins scenarios (one key in two engines), for example SCENARIOS=0..100000 JOBS=2
-	$(BIN)/python -m tests.twins --scenarios $(SCENARIOS) --jobs $(JOBS)
+	$(BIN)/python -m tests.consensus.twins --scenarios $(SCENARIOS) --jobs $(JOBS)
 
 .PHONY: mutation
 mutation: setup ## check that unit tests notice broken rules; ARGS="assets signer" selects modules
-	$(BIN)/python -m tests.mutation $(ARGS)
+	$(BIN)/python -m tools.mutation $(ARGS)
 
 .PHONY: bench
 bench: setup ## start a temporary network and find its capacity, in about a minute
@@ -179,7 +181,7 @@ bench: setup ## start a temporary network and find its capacity, in about a minu
 
 .PHONY: pipeline
 pipeline: setup ## measure the CPU time per transaction of the ledger and storage, without a network
-	$(BIN)/python -m tests.pipeline $(ARGS)
+	$(BIN)/python -m tools.measure.pipeline $(ARGS)
 
 .PHONY: lock
 lock: ## resolve the dependencies again and rewrite requirements.lock

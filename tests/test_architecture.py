@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.source_rules import PACKAGES, RULES, Source
+from tests.support.source_rules import PACKAGES, RULES, Source
 
 ROOT = Path(__file__).parent.parent
 

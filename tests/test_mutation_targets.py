@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parent.parent
-GROUPS = tomllib.loads((ROOT / "tests/mutation/targets.toml").read_text())["group"]
+GROUPS = tomllib.loads((ROOT / "tools/mutation/targets.toml").read_text())["group"]
 TARGETS = {path: patterns for group in GROUPS for path, patterns in group["modules"].items()}
 
 

@@ -14,7 +14,7 @@ import node.http.server  # noqa: F401 - registers the routes
 from mbi.cli import cli
 from node.home.config import NodeConfig
 from node.http.routing import ROUTES
-from tests.world.node import metrics_page
+from tests.support.node import metrics_page
 
 DOCS = Path(__file__).parent.parent / "docs"
 ROOT = DOCS.parent
@@ -87,7 +87,7 @@ def test_metrics_in_documents_exist(page: Path) -> None:
 
 
 def test_files_and_decision_records_named_in_documents_and_code_exist() -> None:
-    folders = "|".join((*FOLDERS, "clients", "docs", "native", "tests"))
+    folders = "|".join((*FOLDERS, "clients", "docs", "native", "tests", "tools"))
     path = re.compile(rf"(?<![\w/.-])(?:{folders})/[\w./-]*\w\.(?:py|md|rs|js|ya?ml)\b")
     decisions = {int(file.name[:4]) for file in (DOCS / "adr").glob("0*.md")}
     for file in (*PAGES, *SOURCES):

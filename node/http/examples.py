@@ -3,7 +3,7 @@
 A *resource* is a group of related routes, such as "Accounts". It becomes a tag in OpenAPI.
 
 The examples in ``examples.json`` were recorded from a real node. After adding or changing a route,
-record them again with ``python -m tests.unit.node.http.record_examples``.
+record them again with ``python -m tools.generate.api_examples``.
 """
 
 from __future__ import annotations

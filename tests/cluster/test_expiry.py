@@ -9,8 +9,8 @@ from typing import Final
 from tests.cluster.clock import WallClock
 from tests.cluster.cluster import WAIT_FOR_FINALITY, Cluster, Node, paused
 from tests.cluster.waiting import DEADLINE_S, wait_until
+from tests.support.wallet import SignedTransaction
 from tests.unit.mbi.commands import mbi
-from tests.world.wallet import SignedTransaction
 
 SHORT_VALIDITY_S: Final = 0.5
 PAST_EXPIRY_S: Final = 2.5

@@ -14,8 +14,8 @@ from tests.cluster.cluster import Cluster, Node, paused
 from tests.cluster.load import RATE, Load
 from tests.cluster.programs import MBI, run
 from tests.cluster.waiting import wait_until
+from tests.support.torn_writes import append_torn_write, zeroed
 from tests.unit.mbi.commands import mbi, mbi_json
-from tests.world.torn_writes import append_torn_write, zeroed
 
 
 @pytest.fixture(scope="module")

@@ -20,7 +20,7 @@ import { verifyBlock, verifyProof } from "../../clients/js/verify.js";
 import { verifyAsync } from "../../clients/js/vendor/noble-ed25519.js";
 
 const readJson = (path) => JSON.parse(readFileSync(path));
-const vectors = (name) => readJson(new URL(`../vectors/${name}.json`, import.meta.url));
+const vectors = (name) => readJson(new URL(`../../docs/vectors/${name}.json`, import.meta.url));
 const network = readJson(process.env.NETWORK);
 const client = new Client(network.nodes[0].http);
 

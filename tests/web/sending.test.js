@@ -12,7 +12,7 @@ import { badGateway, startProxy } from "./proxy.js";
 
 const { Client, hex, newKey, pack, toWire } = mbi;
 const readJson = (path) => JSON.parse(readFileSync(path));
-const vectors = (name) => readJson(new URL(`../vectors/${name}.json`, import.meta.url));
+const vectors = (name) => readJson(new URL(`../../docs/vectors/${name}.json`, import.meta.url));
 const { accounts, nodes } = readJson(process.env.NETWORK);
 const [alice, bob] = accounts;
 const client = new Client(nodes[0].http);

@@ -46,7 +46,7 @@ from consensus.ports import (
 from ledger.errors import InvariantViolation
 from ledger.validators import RoundNumber, Value, Vote, VoteKind
 from ledger.values import Epoch, Height, View
-from tests.world.engine import EPOCH, Block, DrivenReplica, Net, validators
+from tests.support.engine import EPOCH, Block, DrivenReplica, Net, validators
 
 NOTARIZE, NULLIFY, FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
 

@@ -25,7 +25,7 @@ from consensus.rules import (
 from ledger.block import BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX, Header
 from ledger.validators import Chamber
 from ledger.values import Digest, Epoch, View
-from tests.world.engine import CHAIN_ID, EPOCH, Block, Net, validators
+from tests.support.engine import CHAIN_ID, EPOCH, Block, Net, validators
 
 NET = Net(3, 2)
 RULES = EpochRules(EPOCH, NET.validators, NET.order, NET.base.hash)

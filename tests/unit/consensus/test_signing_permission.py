@@ -9,7 +9,7 @@ import pytest
 from consensus.guard import Guard, Quarantine
 from ledger.validators import NULL_VALUE, RoundNumber, VoteKind
 from ledger.values import Epoch, Signature, View
-from tests.world.engine import CHAIN_ID, validators
+from tests.support.engine import CHAIN_ID, validators
 
 EPOCH = Epoch(3)
 NONCE = bytes(range(16))

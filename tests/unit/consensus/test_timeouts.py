@@ -17,7 +17,7 @@ from consensus.timeouts import (
     Timeouts,
 )
 from ledger.values import View
-from tests.world.engine import Net
+from tests.support.engine import Net
 
 TIMING = Timing()
 BRIEF_MS = TIMING.min_block_interval_ms + TIMING.brief_ms

@@ -23,7 +23,7 @@ from ledger.validators import (
     verify_evidence,
 )
 from ledger.values import UINT64_MAX, Digest, Epoch, Signature, View
-from tests.world.engine import CHAIN_ID, EPOCH, DrivenReplica, Net, sign, verify
+from tests.support.engine import CHAIN_ID, EPOCH, DrivenReplica, Net, sign, verify
 
 A = Value(View(0), Digest(b"a" * 32))
 B = Value(View(0), Digest(b"b" * 32))

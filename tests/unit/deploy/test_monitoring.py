@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from node.health.readiness import State
+from tests.support.node import metrics_page
 from tests.unit.deploy.monitoring import (
     COMPOSE,
     MONITORING,
@@ -20,7 +21,6 @@ from tests.unit.deploy.monitoring import (
     metrics_exposed,
     metrics_used,
 )
-from tests.world.node import metrics_page
 
 NAMES = [rule["alert"] for rule in alerts()]
 PANELS = [panel for panel in dashboard()["panels"] if panel["type"] != "row"]
@@ -52,7 +52,7 @@ def test_alert_links_to_its_runbook_entry(rule: dict[str, Any]) -> None:
 @pytest.mark.parametrize("name", NAMES)
 def test_alert_is_tested_with_promtool_and_with_its_real_fault(name: str) -> None:
     for file in ("rules_test.yml", "test_faults.py"):
-        assert f'"{name}"' in (ROOT / "tests" / "alerts" / file).read_text()
+        assert f'"{name}"' in (ROOT / "tests" / "deploy" / "alerts" / file).read_text()
 
 
 def test_every_state_of_a_node_is_documented_and_has_a_label_in_the_explorer() -> None:

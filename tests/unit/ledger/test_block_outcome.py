@@ -5,9 +5,9 @@ from __future__ import annotations
 from ledger.execution import BlockExecution, execute_genesis
 from ledger.instruments.accounts import SetStatus
 from ledger.records import Account, AccountStatus
-from tests.world.chain import Chain
-from tests.world.genesis import address, make_genesis
-from tests.world.operations import pay, register
+from tests.support.chain import Chain
+from tests.support.genesis import address, make_genesis
+from tests.support.operations import pay, register
 
 
 def test_all_keys_of_the_genesis_state_are_new() -> None:

@@ -20,9 +20,9 @@ from ledger.execution import AdmissionRules
 from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.transaction import DecodedTransaction, read_expiry_and_nonce_key
 from ledger.values import TimeMs
-from tests.world.chain import Chain, make_header
-from tests.world.genesis import GENESIS_TIME_MS, make_genesis
-from tests.world.operations import large_operation, pay
+from tests.support.chain import Chain, make_header
+from tests.support.genesis import GENESIS_TIME_MS, make_genesis
+from tests.support.operations import large_operation, pay
 
 NOW_MS = TimeMs((GENESIS_TIME_MS // NONCE_PERIOD_MS + 1) * NONCE_PERIOD_MS)
 """The first millisecond of a nonce period."""

@@ -25,8 +25,8 @@ from ledger.crypto import (
     verify_many,
 )
 from ledger.errors import InvariantViolation, WeakPublicKey
-from tests.vectors import zip215
-from tests.world.genesis import make_key
+from tests.support import zip215
+from tests.support.genesis import make_key
 
 secrets = st.integers(min_value=1, max_value=zip215.L - 1)
 torsion = st.sampled_from(zip215.TORSION)

@@ -12,9 +12,9 @@ from ledger.operation import Operation
 from ledger.records import KeyWeight
 from ledger.transaction import NO_SIGNATURE, decode_transaction, sign_transaction
 from ledger.values import PublicKey, encode
-from tests.world.chain import Chain
-from tests.world.genesis import address, make_key
-from tests.world.operations import DOCUMENT, pay
+from tests.support.chain import Chain
+from tests.support.genesis import address, make_key
+from tests.support.operations import DOCUMENT, pay
 
 CHAIN = Chain()
 OPERATIONS_INDEX = 4

@@ -11,7 +11,7 @@ import pytest
 from ledger.errors import GenesisError
 from ledger.genesis import chain_id, genesis_json, parse_genesis, validate_genesis
 from ledger.values import format_address
-from tests.world.genesis import GENESIS_TIME_MS, address, make_genesis, make_key, make_network
+from tests.support.genesis import GENESIS_TIME_MS, address, make_genesis, make_key, make_network
 
 GENESIS = make_genesis()
 DOCUMENT = json.loads(genesis_json(GENESIS))

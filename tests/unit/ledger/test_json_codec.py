@@ -32,9 +32,9 @@ from ledger.values import (
     WeightField,
     format_address,
 )
-from tests.world.chain import Chain
-from tests.world.genesis import MYR, address
-from tests.world.operations import create, register
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, address
+from tests.support.operations import create, register
 
 TRANSFER = {
     "type": "transfer",

@@ -14,9 +14,9 @@ from ledger.payments import apply_ordinary_payment
 from ledger.records import Account, AccountStatus, Asset, AssetPolicy, Holding
 from ledger.transaction import DecodedTransaction
 from ledger.values import AMOUNT_MAX, Amount, Height, TimeMs
-from tests.world.chain import Chain
-from tests.world.genesis import MYR, address, key_weight
-from tests.world.operations import DOCUMENT, mint, pay
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, address, key_weight
+from tests.support.operations import DOCUMENT, mint, pay
 
 NOW_MS: Final = TimeMs(5_000)
 SENDER: Final = Account.key(address("alice"))

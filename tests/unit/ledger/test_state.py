@@ -22,9 +22,9 @@ from node.home.directory import Database
 from storage.chain import StateStore
 from storage.leveldb import LevelDBStore
 from storage.schema import STATE
-from tests.world.chain import Chain, proven_value
-from tests.world.genesis import MYR, address
-from tests.world.operations import pay, register
+from tests.support.chain import Chain, proven_value
+from tests.support.genesis import MYR, address
+from tests.support.operations import pay, register
 
 
 @pytest.fixture

@@ -8,9 +8,9 @@ from ledger import state as module
 from ledger.instruments.accounts import RegisterAccount, account_address
 from ledger.records import KEYS_MAX, AssetClass
 from node.home.directory import Database
-from tests.world.chain import Chain
-from tests.world.genesis import key_weight, make_economy
-from tests.world.operations import grant
+from tests.support.chain import Chain
+from tests.support.genesis import key_weight, make_economy
+from tests.support.operations import grant
 
 CACHE_BYTES = 10_000
 

@@ -26,10 +26,10 @@ from ledger.text import ALLOWED_RANGES, validate_text
 from ledger.validators import SET_NAMES_BYTES_MAX, VALIDATORS_MAX, Chamber, Validator
 from ledger.values import PublicKey, Signature, encode
 from node.core.epochs import decode_validators
-from tests.vectors.build import OPERATIONS
-from tests.world.chain import Chain
-from tests.world.genesis import INVOICES, LAND, make_asset, make_economy, make_genesis
-from tests.world.operations import DOCUMENT, create, pay, title
+from tests.support.chain import Chain
+from tests.support.genesis import INVOICES, LAND, make_asset, make_economy, make_genesis
+from tests.support.operations import DOCUMENT, create, pay, title
+from tools.generate.vectors import OPERATIONS
 
 JAWI = "\u0646\u0762\u0627\u0631\u0627"
 """The word "negara", whose second letter was added in Unicode 4.1."""

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from ledger.errors import InvalidValidatorSet
 from ledger.validators import VALIDATORS_MAX, Chamber, ValidatorSet, mask_of, members_of
-from tests.world.engine import validators
+from tests.support.engine import validators
 
 
 def plain_quorum(members: ValidatorSet, chosen: tuple[int, ...]) -> bool:

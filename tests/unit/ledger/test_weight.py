@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -13,12 +12,13 @@ from ledger.errors import TooHeavy
 from ledger.instruments.governance import ChangeNetwork, SetParameters
 from ledger.json_codec import operation_from_json
 from ledger.transaction import decode_transaction
-from tests.vectors import independent
-from tests.world.chain import Chain
-from tests.world.genesis import make_genesis
-from tests.world.operations import pay
+from tests.support import independent
+from tests.support.chain import Chain
+from tests.support.genesis import make_genesis
+from tests.support.operations import pay
+from tools.generate import vectors
 
-ENCODINGS = json.loads((Path(independent.__file__).parent / "encodings.json").read_text())
+ENCODINGS = json.loads((vectors.FOLDER / "encodings.json").read_text())
 EXAMPLES = {case["json"]["type"]: case["json"] for case in ENCODINGS["operations"]}
 
 

@@ -1,6 +1,6 @@
 """The standalone proof checker accepts the stored proofs and rejects damaged or forged ones.
 
-All test files are derived from ``tests/vectors/proofs.json``, whose proofs span three validator set
+All test files are derived from ``docs/vectors/proofs.json``, whose proofs span three validator set
 changes. Forgeries that malicious validators could produce are signed with the validators' keys.
 """
 
@@ -26,8 +26,8 @@ from hypothesis import strategies as st
 from mbi import check_proof as checker
 from mbi.check_proof import ProofRejected, check_proof, tagged_hash, verify_finalization
 from node.history.proofs import with_checksum
-from tests.vectors.build_proofs import FILE
-from tests.world.genesis import consensus_key, names
+from tests.support.genesis import consensus_key, names
+from tools.generate.proofs import FILE
 
 STORED: Final = json.loads(FILE.read_text())
 CHAIN_ID: Final = bytes.fromhex(STORED["chain_id"])

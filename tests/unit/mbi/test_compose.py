@@ -1,4 +1,4 @@
-"""``mbi localnet compose``. The tests in ``tests/docker`` run its output on a Docker engine."""
+"""``mbi localnet compose``. The tests in ``tests/deploy/docker`` run its output."""
 
 from __future__ import annotations
 

@@ -12,10 +12,10 @@ from ledger.genesis import genesis_json, parse_genesis
 from ledger.instruments.anchors import Anchor, AnchorRecord
 from ledger.values import DAY_MS, time_text
 from storage.leveldb import LevelDBStore
+from tests.support.chain import Chain
+from tests.support.genesis import GENESIS_TIME_MS, address, make_economy
+from tests.support.operations import DOCUMENT
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
-from tests.world.chain import Chain
-from tests.world.genesis import GENESIS_TIME_MS, address, make_economy
-from tests.world.operations import DOCUMENT
 
 EXPORT: Final = "genesis export old member.toml --yes"
 OLD_ANCHORS: Final = 300

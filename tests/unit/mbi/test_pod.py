@@ -1,6 +1,6 @@
 """``mbi pod``: assembling a home, and deciding how an empty volume gets its database.
 
-The requests to the Kubernetes API are tested on a real cluster, in ``tests/kubernetes``.
+The requests to the Kubernetes API are tested on a real cluster, in ``tests/deploy/kubernetes``.
 """
 
 from __future__ import annotations

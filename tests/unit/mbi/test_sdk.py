@@ -21,7 +21,7 @@ from ledger.registry import OPERATIONS
 from mbi import ops
 from mbi.sdk.conversion import ledger_operations
 from mbi.sdk.urls import parse_node_url
-from tests.vectors import build, ops_module
+from tools.generate import ops_module, vectors
 
 KEY = mbi.Key(bytes(32))
 CHAIN_ID = "ab" * 32
@@ -34,7 +34,9 @@ def to_minor_units(amount: Any) -> str:
 
 
 def test_generated_operations_are_current() -> None:
-    assert ops_module.PATH.read_text() == ops_module.source(), "run: python -m tests.vectors.build"
+    assert ops_module.PATH.read_text() == ops_module.source(), (
+        "run: python -m tools.generate.vectors"
+    )
 
 
 def sdk_value(value: Any, document: Any, annotation: str = "") -> Any:
@@ -56,8 +58,8 @@ def sdk_value(value: Any, document: Any, annotation: str = "") -> Any:
 
 
 def test_every_operation_converts_to_the_ledger_type() -> None:
-    assert {type(operation) for operation in build.OPERATIONS} == set(OPERATIONS.values())
-    for operation in build.OPERATIONS:
+    assert {type(operation) for operation in vectors.OPERATIONS} == set(OPERATIONS.values())
+    for operation in vectors.OPERATIONS:
         request = mbi.Request(sdk_value(operation, operation_to_json(operation)))
         assert ledger_operations(request, {}) == [operation]
 

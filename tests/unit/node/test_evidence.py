@@ -14,9 +14,9 @@ from node.blocks.evidence import Case, EvidencePool
 from p2p.messages import EvidenceMessage, Priority, decode_message
 from p2p.network import Network
 from storage.chain import Evidence
-from tests.world.chain import Chain
-from tests.world.genesis import make_network
-from tests.world.node import make_core
+from tests.support.chain import Chain
+from tests.support.genesis import make_network
+from tests.support.node import make_core
 
 PEER = PeerId(b"p" * 32)
 

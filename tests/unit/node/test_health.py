@@ -35,9 +35,9 @@ from node.process.run import exit_code_for
 from p2p.messages import HOPS_MAX, HealthReport
 from p2p.protocol import ClockOffset
 from storage.errors import StoreCorrupt, WriteError
-from tests.world.chain import Chain
-from tests.world.genesis import make_network
-from tests.world.node import make_homes, make_node, make_observer, until
+from tests.support.chain import Chain
+from tests.support.genesis import make_network
+from tests.support.node import make_homes, make_node, make_observer, until
 
 OTHER_OBSERVER = PeerId(b"p" * 32)
 

@@ -11,9 +11,9 @@ from consensus import ports
 from ledger.instruments.governance import SetOrganisation, SetParameters
 from node.blocks.pool import PoolBlock
 from node.node import Node
-from tests.world.chain import Chain
-from tests.world.genesis import address, make_network, validator
-from tests.world.node import make_observer, running, until
+from tests.support.chain import Chain
+from tests.support.genesis import address, make_network, validator
+from tests.support.node import make_observer, running, until
 
 
 class Follower:

@@ -22,11 +22,11 @@ from node.node import Node
 from p2p.messages import EvidenceMessage, GetBlock, Priority, TransactionBatch
 from p2p.network import Network
 from storage.chain import Evidence
-from tests.world.chain import Chain
-from tests.world.engine import genesis
-from tests.world.genesis import GENESIS_TIME_MS, make_network
-from tests.world.node import make_observer
-from tests.world.operations import pay
+from tests.support.chain import Chain
+from tests.support.engine import genesis
+from tests.support.genesis import GENESIS_TIME_MS, make_network
+from tests.support.node import make_observer
+from tests.support.operations import pay
 
 MEMBERS = Chain(make_network()).members
 VALIDATOR = PeerId(MEMBERS[1].node_key)

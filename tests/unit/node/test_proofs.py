@@ -16,8 +16,8 @@ from storage.schema import (
     CERTIFICATES,
     encode_height,
 )
-from tests.world.chain import Chain, write_batch
-from tests.world.genesis import address, make_network
+from tests.support.chain import Chain, write_batch
+from tests.support.genesis import address, make_network
 
 
 @pytest.fixture

@@ -17,9 +17,9 @@ from node.http.limits.connection import ConnectionTable
 from node.http.routes.status import peers
 from node.node import Node
 from p2p.protocol import ClockOffset
-from tests.world.chain import Chain
-from tests.world.genesis import make_network
-from tests.world.node import make_observer
+from tests.support.chain import Chain
+from tests.support.genesis import make_network
+from tests.support.node import make_observer
 
 OBSERVERS = [PeerId(bytes([number]) * 32) for number in range(10)]
 

@@ -14,7 +14,7 @@ from node.errors import FatalError
 from node.home.directory import MARKER
 from node.node import Node
 from storage.signer import read_identity, read_marker
-from tests.world.node import make_node
+from tests.support.node import make_node
 
 
 @pytest.fixture

@@ -56,7 +56,7 @@ from p2p.messages import (
     make_goodbye,
 )
 from p2p.protocol import FRAME_BYTES_MAX, HELLO_BYTES_MAX, QUEUE_LIMITS, Limits
-from tests.world.engine import Net
+from tests.support.engine import Net
 
 DIGEST = Digest(bytes(range(32)))
 KEY = PublicKey(bytes(range(32, 64)))

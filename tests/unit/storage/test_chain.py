@@ -32,6 +32,8 @@ from storage.schema import (
     Topic,
     encode_height,
 )
+from tests.support.chain import Chain, write_batch
+from tests.support.genesis import MYR, THB, address, make_network
 from tests.unit.storage.builders import (
     PEOPLE,
     BusyChain,
@@ -40,8 +42,6 @@ from tests.unit.storage.builders import (
     make_vote,
     raises_storage_error,
 )
-from tests.world.chain import Chain, write_batch
-from tests.world.genesis import MYR, THB, address, make_network
 
 
 def assert_consistent(store: KeyValueStore, world: BusyChain) -> int:

@@ -8,7 +8,7 @@ import pytest
 
 from storage import kv
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, MemoryStore
-from tests.world.chain import write_batch
+from tests.support.chain import write_batch
 
 
 def test_iteration_agrees_with_a_sorted_dictionary(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,8 +22,8 @@ from storage.leveldb import (
     plyvel,
 )
 from storage.schema import STATE
+from tests.support.chain import write_batch
 from tests.unit.storage.builders import file_size_limit, raises_storage_error
-from tests.world.chain import write_batch
 
 BATCHES = 12
 

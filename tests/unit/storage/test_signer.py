@@ -30,13 +30,13 @@ from storage.signer import (
     read_marker,
     write_marker,
 )
+from tests.support.chain import Chain, write_batch
 from tests.unit.storage.builders import (
     FailingStore,
     make_round,
     no_block,
     raises_storage_error,
 )
-from tests.world.chain import Chain, write_batch
 
 WORLD = Chain()
 CHAIN = WORLD.chain_id

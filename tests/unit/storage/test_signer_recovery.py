@@ -24,14 +24,14 @@ from storage.signer import (
     read_marker,
     write_marker,
 )
+from tests.support.chain import Chain, write_batch
+from tests.support.engine import Net
 from tests.unit.storage.builders import (
     BusyChain,
     make_certificate,
     make_round,
     raises_storage_error,
 )
-from tests.world.chain import Chain, write_batch
-from tests.world.engine import Net
 
 
 @pytest.fixture

@@ -22,10 +22,10 @@ from storage.torn_log import (
     find_torn_tail,
     record_checksum,
 )
+from tests.support.chain import write_batch
+from tests.support.torn_writes import PAGE_BYTES, append_batch, append_torn_write, tear, zeroed
 from tests.unit.storage.builders import file_size_limit, raises_storage_error
 from tests.unit.storage.test_leveldb import compact_into_table, flip_bit, read_all, single_file
-from tests.world.chain import write_batch
-from tests.world.torn_writes import PAGE_BYTES, append_batch, append_torn_write, tear, zeroed
 
 SMALL: Final = 300
 LARGE: Final = 4 * LOG_BLOCK_BYTES

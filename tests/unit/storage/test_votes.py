@@ -13,6 +13,8 @@ from storage.signer import (
     initialize_store,
 )
 from storage.votes import CERTIFICATE_VIEWS_KEPT, PRUNE_KEYS_MAX
+from tests.support.chain import write_batch
+from tests.support.engine import Net
 from tests.unit.storage.builders import (
     BusyChain,
     make_certificate,
@@ -21,8 +23,6 @@ from tests.unit.storage.builders import (
     no_block,
     raises_storage_error,
 )
-from tests.world.chain import write_batch
-from tests.world.engine import Net
 
 NONCE = bytes(range(16))
 

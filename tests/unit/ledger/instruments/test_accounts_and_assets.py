@@ -27,9 +27,9 @@ from ledger.operation import Event, Operation
 from ledger.records import AccountStatus, AssetClass, AssetPolicy
 from ledger.registry import OPERATIONS, event_accounts, event_objects
 from ledger.values import AMOUNT_MAX, DAY_MS, Amount
-from tests.world.chain import Chain
-from tests.world.genesis import GENESIS_TIME_MS, MYR, address, key_weight, make_genesis
-from tests.world.operations import create, mint, pay, register
+from tests.support.chain import Chain
+from tests.support.genesis import GENESIS_TIME_MS, MYR, address, key_weight, make_genesis
+from tests.support.operations import create, mint, pay, register
 
 ALICE, BOB, BANK, ISSUER = map(address, ("alice", "bob", "bank", "issuer"))
 SUSPEND = SetStatus(None, ALICE, AccountStatus.SUSPENDED)

@@ -10,9 +10,9 @@ from ledger.instruments.assets import AuthoriseHolder
 from ledger.instruments.organisations import Sandbox
 from ledger.records import Asset, AssetClass, AssetPolicy
 from ledger.values import Amount
-from tests.world.chain import Chain
-from tests.world.genesis import MYR, address, make_economy, make_genesis
-from tests.world.operations import affirm, create, grant, leg, mint, pay, propose_settlement
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, address, make_economy, make_genesis
+from tests.support.operations import affirm, create, grant, leg, mint, pay, propose_settlement
 
 TRIAL = "bank/TRIAL"
 SANDBOX = Sandbox(asset=TRIAL, supply_max=Amount(100), holders_max=2)

@@ -12,9 +12,9 @@ from ledger.instruments.attestations import Attestation
 from ledger.instruments.organisations import RevokeLicence
 from ledger.records import AssetClass
 from ledger.values import TimeMs
-from tests.world.chain import Chain
-from tests.world.genesis import key_weight, make_economy
-from tests.world.operations import DOCUMENT, attest, freeze, grant, revoke
+from tests.support.chain import Chain
+from tests.support.genesis import key_weight, make_economy
+from tests.support.operations import DOCUMENT, attest, freeze, grant, revoke
 
 
 @pytest.fixture

@@ -15,9 +15,9 @@ from ledger.operation import Operation
 from ledger.records import Account, AccountStatus, Asset, AssetClass, AssetPolicy
 from ledger.validators import Chamber
 from ledger.values import Amount, Digest
-from tests.world.chain import Chain
-from tests.world.genesis import LAND, MYR, THB, address, key_weight, make_economy
-from tests.world.operations import (
+from tests.support.chain import Chain
+from tests.support.genesis import LAND, MYR, THB, address, key_weight, make_economy
+from tests.support.operations import (
     DOCUMENT,
     LOT,
     OTHER_DOCUMENT,

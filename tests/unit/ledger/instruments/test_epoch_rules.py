@@ -13,8 +13,8 @@ from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.instruments.governance import SetParameters, SetValidators
 from ledger.validators import ValidatorSet
 from ledger.values import ZERO_DIGEST, Epoch, PublicKey, Signature
-from tests.world.chain import Chain
-from tests.world.genesis import key_of, make_network, validator
+from tests.support.chain import Chain
+from tests.support.genesis import key_of, make_network, validator
 
 SMALL_ORDER_KEY = PublicKey(b"\x01" + bytes(31))
 

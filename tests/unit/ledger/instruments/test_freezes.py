@@ -18,9 +18,9 @@ from ledger.records import Account, AccountStatus, AssetClass, AssetPolicy
 from ledger.values import DAY_MS, Amount, Digest, TimeMs
 from storage.relations import related_ids
 from storage.schema import Topic
-from tests.world.chain import Chain
-from tests.world.genesis import MYR, THB, address, key_weight, make_economy
-from tests.world.operations import (
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, THB, address, key_weight, make_economy
+from tests.support.operations import (
     DOCUMENT,
     LOT,
     affirm,

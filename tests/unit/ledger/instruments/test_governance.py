@@ -23,8 +23,8 @@ from ledger.instruments.governance import (
 from ledger.operation import Operation
 from ledger.records import AccountStatus, AssetClass
 from ledger.values import PublicKey, TimeMs
-from tests.world.chain import Chain
-from tests.world.genesis import address, consensus_key, key_of, make_key, make_network, validator
+from tests.support.chain import Chain
+from tests.support.genesis import address, consensus_key, key_of, make_key, make_network, validator
 
 SMALLER_BLOCKS = replace(DEFAULT_PARAMETERS, block_transactions_max=9)
 

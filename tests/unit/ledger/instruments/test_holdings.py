@@ -9,9 +9,9 @@ import pytest
 from ledger.instruments.assets import AuthoriseHolder
 from ledger.records import AssetPolicy
 from ledger.values import DAY_MS, Amount
-from tests.world.chain import Chain
-from tests.world.genesis import MYR, address, make_genesis
-from tests.world.operations import cancel, leg, mint, pay, propose_settlement
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, address, make_genesis
+from tests.support.operations import cancel, leg, mint, pay, propose_settlement
 
 DAILY_LIMIT = 100
 

@@ -14,9 +14,9 @@ from ledger.instruments.orders import HoldOrdered, OrderHold, settlement_terms
 from ledger.instruments.settlements import Locked, Settlement, Witnessed, settlement_id
 from ledger.records import AssetClass
 from ledger.values import DAY_MS, Amount, TimeMs
-from tests.world.chain import Chain
-from tests.world.genesis import MYR, THB, address, make_economy
-from tests.world.operations import (
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, THB, address, make_economy
+from tests.support.operations import (
     DOCUMENT,
     LOT,
     affirm,

@@ -21,9 +21,9 @@ from ledger.operation import Operation
 from ledger.records import AccountStatus, AssetClass, Organisation
 from ledger.validators import Chamber
 from ledger.values import TIME_MS_MAX, Amount, Height, TimeMs
-from tests.world.chain import Chain
-from tests.world.genesis import MYR, address, key_weight, make_account, make_economy
-from tests.world.operations import LOT, charge, create, grant, mint, pay, register, title
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, address, key_weight, make_account, make_economy
+from tests.support.operations import LOT, charge, create, grant, mint, pay, register, title
 
 NEW_BANK = RegisterOrganisation(
     source=None,

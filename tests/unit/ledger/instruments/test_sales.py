@@ -9,9 +9,9 @@ from ledger.instruments.titles import TitleDischarged
 from ledger.operation import Operation
 from ledger.records import Asset
 from ledger.values import Digest
-from tests.world.chain import Chain
-from tests.world.genesis import MYR, address, make_economy
-from tests.world.operations import (
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, address, make_economy
+from tests.support.operations import (
     DOCUMENT,
     LOT,
     OTHER_DOCUMENT,

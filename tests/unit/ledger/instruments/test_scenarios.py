@@ -1,7 +1,7 @@
 """End-to-end scenarios that combine several instruments, and attempts to abuse them.
 
 ``Chain.expect_failure`` also checks that each failed transaction leaves the state unchanged.
-``tests/property`` runs random operations against an independent model of the rules.
+``tests/unit/property`` runs random operations against an independent model of the rules.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ from ledger.registry import RECORDS
 from ledger.transaction import Receipt
 from ledger.values import DAY_MS, Amount, Digest, StrictDecoder, TimeMs, encode
 from node.home.directory import Database
-from tests.world.chain import Chain, proven_value
-from tests.world.genesis import INVOICES, LAND, MYR, THB, address, key_weight, make_economy
-from tests.world.operations import (
+from tests.support.chain import Chain, proven_value
+from tests.support.genesis import INVOICES, LAND, MYR, THB, address, key_weight, make_economy
+from tests.support.operations import (
     DOCUMENT,
     LOT,
     OTHER_DOCUMENT,

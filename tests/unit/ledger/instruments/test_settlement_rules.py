@@ -19,9 +19,9 @@ from ledger.instruments.settlements import (
     settlement_id,
 )
 from ledger.values import Amount, Digest, encode
-from tests.world.chain import Chain
-from tests.world.genesis import MYR, THB, address, make_economy
-from tests.world.operations import LOT, affirm, cancel, charge, leg, propose_settlement, title
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, THB, address, make_economy
+from tests.support.operations import LOT, affirm, cancel, charge, leg, propose_settlement, title
 
 ALICE = address("alice")
 BOB = address("bob")

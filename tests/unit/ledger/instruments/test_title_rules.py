@@ -13,9 +13,9 @@ from ledger.instruments.organisations import RevokeLicence
 from ledger.instruments.titles import TitleDischarged, TitleEncumbered
 from ledger.records import AccountStatus, Asset, AssetClass
 from ledger.values import AMOUNT_MAX, Amount, Digest, Height, TimeMs
-from tests.world.chain import Chain
-from tests.world.genesis import LAND, MYR, address, make_economy
-from tests.world.operations import (
+from tests.support.chain import Chain
+from tests.support.genesis import LAND, MYR, address, make_economy
+from tests.support.operations import (
     DOCUMENT,
     LOT,
     OTHER_DOCUMENT,

@@ -22,11 +22,11 @@ from node.admission.control import RETRY_AFTER_S
 from node.admission.pipeline import Admission
 from node.admission.queue import SubmitResult
 from node.core import mempool
+from tests.support.chain import Chain
+from tests.support.genesis import GENESIS_TIME_MS
+from tests.support.node import InlineVerifier, make_core, running, until
+from tests.support.operations import DOCUMENT, affirm, large_operation, pay, register
 from tests.unit.waiting import DEADLINE_S, NEVER_S
-from tests.world.chain import Chain
-from tests.world.genesis import GENESIS_TIME_MS
-from tests.world.node import InlineVerifier, make_core, running, until
-from tests.world.operations import DOCUMENT, affirm, large_operation, pay, register
 
 PEER = PeerId(b"p" * 32)
 PAY = pay("bob", 1)

@@ -26,10 +26,10 @@ from node.admission.pipeline import Admission
 from node.admission.queue import SubmitResult
 from node.core import mempool
 from node.core.clock import CpuTimers
-from tests.world.chain import Chain
-from tests.world.genesis import GENESIS_TIME_MS, address, key_weight, make_key
-from tests.world.node import InlineVerifier, make_core, running, until
-from tests.world.operations import pay, register
+from tests.support.chain import Chain
+from tests.support.genesis import GENESIS_TIME_MS, address, key_weight, make_key
+from tests.support.node import InlineVerifier, make_core, running, until
+from tests.support.operations import pay, register
 
 PEER = PeerId(b"p" * 32)
 

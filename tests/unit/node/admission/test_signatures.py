@@ -13,10 +13,10 @@ from ledger.transaction import decode_transaction, wire_hash
 from ledger.values import encode
 from node.admission.pipeline import Admission
 from node.core.shared import Core
-from tests.world.chain import Chain
-from tests.world.genesis import make_key
-from tests.world.node import InlineVerifier, make_core, running, until
-from tests.world.operations import pay
+from tests.support.chain import Chain
+from tests.support.genesis import make_key
+from tests.support.node import InlineVerifier, make_core, running, until
+from tests.support.operations import pay
 
 PEER = PeerId(b"p" * 32)
 each_signer = pytest.mark.parametrize("forged_index", range(3))

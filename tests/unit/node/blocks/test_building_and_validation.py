@@ -24,11 +24,11 @@ from node.blocks.validation import BlockValidator, has_valid_payload, payload_ma
 from node.core.epochs import Epochs
 from node.core.mempool import Mempool
 from node.core.progress import Progress
-from tests.world.chain import Chain
-from tests.world.engine import Net, validators
-from tests.world.genesis import GENESIS_TIME_MS, make_genesis, make_network
-from tests.world.node import make_core
-from tests.world.operations import DOCUMENT, affirm, large_operation, pay
+from tests.support.chain import Chain
+from tests.support.engine import Net, validators
+from tests.support.genesis import GENESIS_TIME_MS, make_genesis, make_network
+from tests.support.node import make_core
+from tests.support.operations import DOCUMENT, affirm, large_operation, pay
 
 NOW = GENESIS_TIME_MS + 500
 

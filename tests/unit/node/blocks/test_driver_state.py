@@ -15,11 +15,11 @@ from ledger.validators import VoteKind
 from ledger.values import Height
 from node.blocks.driver import Driver
 from node.blocks.pool import BlockPool, PoolBlock
+from tests.support.chain import Chain
+from tests.support.genesis import make_network
+from tests.support.node import DEADLINE_S, make_core, until
+from tests.support.operations import pay
 from tests.unit.storage.builders import make_round
-from tests.world.chain import Chain
-from tests.world.genesis import make_network
-from tests.world.node import DEADLINE_S, make_core, until
-from tests.world.operations import pay
 
 NONCE = bytes(range(16))
 

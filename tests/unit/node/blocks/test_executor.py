@@ -19,10 +19,10 @@ from node.blocks.block_size import Pacing
 from node.blocks.executor import STEP_WEIGHT, Executor, block_batch
 from node.blocks.pool import BlockPool, PoolBlock, assemble
 from node.core.threads import Writer
-from tests.world.chain import Chain, make_header
-from tests.world.genesis import make_genesis
-from tests.world.node import make_core, running, until
-from tests.world.operations import pay
+from tests.support.chain import Chain, make_header
+from tests.support.genesis import make_genesis
+from tests.support.node import make_core, running, until
+from tests.support.operations import pay
 
 SLICES = 4
 

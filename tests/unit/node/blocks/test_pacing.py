@@ -24,9 +24,9 @@ from node.blocks.block_size import (
 )
 from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BlockPool, assemble
-from tests.world.chain import Chain, make_header
-from tests.world.engine import Net
-from tests.world.node import make_core
+from tests.support.chain import Chain, make_header
+from tests.support.engine import Net
+from tests.support.node import make_core
 
 SLOW = SLOW_BLOCK_S + 0.1
 FAST = FAST_BLOCK_S / 2

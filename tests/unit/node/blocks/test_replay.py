@@ -15,10 +15,10 @@ from node.blocks.block_size import Pacing
 from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BlockPool
 from node.blocks.validation import BlockValidator
-from tests.world.chain import Chain, make_header
-from tests.world.genesis import GENESIS_TIME_MS
-from tests.world.node import make_core
-from tests.world.operations import pay
+from tests.support.chain import Chain, make_header
+from tests.support.genesis import GENESIS_TIME_MS
+from tests.support.node import make_core
+from tests.support.operations import pay
 
 NONCE = 77
 

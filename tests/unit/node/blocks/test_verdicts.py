@@ -17,10 +17,10 @@ from node.blocks.block_size import Pacing
 from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BlockPool, assemble
 from node.blocks.validation import BlockValidator
-from tests.world.chain import Chain
-from tests.world.genesis import make_genesis
-from tests.world.node import make_core
-from tests.world.operations import large_operation, pay
+from tests.support.chain import Chain
+from tests.support.genesis import make_genesis
+from tests.support.node import make_core
+from tests.support.operations import large_operation, pay
 
 
 class Voter:

@@ -12,9 +12,9 @@ from ledger.errors import BodyMismatch, LedgerError, NonCanonicalEncoding
 from ledger.instruments.governance import SetParameters
 from ledger.values import Epoch, Height, encode
 from node.core.epochs import Epochs, Participation, decode_validators, validate_next_validators
-from tests.world.chain import Chain, make_header
-from tests.world.genesis import make_network, validator
-from tests.world.node import make_core
+from tests.support.chain import Chain, make_header
+from tests.support.genesis import make_network, validator
+from tests.support.node import make_core
 
 MEMBERS = Chain(make_network()).members
 

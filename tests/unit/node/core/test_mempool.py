@@ -10,9 +10,9 @@ from ledger.transaction import DecodedTransaction
 from ledger.values import TimeMs
 from node.core import mempool as module
 from node.core.mempool import Mempool
-from tests.world.chain import Chain
-from tests.world.genesis import address
-from tests.world.operations import pay
+from tests.support.chain import Chain
+from tests.support.genesis import address
+from tests.support.operations import pay
 
 NOW = TimeMs(1_700_000_000_000)
 CHAIN = Chain()

@@ -6,9 +6,9 @@ import asyncio
 
 from ledger.values import Digest, Height, TimeMs
 from node.core.progress import SAMPLE_INTERVAL_MS, SAMPLES_MAX, Progress
+from tests.support.chain import Chain
+from tests.support.node import DEADLINE_S
 from tests.unit.waiting import NEVER_S
-from tests.world.chain import Chain
-from tests.world.node import DEADLINE_S
 
 NOW = TimeMs(1_700_000_000_000)
 

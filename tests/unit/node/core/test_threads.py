@@ -17,7 +17,7 @@ from node.core.threads import Verifier, Writer
 from node.errors import FatalError
 from storage.errors import WriteError
 from storage.kv import Batch, MemoryStore
-from tests.world.node import DEADLINE_S
+from tests.support.node import DEADLINE_S
 
 
 class Disk(MemoryStore):

@@ -21,9 +21,9 @@ from node.http import server
 from node.node import Node
 from tests.cluster.api import Api, Response
 from tests.cluster.cluster import free_port
+from tests.support.node import in_a_thread
+from tests.support.wallet import Wallet
 from tests.unit.waiting import DEADLINE_S, wait_until
-from tests.world.node import in_a_thread
-from tests.world.wallet import Wallet
 
 JSON = {"Content_Type": "application/json"}
 

@@ -6,8 +6,8 @@ from typing import Final
 
 import pytest
 
+from tests.support.wallet import operation
 from tests.unit.node.http.conftest import Served
-from tests.world.wallet import operation
 
 REGISTER: Final = "issuer/DEED"
 TITLES: Final = [f"{REGISTER}:{number}/A" for number in range(9)]

@@ -10,10 +10,10 @@ import pytest
 from node.core.clock import now_ms
 from node.health import readiness
 from node.http.routes import attestations
+from tests.support.wallet import operation
 from tests.unit.mbi.commands import mbi_error, mbi_json
 from tests.unit.node.http.conftest import Served
 from tests.unit.node.http.test_records import all_items
-from tests.world.wallet import operation
 
 HOUR_MS = 3_600_000
 

@@ -9,8 +9,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from ledger.validators import members_of
 from node.health.voters import spare_validators
-from tests.world.engine import validators
-from tests.world.node import metrics_page
+from tests.support.engine import validators
+from tests.support.node import metrics_page
 
 
 @pytest.mark.parametrize("sizes", [(1, 0), (2, 2), (5, 2), (3, 4)])

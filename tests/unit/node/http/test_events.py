@@ -23,12 +23,12 @@ from node.http.event_ids import END_INDEX, Position
 from node.http.routes import events
 from node.http.routing import NODE
 from node.http.transaction_models import final_transactions
+from tests.support.chain import Chain
+from tests.support.genesis import address, make_network
+from tests.support.node import make_observer
+from tests.support.wallet import operation
 from tests.unit.node.http.conftest import Served
 from tests.unit.waiting import DEADLINE_S, wait_until
-from tests.world.chain import Chain
-from tests.world.genesis import address, make_network
-from tests.world.node import make_observer
-from tests.world.wallet import operation
 
 Event = dict[str, Any]
 

@@ -15,6 +15,7 @@ from node.http.limits import budget
 from node.http.limits import per_request as limits
 from node.http.limits.connection import HttpConnection
 from node.http.routes import events, submission
+from tests.support.wallet import operation
 from tests.unit.node.http.conftest import Served
 from tests.unit.node.http.limited import (
     ATTACKER,
@@ -28,7 +29,6 @@ from tests.unit.node.http.limited import (
     request_bytes,
 )
 from tests.unit.waiting import NEVER_S, wait_until
-from tests.world.wallet import operation
 
 LONG_POLL_PATH = "/v1/blocks/99999999/ids?timeout=30"
 LONG_POLL = request_bytes(LONG_POLL_PATH)

@@ -14,8 +14,8 @@ from node.core.clock import now_ms
 from node.home.keyfiles import read_key
 from storage.relations import related_ids
 from storage.schema import Topic
+from tests.support.wallet import Wallet, operation
 from tests.unit.node.http.conftest import Served
-from tests.world.wallet import Wallet, operation
 
 MYR = "issuer/MYR"
 

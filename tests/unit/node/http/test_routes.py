@@ -19,12 +19,12 @@ from node.http.examples import example_responses
 from node.http.problems import problem_kinds
 from node.http.routes.blocks import epochs
 from node.http.routing import PageRequest
+from tests.support.chain import Chain
+from tests.support.genesis import make_network
+from tests.support.node import make_observer
+from tests.support.wallet import operation
 from tests.unit.node.http.conftest import Served
-from tests.unit.node.http.record_examples import example_errors, routes_with_text
-from tests.world.chain import Chain
-from tests.world.genesis import make_network
-from tests.world.node import make_observer
-from tests.world.wallet import operation
+from tools.generate.api_examples import example_errors, routes_with_text
 
 DOCUMENT: Final = openapi.openapi_document()
 GET_ROUTES: Final = {
@@ -80,7 +80,7 @@ def test_response_matches_its_openapi_schema(served: Served, path: str) -> None:
 
 
 def test_every_example_response_matches_its_schema() -> None:
-    """Run ``python -m tests.unit.node.http.record_examples`` to update the examples."""
+    """Run ``python -m tools.generate.api_examples`` to update the examples."""
     routes = routes_with_text()
     errors = {route_id: example_errors(content) for route_id, (_, content) in routes.items()}
     assert {route_id: found for route_id, found in errors.items() if found} == {}

@@ -7,9 +7,9 @@ import asyncio
 from ledger.block import block_hash
 from ledger.records import Asset, Organisation
 from node.http.routes.search import search
-from tests.world.chain import Chain
-from tests.world.genesis import make_economy, make_network
-from tests.world.node import make_observer
+from tests.support.chain import Chain
+from tests.support.genesis import make_economy, make_network
+from tests.support.node import make_observer
 
 
 async def test_hash_of_a_proposal_that_lost_does_not_find_the_winning_block() -> None:

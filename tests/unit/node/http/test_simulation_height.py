@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from ledger.execution import simulate
 from node.http.routes.submission import to_simulation
-from tests.world.chain import Chain
-from tests.world.genesis import make_genesis
-from tests.world.node import make_observer
-from tests.world.operations import pay
+from tests.support.chain import Chain
+from tests.support.genesis import make_genesis
+from tests.support.node import make_observer
+from tests.support.operations import pay
 
 
 def test_the_height_includes_a_block_that_is_executed_but_not_stored_yet() -> None:

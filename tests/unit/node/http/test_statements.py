@@ -23,12 +23,12 @@ from node.node import Node
 from storage.schema import SPAN_HEIGHTS
 from tests.cluster.api import Api, NoResponse
 from tests.cluster.cluster import free_port
+from tests.support.chain import Chain, write_batch
+from tests.support.genesis import LAND, MYR, THB, address, make_economy
+from tests.support.node import in_a_thread, make_observer
+from tests.support.operations import affirm, cancel, leg, mint, pay, propose_settlement, title
 from tests.unit.node.http.conftest import Served
 from tests.unit.waiting import wait_until
-from tests.world.chain import Chain, write_batch
-from tests.world.genesis import LAND, MYR, THB, address, make_economy
-from tests.world.node import in_a_thread, make_observer
-from tests.world.operations import affirm, cancel, leg, mint, pay, propose_settlement, title
 
 ALICE, BOB, CAROL, DAVE = (
     format_address(address(name)) for name in ("alice", "bob", "carol", "dave")

@@ -23,9 +23,9 @@ from node.http.request_body import BODY_BYTES_MAX
 from node.http.routes import faucet
 from node.http.routes.submission import BATCH_TRANSACTIONS_MAX
 from node.http.routing import ROUTES
+from tests.support.operations import register
 from tests.unit.node.http.conftest import JSON, Served
 from tests.unit.waiting import DEADLINE_S, until, wait_until
-from tests.world.operations import register
 
 MSGPACK = {"Content_Type": "application/msgpack"}
 HEAD = b"POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/msgpack\r\n"

@@ -30,9 +30,9 @@ from node.home.config import DEV_RETENTION_S_MIN
 from node.home.directory import Database
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, KeyValueStore, MemoryStore
 from storage.schema import SPAN_HEIGHTS
-from tests.world.chain import Chain
-from tests.world.genesis import MYR, THB, make_economy, make_network, validator
-from tests.world.operations import (
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, THB, make_economy, make_network, validator
+from tests.support.operations import (
     DOCUMENT,
     affirm,
     cancel,
@@ -76,7 +76,7 @@ def add_activity(chain: Chain, number: int) -> None:
 @pytest.fixture(scope="package")
 def archive() -> Chain:
     """A complete, read-only chain with set changes before and inside its last ten minutes."""
-    with patch("tests.world.chain.BLOCK_INTERVAL_MS", BLOCK_INTERVAL_MS):
+    with patch("tests.support.chain.BLOCK_INTERVAL_MS", BLOCK_INTERVAL_MS):
         chain = Chain(make_genesis_with_everything())
         chain.block(chain.wire("alice", AnchorRecord(None, OLD_KEY, DOCUMENT), pay("bob", 1)))
         add_activity(chain, 0)

@@ -23,14 +23,14 @@ from node.http.routes import snapshot
 from node.node import Node
 from tests.cluster.api import Api, Response
 from tests.cluster.cluster import free_port
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, address
+from tests.support.node import in_a_thread, make_observer
+from tests.support.operations import pay
 from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.node.http.limited import read_until_closed
 from tests.unit.node.snapshots.conftest import OLD_KEY
 from tests.unit.waiting import DEADLINE_S, NEVER_S, wait_until
-from tests.world.chain import Chain
-from tests.world.genesis import MYR, address
-from tests.world.node import in_a_thread, make_observer
-from tests.world.operations import pay
 
 FIRST_HEIGHT: Final = 64
 ALICE: Final = format_address(address("alice"))

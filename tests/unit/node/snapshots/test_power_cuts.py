@@ -22,10 +22,10 @@ from node.errors import HomeError
 from node.home.directory import DATA, MARKER, Database, init_home, read_genesis
 from storage.errors import OpenError
 from storage.signer import open_database
+from tests.support.chain import Chain, write_batch
 from tests.unit.mbi.commands import mbi
 from tests.unit.node.snapshots.conftest import export
 from tests.unit.storage.builders import make_round, no_block
-from tests.world.chain import Chain, write_batch
 
 OLD: Final = "data.old"
 COMMANDS: Final = ("rejoin", "restore snapshot")

@@ -34,12 +34,12 @@ from storage.schema import (
     decode_height,
     encode_height,
 )
+from tests.support.chain import Chain, write_batch
+from tests.support.genesis import make_genesis
+from tests.support.node import make_homes
+from tests.support.operations import pay
 from tests.unit.mbi.commands import mbi
 from tests.unit.node.snapshots.conftest import BLOCK_INTERVAL_MS, contents, prune
-from tests.world.chain import Chain, write_batch
-from tests.world.genesis import make_genesis
-from tests.world.node import make_homes
-from tests.world.operations import pay
 
 
 def test_only_the_genesis_and_the_boundary_blocks_remain(archive: Chain, pruned: Database) -> None:
@@ -126,7 +126,7 @@ def test_a_step_is_bounded_and_compaction_frees_the_disk_space(
 ) -> None:
     monkeypatch.setattr(pruning, "GARBAGE_BYTES_MIN", 1024)
     monkeypatch.setattr(pruning, "BATCH_TRANSACTIONS", 100)
-    monkeypatch.setattr("tests.world.chain.BLOCK_INTERVAL_MS", 60_000)
+    monkeypatch.setattr("tests.support.chain.BLOCK_INTERVAL_MS", 60_000)
 
     def table_bytes() -> int:
         return sum(path.stat().st_size for path in (tmp_path / DATA).glob("*.ldb"))
@@ -188,7 +188,7 @@ def test_the_audit_reports_where_the_history_begins(home: Path, archive: Chain) 
 def test_a_forged_state_with_a_matching_head_record_is_never_reported_as_verified(
     home: Path, archive: Chain, is_certified: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tests.world.chain.BLOCK_INTERVAL_MS", BLOCK_INTERVAL_MS)
+    monkeypatch.setattr("tests.support.chain.BLOCK_INTERVAL_MS", BLOCK_INTERVAL_MS)
     with closing(LevelDBStore.open(home / DATA)) as store:
         database = Database(store, archive.chain_id)
         head = database.chain.head()

@@ -43,6 +43,9 @@ from storage.schema import VOTES
 from storage.signer import open_database
 from storage.staging import staging_directory
 from tests.cluster.programs import MBI
+from tests.support.chain import Chain, write_batch
+from tests.support.genesis import validator
+from tests.support.operations import pay
 from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.node.snapshots.conftest import (
     contents,
@@ -52,9 +55,6 @@ from tests.unit.node.snapshots.conftest import (
     restore,
 )
 from tests.unit.waiting import DEADLINE_S, wait_until
-from tests.world.chain import Chain, write_batch
-from tests.world.genesis import validator
-from tests.world.operations import pay
 
 
 def test_a_restored_database_equals_a_pruned_one(restored: Database, pruned: Database) -> None:

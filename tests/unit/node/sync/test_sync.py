@@ -43,9 +43,9 @@ from p2p.messages import (
     Response,
     Transactions,
 )
-from tests.world.chain import Chain
-from tests.world.genesis import make_network
-from tests.world.node import DEADLINE_S, InlineVerifier, make_core, until
+from tests.support.chain import Chain
+from tests.support.genesis import make_network
+from tests.support.node import DEADLINE_S, InlineVerifier, make_core, until
 
 HONEST = PeerId(b"h" * 32)
 LIAR = PeerId(b"l" * 32)

@@ -1,0 +1,1 @@
+"""The searches for consensus bugs, and transcripts of the engine's inputs and effects."""

@@ -1,0 +1,22 @@
+"""A deterministic simulator that runs whole networks with virtual time and injected faults.
+
+The simulated nodes run the production consensus engine, ledger, block handling and storage code.
+Time, the network and the disks are simulated, in a single thread. A seed determines the size of the
+network, its faults, its Byzantine validators and every random choice, so a failing seed can be
+replayed event by event. A run injects faults, then heals the network and requires progress. The
+invariants in :mod:`tests.consensus.simulation.checker` are checked throughout.
+
+Modules:
+
+* ``options`` derives a run's parameters from its seed, and ``simulation`` drives its phases.
+* ``universe`` builds the keys and the genesis, and ``world`` assembles the network.
+* ``process`` and ``components`` connect the production components of one node to the simulator.
+* ``workload`` submits transfers and governance changes.
+* ``hardware`` simulates time, links and disks, and ``faults`` decides when they fail.
+* ``leaders`` makes a validator slow, distant or otherwise a bad leader while it stays connected.
+* ``byzantine``, ``puppets`` and ``forgery`` implement the Byzantine validators.
+* ``test_scenarios`` scripts situations that random runs rarely reach.
+* ``mutants`` injects known bugs, to confirm that the simulator detects them.
+
+The simulator does not cover asyncio tasks, threads, TLS, LevelDB or HTTP.
+"""

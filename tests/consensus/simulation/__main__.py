@@ -1,0 +1,210 @@
+"""Command line of the simulator: run many seeds, replay one seed, or test the mutants.
+
+    python -m tests.consensus.simulation --seeds 0..2000 --jobs 2    run seeds and print a JSON
+    summary python -m tests.consensus.simulation --seed 41 --trace           replay one seed and
+    print every event python -m tests.consensus.simulation --mutants --jobs 2          check that
+    every injected bug is detected
+
+The exit code is 1 if a seed fails or a mutant is not detected.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import json
+import signal
+import sys
+import time
+import traceback
+from collections import Counter
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from tests.consensus.simulation.mutants import MUTANTS, Finding, find
+from tests.consensus.simulation.options import expand
+from tests.consensus.simulation.simulation import Result, run
+
+GC_THRESHOLD: Final = 500_000
+"""Number of allocations that triggers garbage collection. Most runs allocate fewer objects."""
+
+CHUNK_SEEDS: Final = 8
+"""Number of seeds that a worker process receives at a time."""
+
+PROGRESS_SECONDS: Final = 10.0
+"""Interval between progress reports."""
+
+SEED_SECONDS_MAX: Final = 60.0
+"""CPU time after which a seed counts as hanging. Most seeds need less than a second."""
+
+
+class Hang(BaseException):
+    """A seed exceeded its time limit.
+
+    It is not an ``Exception``, because the ledger would turn that into a failed receipt.
+    """
+
+
+def _interrupt(*_: object) -> None:
+    raise Hang
+
+
+def reduce_garbage_collection() -> None:
+    """Avoid garbage collection during a run, since most objects live until the run ends."""
+    gc.freeze()
+    gc.set_threshold(GC_THRESHOLD)
+
+
+def run_with_time_limit(seed: int) -> Result:
+    """Run one seed and free its memory. A hanging seed fails with a stack trace."""
+    signal.signal(signal.SIGPROF, _interrupt)
+    signal.setitimer(signal.ITIMER_PROF, SEED_SECONDS_MAX)
+    try:
+        result = run(expand(seed))
+    except Hang:
+        detail = f"exceeded {SEED_SECONDS_MAX:g} s of CPU time\n{traceback.format_exc()}"
+        result = Result(seed, invariant="HANG", detail=detail)
+    finally:
+        signal.setitimer(signal.ITIMER_PROF, 0)
+    gc.collect()
+    return result
+
+
+def explain(result: Result) -> str:
+    """Describe a failed seed, including the command that replays it."""
+    return (
+        f"seed {result.seed} violates {result.invariant} at {result.at_ms} ms: {result.detail}\n"
+        f"  options: {expand(result.seed)}\n"
+        f"  replay:  python -m tests.consensus.simulation --seed {result.seed} --trace"
+    )
+
+
+@dataclass(slots=True)
+class CampaignStatistics:
+    """Running totals over the seeds of a campaign."""
+
+    seeds: range
+    failed: list[int] = field(default_factory=list)
+    totals: Counter[str] = field(default_factory=Counter)
+    faults: Counter[str] = field(default_factory=Counter)
+    coverage: Counter[str] = field(default_factory=Counter)
+    kinds: Counter[str] = field(default_factory=Counter)
+    """Number of seeds with each network size, feature and Byzantine behaviour."""
+    healed: list[tuple[int, int]] = field(default_factory=list)
+    """For each seed, the milliseconds from healing to finality, and the seed's number."""
+
+    def add(self, result: Result) -> None:
+        """Add the result of one run."""
+        if result.invariant is not None:
+            self.failed.append(result.seed)
+        self.totals["seeds"] += 1
+        for name in ("virtual_ms", "events", "height", "epochs", "views", "transactions"):
+            self.totals[name] += getattr(result, name)
+        self.totals["evidence"] += result.evidence
+        self.faults += result.faults
+        self.coverage += result.coverage
+        if result.healed_ms is not None:
+            self.healed.append((result.healed_ms, result.seed))
+        options = expand(result.seed)
+        self.kinds[f"{options.government}+{options.commercial} validators"] += 1
+        self.kinds["whole chamber Byzantine"] += options.whole_chamber
+        self.kinds["real signatures"] += options.real_signatures
+        self.kinds["changing sets"] += options.change_every_ms > 0
+        self.kinds.update({f"with {behaviour}" for _, behaviour in options.byzantine})
+
+    def summary(self, elapsed_s: float) -> dict[str, object]:
+        """Return the statistics in a form that can be written as JSON."""
+        healed = sorted(self.healed) or [(0, self.seeds.start)]
+        return {
+            "first_seed": self.seeds.start,
+            "failed": self.failed,
+            "elapsed_s": round(elapsed_s, 1),
+            "seeds_per_second": round(self.totals["seeds"] / max(elapsed_s, 0.001), 2),
+            **self.totals,
+            "healing_ms": {
+                "p50": healed[len(healed) // 2][0],
+                "p99": healed[len(healed) * 99 // 100][0],
+                "worst": healed[-1][0],
+                "worst_seed": healed[-1][1],
+            },
+            "faults": dict(self.faults.most_common()),
+            "kinds_of_seeds": dict(self.kinds.most_common()),
+            "coverage": dict(sorted(self.coverage.items())),
+        }
+
+
+def main(argv: list[str] | None = None) -> int:
+    """Run the command and return its exit code."""
+    formatter = argparse.RawDescriptionHelpFormatter
+    parser = argparse.ArgumentParser(
+        "python -m tests.consensus.simulation", None, __doc__, formatter_class=formatter
+    )
+    parser.add_argument("--seeds", default="0..200", help="range a..b, excluding b")
+    parser.add_argument("--seed", type=int, help="run this seed only")
+    parser.add_argument("--trace", action="store_true", help="print every event (with --seed)")
+    parser.add_argument(
+        "--mutants", action="store_true", help="check that every mutant is detected"
+    )
+    parser.add_argument("--jobs", type=int, default=1, help="number of worker processes")
+    parser.add_argument("--out", type=Path, help="also keep the current summary in this file")
+    arguments = parser.parse_args(argv)
+    if arguments.seed is not None:
+        result = run(expand(arguments.seed), print if arguments.trace else None)
+        print(result if result.invariant is None else explain(result))
+        return 0 if result.invariant is None else 1
+    with ProcessPoolExecutor(arguments.jobs, initializer=reduce_garbage_collection) as pool:
+        if arguments.mutants:
+            return print_mutants(pool)
+        first, _, last = arguments.seeds.partition("..")
+        return run_many(range(int(first), int(last)), pool, arguments.out)
+
+
+def run_many(seeds: range, pool: ProcessPoolExecutor, out: Path | None) -> int:
+    """Run a range of seeds with progress reports, and return the exit code."""
+    statistics = CampaignStatistics(seeds)
+    started = reported = time.monotonic()
+    for result in pool.map(run_with_time_limit, seeds, chunksize=CHUNK_SEEDS):
+        statistics.add(result)
+        if result.invariant is not None:
+            print(explain(result), file=sys.stderr, flush=True)
+        if time.monotonic() - reported > PROGRESS_SECONDS:
+            reported = time.monotonic()
+            done = statistics.totals["seeds"]
+            rate = statistics.totals["seeds"] / (reported - started)
+            progress = (
+                f"{done}/{len(seeds)} seeds, {len(statistics.failed)} failed, {rate:.1f} seeds/s"
+            )
+            print(progress, file=sys.stderr, flush=True)
+            if out is not None:
+                out.write_text(json.dumps(statistics.summary(reported - started), indent=2) + "\n")
+    text = json.dumps(statistics.summary(time.monotonic() - started), indent=2)
+    if out is not None:
+        out.write_text(text + "\n")
+    print(text)
+    return 1 if statistics.failed else 0
+
+
+def find_mutant(number: int) -> Finding:
+    """Test one mutant. It is passed by index, because its patches cannot be pickled."""
+    return find(MUTANTS[number])
+
+
+def print_mutants(pool: ProcessPoolExecutor) -> int:
+    """Print a table of the mutants and the check that detected each; return the exit code."""
+    print("| mutant | found by | seeds | seed |\n|---|---|---|---|", flush=True)
+    missed = 0
+    for finding in pool.map(find_mutant, range(len(MUTANTS))):
+        missed += not finding.detected_by
+        detected_by = finding.detected_by or f"**not found**: {finding.detail}"
+        seed = "" if finding.seed is None else str(finding.seed)
+        print(
+            f"| {finding.mutant} | {detected_by} | {finding.seeds or 'scenario'} | {seed} |",
+            flush=True,
+        )
+    return 1 if missed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

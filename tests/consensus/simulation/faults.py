@@ -1,0 +1,297 @@
+"""Schedules the faults of a run's first phase, and heals the network afterwards.
+
+Each kind of fault is a recurring event at random intervals. :meth:`Faults.heal` stops these events
+and repairs the *core*, the nodes that must then make progress: it reconnects and restarts them, and
+gives them good clocks and disks. Validators outside the core stay crashed, isolated or faulty.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ledger.validators import RoundNumber
+from ledger.values import Epoch, View
+from storage.schema import QUARANTINE_KEY, SIGN_FLOOR_KEY, decode_round
+from tests.consensus.simulation.hardware import Image
+from tests.consensus.simulation.leaders import FaultyLeader
+from tests.consensus.simulation.options import has_quorum_without
+from tests.consensus.simulation.process import Node
+from tests.consensus.simulation.workload import Governance
+from tests.consensus.simulation.world import World
+
+DOWN_MS: Final = (10, 200, 3_000, 12_000)
+"""Upper bounds for the downtime of a crashed node. Each crash picks one bound at random."""
+
+HOUR_MS: Final = 3_600_000
+
+HEALED_CLOCK_MS: Final = 200
+"""Maximum clock error after healing. Rule V2 tolerates a difference of 500 ms."""
+
+HEALED_EXECUTION_MS: Final = 5
+"""Maximum time to execute a block after healing, so that any backlog clears."""
+
+
+class Faults:
+    """The fault schedule of one run."""
+
+    def __init__(self, world: World, governance: Governance) -> None:
+        self.world = world
+        self._governance = governance
+        self.is_stopped = False
+        self.core: tuple[int, ...] = ()
+        """Indexes of the nodes that must make progress after healing."""
+        self._random = world.random
+        self._options = world.options
+        self._old_image: Image | None = None
+        self._has_lost_disk = False
+        self._latest_clock_ms = 0
+        self._faulty_leaders: dict[int, FaultyLeader] = {}
+
+    def start(self) -> None:
+        """Schedule the first fault of each kind."""
+        options = self._options
+        for every_ms, inject in (
+            (options.partition_every_ms, self._partition),
+            (options.clog_every_ms, self._clog),
+            (options.crash_every_ms, self._crash),
+            (3_000 if options.disk_loss else 0, self._lose_disk),
+            (4_000 if options.disk_loss and options.disk_damage else 0, self._damage_disk),
+            (4_000 if options.chamber_stops else 0, self._stop_chamber),
+            (2_000 if options.disk_slow_ms else 0, self._slow_disk),
+            (2_500 if options.sync_errors else 0, self._fail_next_sync),
+            (3_000 if options.clock_skew_ms else 0, self._skew_clock),
+            (3_000 if options.execution_ms else 0, self._slow_execution),
+            (4_000 if options.hours_jump else 0, self._jump_an_hour),
+        ):
+            if every_ms:
+                self._repeat(every_ms, inject)
+        for node in self.world.nodes.values():
+            node.verification_ms = options.verification_ms
+            self._set_clock(node)
+        for name, fault in options.faulty_leaders:
+            index = self.world.names[name]
+            self._faulty_leaders[index] = FaultyLeader(self.world, index, fault)
+
+    def heal(self) -> None:
+        """Stop injecting faults, choose the core, and repair its nodes."""
+        self.is_stopped = True
+        world = self.world
+        # Move the clocks to the latest time that a block may have, or no new block would be valid.
+        world.clock_ms = self._latest_clock_ms
+        for node in world.nodes.values():
+            if node.disk.damaged:
+                self.world.replace_disk(node)
+        outside = self._choose_outside() if self._options.outside_core else []
+        self.core = tuple(index for index in world.nodes if index not in outside)
+        connected = [index for index in world.node_indexes if index not in outside]
+        for index, faulty_leader in self._faulty_leaders.items():
+            if index in self.core:
+                faulty_leader.recover()
+        world.reconnect_all()
+        world.net.heal(connected, self._options.delta_ms)
+        for index in outside:
+            if index in self._faulty_leaders:
+                world.count("faulty leader after healing")
+            else:
+                self._disable_permanently(world.nodes[index])
+        for index in self.core:
+            node = world.nodes[index]
+            node.disk.sync_ms = 0
+            node.disk.sync_fails = False
+            node.execution_ms = min(node.execution_ms, HEALED_EXECUTION_MS)
+            node.verification_ms = min(node.verification_ms, HEALED_EXECUTION_MS)
+            node.clock_offset_ms = self._random.randint(-HEALED_CLOCK_MS, HEALED_CLOCK_MS)
+            if node.process is not None:
+                node.process.crash_after = None
+            world.boot(node)
+        world.timeline.record(f"healed: core {self.core}, outside {outside}")
+
+    def _choose_outside(self) -> list[int]:
+        """Choose as many honest validators as the quorum of every possible set can do without."""
+        world = self.world
+        names = list(world.names)
+        sets = self._governance.possible_sets()
+        failed = {names[index] for index in world.byzantine}
+        honest = [index for index in world.nodes if index < len(names)]
+        failed |= {names[index] for index in honest if self._is_unable_to_vote(index)}
+        outside: list[int] = []
+        for index in self._random.sample(honest, len(honest)):
+            failed_with_node = failed | {names[index]}
+            if names[index] not in failed and all(
+                has_quorum_without(each, failed_with_node) for each in sets
+            ):
+                failed = failed_with_node
+                outside.append(index)
+        return outside
+
+    def _is_unable_to_vote(self, index: int) -> bool:
+        """Return whether a node is in quarantine, or the network has not passed its sign floor."""
+        node = self.world.nodes[index]
+        floor = node.disk.live.get(SIGN_FLOOR_KEY)
+        rounds = [
+            RoundNumber(p.replica.epoch, p.replica.view) for p in self.world.running().values()
+        ]
+        highest = max(rounds, default=RoundNumber(Epoch(0), View(0)))
+        return is_quarantined(node) or (floor is not None and decode_round(floor) >= highest)
+
+    def _disable_permanently(self, node: Node) -> None:
+        if self._random.random() < 0.5:
+            self.world.crash(node, "permanently")
+        else:
+            self.world.net.isolate(node.index)
+            self.world.count("isolated permanently")
+
+    # --- Individual faults ------------------------------------------------------------------------
+
+    def _schedule(self, delay_ms: int, action: Callable[..., None], *arguments: object) -> None:
+        """Schedule an action that is skipped if the network has healed by then."""
+        self.world.timeline.after(delay_ms, lambda: None if self.is_stopped else action(*arguments))
+
+    def _repeat(self, every_ms: int, inject: Callable[[], None]) -> None:
+        def recur() -> None:
+            inject()
+            self._repeat(every_ms, inject)
+
+        self._schedule(self._random.randint(every_ms // 4, 2 * every_ms), recur)
+
+    def _random_node(self) -> Node:
+        return self.world.nodes[self._random.choice(tuple(self.world.nodes))]
+
+    def _partition(self) -> None:
+        world = self.world
+        random = self._random
+        world.reconnect_all()
+        pairs = tuple(world.net.links)
+        shape = random.choice(("none", "split", "one-way", "isolate", "isolate one-way"))
+        side = {index for index in world.node_indexes if random.random() < 0.5}
+        isolated = random.choice(world.node_indexes)
+        is_cut: Callable[[tuple[int, int]], bool] = {
+            "none": lambda pair: False,
+            "split": lambda pair: (pair[0] in side) != (pair[1] in side),
+            "one-way": lambda pair: random.random() < 0.3,
+            "isolate": lambda pair: isolated in pair,
+            "isolate one-way": lambda pair: pair[0] == isolated,
+        }[shape]
+        chosen = {pair for pair in pairs if is_cut(pair)}
+        world.net.cut(chosen)
+        world.timeline.record(f"partition: {shape} {sorted(chosen)}")
+        world.count(f"partition: {shape}")
+        if shape in ("split", "isolate") and random.random() < 0.5:
+            world.count("disconnection")
+            for pair in sorted(chosen):
+                world.set_connected(*pair, connected=False)
+
+    def _clog(self) -> None:
+        net = self.world.net
+        for pair in self._random.sample(tuple(net.links), self._random.randint(1, 4)):
+            if not net.links[pair].is_clogged:
+                net.clog(pair)
+                self._schedule(self._random.randint(100, 4_000), net.unclog, pair)
+
+    def _crash(self) -> None:
+        nodes = [self._random_node()]
+        if self._options.crash_all and self._random.random() < 0.25:
+            nodes = list(self.world.nodes.values())
+            self.world.count("crash of all nodes")
+        down_ms = self._random.randint(1, self._random.choice(DOWN_MS))
+        for node in nodes:
+            if node.process is not None and node.is_up and self._random.random() < 0.7:
+                node.process.crash_after = self._random.randint(1, 8)
+                self._schedule(1_000, self._crash_now, node, node.process)
+            else:
+                self.world.crash(node, "between events")
+            self._schedule(1_000 + down_ms + self._random.randint(0, 50), self.world.boot, node)
+
+    def _crash_now(self, node: Node, process: object) -> None:
+        """Crash a process that has not yet produced enough effects to reach its planned crash."""
+        if node.process is process:
+            self.world.crash(node, "between events")
+
+    def _lose_disk(self) -> None:
+        node = self.world.nodes[self.world.names[self._options.disk_loss]]
+        if self._old_image is None or (self._has_lost_disk and is_quarantined(node)):
+            self._old_image = dict(node.disk.durable)
+            return
+        self.world.crash(node, "and loses its disk")
+        if self._random.random() < 0.5:
+            self.world.count("disk wiped")
+            self.world.restore_disk(node, {})
+        else:
+            self.world.count("old disk image restored")
+            self.world.restore_disk(node, self._old_image)
+        self._has_lost_disk = True
+        self._schedule(self._random.randint(1, 2_000), self.world.boot, node)
+
+    def _damage_disk(self) -> None:
+        """Corrupt an old record. The node stops when it reads that record."""
+        node = self.world.nodes[self.world.names[self._options.disk_loss]]
+        if self._has_lost_disk and is_quarantined(node):
+            return
+        node.disk.damage()
+        self._has_lost_disk = True
+        self.world.count("bit flipped in an old record")
+        self._schedule(self._random.randint(500, 3_000), self._repair, node)
+
+    def _repair(self, node: Node) -> None:
+        """Replace a node's disk if it is still corrupt, as an operator would."""
+        if node.disk.damaged:
+            self.world.replace_disk(node)
+
+    def _stop_chamber(self) -> None:
+        """Stop all nodes of one chamber. The chain halts until they return."""
+        world = self.world
+        world.count("chamber stopped")
+        down_ms = self._random.choice((2_000, 10_000, 60_000))
+        for name, index in world.names.items():
+            if name[0] == self._options.chamber_stops and (node := world.nodes.get(index)):
+                world.crash(node, "with its chamber")
+                self._schedule(down_ms + self._random.randint(0, 50), self.world.boot, node)
+
+    def _slow_disk(self) -> None:
+        self._random_node().disk.sync_ms = self._random.randint(0, self._options.disk_slow_ms)
+        self.world.count("disk slow")
+
+    def _fail_next_sync(self) -> None:
+        node = self._random_node()
+        if node.is_up:
+            node.disk.sync_fails = True
+            self.world.timeline.after(
+                self._random.randint(500, 3_000), self._restart_after_sync_error, node
+            )
+
+    def _restart_after_sync_error(self, node: Node) -> None:
+        node.disk.sync_fails = False
+        if not self.is_stopped:
+            self.world.boot(node)
+
+    def _skew_clock(self) -> None:
+        self._set_clock(self._random_node())
+        self.world.count("clock jump")
+
+    def _jump_an_hour(self) -> None:
+        """Move the clock of one node, or the clocks of all nodes, by an hour."""
+        jump_ms = self._random.choice((-HOUR_MS, HOUR_MS))
+        if self._random.random() < 0.5:
+            self._random_node().clock_offset_ms = jump_ms
+            # Nodes with fast clocks may form a quorum with a Byzantine node and finalize blocks
+            # with future timestamps.
+            self._latest_clock_ms = max(self._latest_clock_ms, self.world.clock_ms + jump_ms)
+            self.world.count("one clock jumps an hour")
+        else:
+            self.world.clock_ms += jump_ms
+            self._latest_clock_ms = max(self._latest_clock_ms, self.world.clock_ms)
+            self.world.count("all clocks jump an hour")
+
+    def _set_clock(self, node: Node) -> None:
+        skew_ms = self._options.clock_skew_ms
+        node.clock_offset_ms = self._random.randint(-skew_ms, skew_ms)
+
+    def _slow_execution(self) -> None:
+        self._random_node().execution_ms = self._random.randint(0, self._options.execution_ms)
+        self.world.count("execution slow")
+
+
+def is_quarantined(node: Node) -> bool:
+    """Return whether a node is in quarantine, or would be when it starts."""
+    return QUARANTINE_KEY in node.disk.live

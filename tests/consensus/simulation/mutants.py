@@ -1,0 +1,427 @@
+"""Deliberate bugs, called mutants, that the simulator must detect.
+
+A simulator that reports no violations is convincing only if it detects known bugs. Each mutant
+temporarily patches one safeguard out of the production code. It lists the invariants that a random
+run should then violate, and the number of seeds that this may take. If other safeguards mask the
+bug in random runs, the mutant names a scenario that detects it instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import count, islice
+from typing import Any, Final, NamedTuple
+from unittest.mock import patch
+
+import msgspec
+
+from consensus import engine, rounds, rules
+from consensus.catchup import CatchUp
+from consensus.engine import Engine
+from consensus.epochs import Replica
+from consensus.guard import Guard, Quarantine
+from consensus.messages import Certificate, Proposal
+from consensus.ports import Effect, EpochOpened, Outbox, PeerId, Persist, Restored, Verdict
+from consensus.rounds import Tally
+from ledger.block import Block, Header, block_hash
+from ledger.validators import ValidatorSet, Value, VoteKind
+from ledger.values import ZERO_DIGEST, Digest, StrictDecoder, View
+from node.blocks import validation
+from node.blocks.validation import BlockValidator, payload_matches_header
+from node.sync import fetches
+from node.sync.fetches import BadResponse, Fetch, FetchedBlock
+from p2p.messages import BLOCK_WIRE_BYTES_MAX, Response
+from storage.chain import ChainStore
+from tests.consensus.simulation import process
+from tests.consensus.simulation import test_scenarios as scenarios
+from tests.consensus.simulation.checker import Violation
+from tests.consensus.simulation.options import Options, expand
+from tests.consensus.simulation.simulation import run
+
+Replacement = tuple[object, str, object]
+"""The arguments of ``patch.object``: a module or class, an attribute name, and the new value."""
+
+
+def do_nothing(*_arguments: object, **_keywords: object) -> None:
+    """Replace a check with a function that accepts everything."""
+
+
+# --- Voting and persistence -----------------------------------------------------------------------
+
+
+def permits_without_nullified(self: Guard, kind: VoteKind, view: View, value: Value) -> bool:
+    """The signing guard ignores its own NULLIFY vote, and permits a FINALIZE in the same view."""
+    own_votes = [vote for vote in self.votes(view) if vote.kind is not VoteKind.NULLIFY]
+    is_consistent = kind is VoteKind.NULLIFY or all(vote.value == value for vote in own_votes)
+    return self.may_vote(view) and is_consistent
+
+
+def persist_without(**overrides: Any) -> Replacement:
+    """Return a patch that overwrites the given fields of every ``Persist`` effect."""
+    take = Outbox.take
+    without = partial(msgspec.structs.replace, **overrides)
+
+    def take_modified(self: Outbox) -> list[Effect]:
+        return [without(each) if isinstance(each, Persist) else each for each in take(self)]
+
+    return Outbox, "take", take_modified
+
+
+restore = Engine.restore
+
+
+def restore_without_count(self: Engine, restored: Restored) -> None:
+    """After a restart, the node resends its own votes but does not count them."""
+    restore(self, restored)
+    kept = [each for each in self.queue if each.func != self.count_vote]
+    self.queue.clear()
+    self.queue.extend(kept)
+
+
+def restore_without_quarantine(self: Engine, restored: Restored) -> None:
+    """A node that has lost its disk votes immediately."""
+    restore(self, replace(restored, quarantined=False))
+
+
+report = Quarantine.report
+
+
+def report_once(self: Quarantine, index: int, view: View) -> View:
+    """The first status response ends a quarantine."""
+    report(self, index, view)
+    return type(view)(self._highest_view + 1)
+
+
+# --- Quorums and certificates ---------------------------------------------------------------------
+
+
+def is_two_thirds(self: ValidatorSet, mask: int) -> bool:
+    """Exactly two thirds count as a quorum. This matters if the set's size is a multiple of 3."""
+    return 3 * mask.bit_count() >= 2 * self.size and all(
+        2 * (mask & chamber).bit_count() >= chamber.bit_count() for chamber in self._chamber_masks
+    )
+
+
+def is_without_chambers(self: ValidatorSet, mask: int) -> bool:
+    """More than two thirds of all validators are a quorum, regardless of their chambers."""
+    return 3 * mask.bit_count() > 2 * self.size
+
+
+missing_ancestry = rules.missing_ancestry
+
+
+def only_parent(*arguments: Any) -> list[View]:
+    """Rule A3 is not applied, so skipped views need no nullification."""
+    return [view for view in missing_ancestry(*arguments) if view == arguments[1]]
+
+
+on_certificate = Engine.on_certificate
+
+
+def ignore_notarization_after_nullify(
+    self: Engine, certificate: Certificate, source: PeerId | None
+) -> None:
+    """A node that has voted NULLIFY in a view ignores that view's notarization."""
+    has_nullified = self.guard.find_vote(certificate.view, VoteKind.NULLIFY) is not None
+    if certificate.kind is not VoteKind.NOTARIZE or not has_nullified:
+        on_certificate(self, certificate, source)
+
+
+# --- Epochs ---------------------------------------------------------------------------------------
+
+validate_header = rules.validate_header
+
+
+def validate_header_ignoring_boundary(header: Header, parent: Header, *rest: Any) -> None:
+    """A boundary block may have a child in its own epoch."""
+    plain = msgspec.structs.replace(parent, next_validator_set_hash=ZERO_DIGEST)
+    validate_header(header, plain, *rest)
+
+
+open_epoch = Replica._open_epoch
+
+
+def open_with_old_set(self: Replica, now_ms: int, event: EpochOpened) -> list[Effect]:
+    """The engine of a new epoch counts votes with the previous validator set."""
+    config = replace(event.config, validators=self._config.validators)
+    return open_epoch(self, now_ms, msgspec.structs.replace(event, config=config))
+
+
+schedules = ChainStore.schedules
+
+
+def schedules_with_base(self: ChainStore, above: int) -> Any:
+    """The set that started an epoch counts as newly scheduled in that epoch, against rule V5."""
+    return schedules(self, above - 1)
+
+
+def require_full_payload(proposal: Proposal) -> bool:
+    """A boundary block that is proposed again is rejected because its payload is empty."""
+    return payload_matches_header(proposal.payload, proposal.header)
+
+
+# --- Fetching -------------------------------------------------------------------------------------
+
+decode_block = StrictDecoder(Block, BLOCK_WIRE_BYTES_MAX).decode
+
+
+def decode_without_checking_body(chain_id: Digest, data: bytes) -> FetchedBlock:
+    """A fetched block's body is not checked against its header."""
+    block = decode_block(data)
+    return FetchedBlock(block_hash(chain_id, block.header), block)
+
+
+on_response = Fetch.on_response
+
+
+def penalize_timeouts(self: Fetch, peer: PeerId, response: Response | None, now_ms: int) -> Any:
+    """A peer is penalized when a request to it times out."""
+    if response is None and not self.is_done:
+        self.reject(peer, BadResponse("none"), now_ms)
+        return None
+    return on_response(self, peer, response, now_ms)
+
+
+# --- The list of mutants --------------------------------------------------------------------------
+
+
+def is_cheap(options: Options) -> bool:
+    """Return whether a run uses stub signatures, which are much faster."""
+    return not options.real_signatures
+
+
+def has_actor(actor: str, options: Options) -> bool:
+    """Return whether a run includes a Byzantine validator with this behaviour."""
+    return any(behaviour == actor for _, behaviour in options.byzantine)
+
+
+def changes_sets(options: Options) -> bool:
+    """Return whether a run changes the validator set, and is long enough to complete a change."""
+    return options.change_every_ms > 0 and options.safety_ms >= 6_000
+
+
+def forgery_scenario(rule: str) -> Callable[[], None]:
+    """Return the scenario in which a proposal breaks only this rule."""
+
+    def scenario() -> None:
+        scenarios.test_block_that_breaks_one_rule_gets_no_honest_vote(rule)
+
+    scenario.__name__ = f"block that breaks {rule}"
+    return scenario
+
+
+has_forger = partial(has_actor, "forger")
+has_liar = partial(has_actor, "liar")
+
+
+@dataclass(frozen=True, slots=True)
+class Mutant:
+    """One injected bug, and the way in which it must be detected."""
+
+    name: str
+    replaced: Replacement
+    breaks: str = ""
+    """Space-separated names of invariants, one of which must be violated."""
+    seeds_max: int = 40
+    """Number of applicable seeds within which the bug must be detected."""
+    applies_to: Callable[[Options], bool] = is_cheap
+    """Selects the runs that can expose the bug."""
+    scenario: Callable[[], None] | None = None
+    """A scenario that detects the bug. If it is set, no random seeds are run."""
+    also: Replacement | None = None
+    """A second patch, which removes a safeguard that would otherwise mask the bug."""
+
+
+MUTANTS: Final = (
+    Mutant(
+        "guard ignores own nullify vote",
+        (Guard, "permits", permits_without_nullified),
+        "I3 I2 I1",
+        200,
+    ),
+    Mutant("votes not persisted", persist_without(votes=()), "I4"),
+    Mutant("block bodies not persisted", persist_without(blocks=()), "I4"),
+    Mutant("notarizations not persisted", persist_without(certificates=()), "I4"),
+    Mutant("own proposals not persisted", persist_without(proposal=None), "I4"),
+    Mutant(
+        "own votes not tallied after restart",
+        (Engine, "restore", restore_without_count),
+        scenario=scenarios.test_nodes_that_crash_after_syncing_nullify_votes_leave_the_view_on_restart,
+    ),
+    Mutant(
+        "no quarantine after loss of the disk",
+        (Engine, "restore", restore_without_quarantine),
+        "I3 H",
+        100,
+        lambda options: options.disk_loss != "",
+    ),
+    Mutant(
+        "quarantine ends after one response",
+        (Quarantine, "report", report_once),
+        scenario=scenarios.test_quarantine_lasts_until_a_quorum_has_answered,
+    ),
+    Mutant(
+        "quorum of at least two thirds",
+        (ValidatorSet, "has_quorum", is_two_thirds),
+        "I2",
+        applies_to=lambda options: (options.government + options.commercial) % 3 == 0,
+    ),
+    Mutant(
+        "chambers do not count",
+        (ValidatorSet, "has_quorum", is_without_chambers),
+        "I2",
+        80,
+        lambda options: options.commercial > 2,
+    ),
+    Mutant(
+        "signatures unchecked",
+        (Tally, "verify_vote", lambda *_: True),
+        "I2 I9 I3 H",
+        applies_to=has_liar,
+    ),
+    Mutant(
+        "certificates unchecked",
+        (rounds, "verify_certificate", do_nothing),
+        "I2 H CRASH",
+        applies_to=has_liar,
+    ),
+    Mutant(
+        "headers unchecked",
+        (engine, "validate_header", do_nothing),
+        "V I7 I8 CRASH",
+        applies_to=has_forger,
+    ),
+    Mutant("skips unchecked", (engine, "missing_ancestry", only_parent), "I6 I1 H", 80, has_forger),
+    Mutant(
+        "views ahead unlimited",
+        (engine, "VIEWS_AHEAD_MAX", 2**63),
+        "I10",
+        10,
+        lambda options: has_actor("flooder", options) and options.safety_ms >= 6_000,
+    ),
+    Mutant(
+        "used nonces unchecked",
+        (validation, "AncestorNonces", lambda *_: frozenset()),
+        scenario=forgery_scenario("V6 transaction of an ancestor"),
+    ),
+    Mutant(
+        "roots unchecked",
+        (BlockValidator, "_validate_execution_results", lambda *_: Verdict.VALID),
+        scenario=forgery_scenario("V3 state root"),
+    ),
+    Mutant("clock unchecked", (validation, "TIME_AHEAD_MS_MAX", 2**62), "V", 200, has_forger),
+    Mutant(
+        "bodies unchecked",
+        (validation, "validate_body", do_nothing),
+        scenario=forgery_scenario("V6 transaction twice"),
+    ),
+    Mutant(
+        "fetched bodies unchecked",
+        (fetches, "decode_and_match", decode_without_checking_body),
+        "CRASH",
+        applies_to=lambda options: has_actor("false server", options) and is_cheap(options),
+    ),
+    Mutant("timeouts penalized", (Fetch, "on_response", penalize_timeouts), "I9"),
+    Mutant("no retransmission", (Engine, "retry", do_nothing), "LIVE"),
+    Mutant(
+        "no relay",
+        (Engine, "relay", do_nothing),
+        scenario=scenarios.test_certificate_that_one_node_formed_reaches_the_others_before_any_retry,
+    ),
+    Mutant(
+        "no certificates sent to lagging peers",
+        (CatchUp, "certificates_missing_from", do_nothing),
+        scenario=scenarios.test_idle_validators_send_a_missed_finalization_to_an_observer,
+    ),
+    Mutant(
+        "certificates not requested",
+        (CatchUp, "request_certificates", do_nothing),
+        scenario=scenarios.test_node_that_missed_more_nullifications_than_a_proposal_carries_asks_for_them,
+    ),
+    Mutant(
+        "certificates not served",
+        (CatchUp, "certificate_page", do_nothing),
+        scenario=scenarios.test_node_that_missed_more_nullifications_than_a_proposal_carries_asks_for_them,
+    ),
+    Mutant(
+        "nullifier ignores notarization",
+        (Engine, "on_certificate", ignore_notarization_after_nullify),
+        "LIVE",
+        200,
+    ),
+    Mutant(
+        "boundary extended instead of repeated",
+        (engine, "is_boundary", lambda _: False),
+        also=(engine, "validate_header", validate_header_ignoring_boundary),
+        scenario=scenarios.test_boundary_block_that_misses_its_view_is_proposed_again,
+    ),
+    Mutant(
+        "repeated boundary block rejected",
+        (process, "has_valid_payload", require_full_payload),
+        scenario=scenarios.test_boundary_block_that_misses_its_view_is_proposed_again,
+    ),
+    Mutant(
+        "votes counted by the old set",
+        (Replica, "_open_epoch", open_with_old_set),
+        "I1 I2 I4 I9 LIVE CRASH",
+        applies_to=changes_sets,
+    ),
+    Mutant(
+        "schedule interval closed at both ends",
+        (ChainStore, "schedules", schedules_with_base),
+        "V5",
+        200,
+        changes_sets,
+    ),
+    Mutant(
+        "votes of the old epoch counted in the new one",
+        (Engine, "is_current_epoch", lambda *_: True),
+        "I1 I2 I3 I9 H CRASH",
+        80,
+        changes_sets,
+        also=(Replica, "_epoch_of", lambda self, _: self._config.epoch),
+    ),
+    Mutant(
+        "closing certificate not served",
+        (Replica, "_on_earlier_epoch", lambda *_: []),
+        scenario=scenarios.test_a_lagging_node_learns_promptly_that_its_epoch_has_ended,
+    ),
+)
+"""All mutants. The test suite requires that each is detected."""
+
+
+class Finding(NamedTuple):
+    """The result of testing one mutant."""
+
+    mutant: str
+    detected_by: str
+    """The invariant or scenario that detected the mutant, or an empty string if none did."""
+    seeds: int
+    """Number of seeds that were run, or 0 for a scenario."""
+    seed: int | None
+    detail: str
+
+
+def find(mutant: Mutant) -> Finding:
+    """Apply a mutant, and run its scenario or its applicable seeds until it is detected."""
+    also = patch.object(*mutant.also) if mutant.also else nullcontext()
+    with patch.object(*mutant.replaced), also:
+        if mutant.scenario is not None:
+            name = mutant.scenario.__name__.removeprefix("test_").replace("_", " ")
+            try:
+                mutant.scenario()
+            except (AssertionError, Violation) as error:
+                return Finding(mutant.name, name, 0, None, str(error).split("\n", 1)[0])
+            return Finding(mutant.name, "", 0, None, "the scenario passed")
+        applicable = (options for options in map(expand, count()) if mutant.applies_to(options))
+        seen: set[str] = set()
+        for number, options in enumerate(islice(applicable, mutant.seeds_max), 1):
+            result = run(options)
+            if result.invariant and result.invariant in mutant.breaks.split():
+                return Finding(mutant.name, result.invariant, number, options.seed, result.detail)
+            if result.invariant is not None:
+                seen.add(f"{result.invariant} of {options.seed}: {result.detail[:200]}")
+    return Finding(mutant.name, "", mutant.seeds_max, None, "; ".join(sorted(seen)))

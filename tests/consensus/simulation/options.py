@@ -1,0 +1,245 @@
+"""Derives the parameters of a run from its seed: network size, faults and their rates.
+
+The distribution is deliberately uneven. Few runs are free of faults, because faults find more bugs.
+But each kind of fault is also absent from many runs, because one fault can mask another: a crashed
+node cannot equivocate, for example.
+
+Validators are named by chamber and number: ``g0`` is the first government validator, and ``c1`` is
+the second commercial validator.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from random import Random
+from typing import Final
+
+CHAMBER_SIZE_WEIGHTS: Final = {
+    (2, 2): 24,
+    (3, 1): 6,
+    (4, 0): 8,
+    (3, 2): 20,
+    (3, 3): 12,
+    (4, 3): 14,
+    (5, 2): 4,
+    (5, 3): 4,
+    (5, 4): 3,
+    (7, 3): 2,
+    (5, 5): 1,
+    (6, 5): 1,
+    (7, 5): 1,
+    (7, 6): 1,
+}
+"""Relative frequency of each pair of (government, commercial) chamber sizes. Small networks are
+favored because they reach more views per CPU second. 3+3 is the smallest network in which "at least
+two thirds" differs from "more than two thirds"."""
+
+LARGE_NETWORK_SIZE: Final = 8
+"""Networks of at least this size get a shorter run, because a view costs n^2 messages."""
+
+BEHAVIOURS: Final = (
+    *("equivocator",) * 3,
+    *("twins",) * 3,
+    *("forger",) * 4,
+    *("liar",) * 3,
+    *("withholder",) * 2,
+    "false server",
+    "flooder",
+)
+"""Names of the Byzantine actors in :mod:`tests.consensus.simulation.byzantine`, repeated to weight
+the draw. The forger is the most frequent because it has many rules to break."""
+
+LEADER_FAULTS: Final = (
+    "slow",
+    "distant",
+    "lagging",
+    "clock ahead",
+    "clock slightly ahead",
+    "clock behind",
+    "empty promise",
+    "late proposal",
+    "partial proposal",
+    "alternating",
+)
+"""Names of the lasting faults in :mod:`tests.consensus.simulation.leaders`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """Parameters of one run.
+
+    Times are in virtual milliseconds, and the defaults cause no faults.
+    """
+
+    seed: int = 0
+    government: int = 2
+    commercial: int = 2
+    observers: int = 0
+    joiners: tuple[str, ...] = ()
+    """Names of validators that may join later. A name such as ``g1b`` is ``g1`` with rotated
+    keys."""
+    byzantine: tuple[tuple[str, str], ...] = ()
+    """Pairs of a validator's name and its Byzantine behaviour."""
+    whole_chamber: bool = False
+    """Whether an entire chamber is Byzantine. Such a run checks safety but not liveness."""
+    real_signatures: bool = False
+    """Whether to use Ed25519 instead of the much faster stub signatures."""
+    safety_ms: int = 5_000
+    """Duration of the fault phase."""
+    delay_ms: int = 10
+    """Maximum base delay of a link."""
+    spread_ms: int = 5
+    """Maximum random delay that is added to the base delay."""
+    loss_percent: int = 0
+    duplicate_percent: int = 0
+    partition_every_ms: int = 0
+    """Typical interval between changes of the network partition; 0 disables partitions."""
+    clog_every_ms: int = 0
+    """Typical interval between clogs, which hold back a link's messages; 0 disables them."""
+    crash_every_ms: int = 0
+    crash_all: bool = False
+    """Whether some crashes affect all nodes at once."""
+    chamber_stops: str = ""
+    """The chamber ("g" or "c") whose nodes all stop for a while, or an empty string for neither."""
+    disk_loss: str = ""
+    """Name of the validator whose disk may be wiped or restored from an old image, if any."""
+    disk_damage: bool = False
+    """Whether bits also flip on the disk of the validator named in ``disk_loss``."""
+    disk_slow_ms: int = 0
+    """Maximum duration of a disk sync."""
+    sync_errors: bool = False
+    clock_skew_ms: int = 0
+    execution_ms: int = 0
+    """Maximum time to execute a block."""
+    verification_ms: int = 0
+    transaction_every_ms: int = 200
+    """Mean interval between the transactions of a burst."""
+    idle_gaps: bool = False
+    """Whether bursts of transactions alternate with idle periods."""
+    change_every_ms: int = 0
+    """Maximum interval between governance rounds; 0 keeps the validator set fixed."""
+    outside_core: bool = False
+    """Whether the validators that a quorum does not need stay crashed or isolated after healing."""
+    delta_ms: int = 20
+    """Maximum message delay after healing."""
+    idle_ms: int | None = None
+    """Interval of empty blocks on an idle chain. It is rarely set, because those blocks would mask
+    a bug that keeps an idle chain from resuming."""
+    hours_jump: bool = False
+    """Whether the clock of one node or of all nodes jumps forward or backward by an hour."""
+    short_lived: bool = False
+    """Whether some transactions expire while they are being gossiped."""
+    rejoins: bool = False
+    """Whether the run ends with each validator that a quorum can spare losing its disk in turn."""
+    faulty_leaders: tuple[tuple[str, str], ...] = ()
+    """Pairs of an honest validator's name and its fault from ``LEADER_FAULTS``. The fault outlasts
+    the healing if the validator is outside the core."""
+
+
+def expand(seed: int) -> Options:
+    """Return the options for a seed."""
+    random = Random(seed * 2 + 1)
+    government, commercial = random.choices(
+        list(CHAMBER_SIZE_WEIGHTS), list(CHAMBER_SIZE_WEIGHTS.values())
+    )[0]
+    whole_chamber = commercial > 0 and random.random() < 0.08
+    if whole_chamber:
+        government, commercial = random.choice(((3, 2), (4, 3), (3, 3)))
+    faulty = choose_byzantine(random, government, commercial, whole_chamber=whole_chamber)
+    names = validator_names(government, commercial)
+    failed = dict(faulty)
+    honest = [name for name in names if name not in failed]
+    # A validator that loses its disk is quarantined, so the others must form a quorum without it.
+    spare = [name for name in honest if has_quorum_without(names, [*failed, name])]
+    is_large = len(names) >= LARGE_NETWORK_SIZE
+    is_changing = not whole_chamber and random.random() < 0.4
+    candidates = [f"g{government}", *([f"c{commercial}"] if commercial else [])]
+    candidates += [f"{name}b" for name in honest]
+    joiners = tuple(sorted(random.sample(candidates, random.randint(1, 2)))) if is_changing else ()
+
+    def sometimes(percent: int, *values: int) -> int:
+        """Return one of the values in ``percent`` of the cases, and otherwise 0."""
+        return random.choice(values) if random.random() * 100 < percent else 0
+
+    return Options(
+        seed=seed,
+        government=government,
+        commercial=commercial,
+        observers=sometimes(20, 1),
+        byzantine=faulty,
+        whole_chamber=whole_chamber,
+        real_signatures=random.random() < 0.03,
+        joiners=joiners,
+        safety_ms=random.choice((3_000, 5_000) if is_large else (3_000, 6_000, 15_000)),
+        delay_ms=random.choice((2, 10, 50, 150)),
+        spread_ms=random.choice((1, 10, 50, 200)),
+        loss_percent=sometimes(60, 2, 10, 25, 40),
+        duplicate_percent=sometimes(50, 2, 15),
+        partition_every_ms=sometimes(50, 800, 2_000, 4_000),
+        clog_every_ms=sometimes(40, 500, 2_000),
+        crash_every_ms=sometimes(60, 700, 2_000, 5_000),
+        crash_all=random.random() < 0.3,
+        chamber_stops=random.choice("gc") if commercial and random.random() < 0.12 else "",
+        disk_loss=random.choice(spare) if spare and random.random() < 0.35 else "",
+        disk_damage=random.random() < 0.4,
+        disk_slow_ms=sometimes(40, 2, 20, 500),
+        sync_errors=random.random() < 0.2,
+        clock_skew_ms=sometimes(50, 300, 2_000),
+        execution_ms=sometimes(50, 5, 100, 500, 2_000),
+        verification_ms=sometimes(60, 5, 50),
+        transaction_every_ms=random.choice((50, 200, 1_000)),
+        idle_gaps=random.random() < 0.6,
+        change_every_ms=random.choice((300, 800, 1_500)) if is_changing else 0,
+        outside_core=random.random() < 0.5,
+        delta_ms=random.choice((20, 100, 250)),
+        idle_ms=random.choice((3_000, 30_000)) if random.random() < 0.1 else None,
+        hours_jump=random.random() < 0.25,
+        short_lived=random.random() < 0.4,
+        rejoins=random.random() < 0.2,
+        faulty_leaders=tuple(
+            (name, random.choice(LEADER_FAULTS))
+            for name in random.sample(honest, sometimes(50, 1, 1, 2))
+        ),
+    )
+
+
+def has_quorum_without(names: Collection[str], failed: Collection[str]) -> bool:
+    """Return whether the validators that have not failed form a quorum (condition H)."""
+    all_chambers = [name[0] for name in names]
+    remaining_chambers = [name[0] for name in names if name not in failed]
+    has_half_of_each_chamber = all(
+        2 * remaining_chambers.count(chamber) >= all_chambers.count(chamber) for chamber in "gc"
+    )
+    return 3 * len(remaining_chambers) > 2 * len(all_chambers) and has_half_of_each_chamber
+
+
+def validator_names(government: int, commercial: int) -> list[str]:
+    """Return the names g0, g1, ..., c0, c1, ... for the given chamber sizes."""
+    return [f"g{i}" for i in range(government)] + [f"c{i}" for i in range(commercial)]
+
+
+def choose_byzantine(
+    random: Random, government: int, commercial: int, *, whole_chamber: bool
+) -> tuple[tuple[str, str], ...]:
+    """Draw the Byzantine validators and their behaviours.
+
+    Normally the honest validators still form a quorum, so both safety and liveness must hold. An
+    entire chamber is made Byzantine only if the honest chamber has an odd size. Two quorums then
+    share an honest validator, so safety must still hold.
+    """
+    if whole_chamber:
+        chambers = []
+        if government % 2 == 1:
+            chambers.append((commercial, "c"))
+        if commercial % 2 == 1:
+            chambers.append((government, "g"))
+        size, letter = random.choice(chambers)
+        return tuple((f"{letter}{i}", random.choice(("equivocator", "twins"))) for i in range(size))
+    chosen: list[str] = []
+    if random.random() >= 0.35:
+        names = validator_names(government, commercial)
+        for name in random.sample(names, len(names)):
+            if has_quorum_without(names, [*chosen, name]) and len(chosen) < 2:
+                chosen.append(name)
+    return tuple((name, random.choice(BEHAVIOURS)) for name in sorted(chosen))

@@ -1,0 +1,222 @@
+"""Runs one simulation through its three phases.
+
+1. Safety: clients, Byzantine actors and faults are active for ``safety_ms``. Only the safety
+   invariants are checked.
+2. Liveness: the faults end for the *core*, a set of nodes that includes an honest quorum. Other
+   nodes stay faulty. Every core node must finalize a new transaction within :data:`LIVENESS_MS`.
+   This phase is skipped if an entire chamber is Byzantine, because a chamber can halt the chain.
+3. Silence: if all nodes are honest and healthy, the idle network must stop sending messages.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from typing import Final
+from unittest.mock import patch
+
+from consensus.ports import PeerId
+from tests.consensus.simulation.checker import Violation, check_light_client
+from tests.consensus.simulation.faults import Faults
+from tests.consensus.simulation.hardware import Timeline
+from tests.consensus.simulation.options import Options
+from tests.consensus.simulation.workload import Governance, Workload
+from tests.consensus.simulation.world import World
+
+LIVENESS_MS: Final = 60_000
+"""Time allowed for finality after healing. It covers catching up and two consecutive failed leaders
+at the longest view duration of 16 s. Half of the runs need less than 2 s."""
+
+QUIESCE_MS: Final = 20_000
+"""Time allowed for an idle chain to publish its last state root and become silent."""
+
+SILENCE_MS: Final = 60_000
+"""Time for which an idle chain must then stay silent."""
+
+
+@dataclass(slots=True)
+class Result:
+    """The outcome and statistics of one run."""
+
+    seed: int
+    digest: str = ""
+    """Hash of the trace, if the run was traced."""
+    virtual_ms: int = 0
+    events: int = 0
+    height: int = 0
+    epochs: int = 0
+    """Number of epoch changes."""
+    views: int = 0
+    transactions: int = 0
+    healed_ms: int | None = None
+    """Virtual time from healing until a new transaction was final on all core nodes."""
+    evidence: int = 0
+    """Number of equivocation reports from nodes."""
+    faults: Counter[str] = field(default_factory=Counter)
+    coverage: Counter[str] = field(default_factory=Counter)
+    """How often each rare code path was taken. It shows which paths the seeds actually test."""
+    invariant: str | None = None
+    """Name of the violated invariant, or None if the run passed."""
+    detail: str = ""
+    at_ms: int = 0
+
+
+class _NullLogger:
+    """Replaces the loggers of production modules. The trace records the same events."""
+
+    def __getattr__(self, name: str) -> Callable[..., None]:
+        return lambda *arguments, **fields: None
+
+
+def run(
+    options: Options, sink: Callable[[str], None] | None = None, *, traced: bool = False
+) -> Result:
+    """Run one simulation. An invariant violation is reported in the result and is not raised.
+
+    Args:
+        options: Parameters of the run.
+        sink: Function that receives every line of the trace.
+        traced: Whether to compute the hash of the trace even without a sink.
+    """
+    result = Result(options.seed)
+    world = World(options, Timeline(sink, traced=traced))
+    try:
+        with (
+            patch("ledger.instruments.governance.verify", world.universe.verify),
+            patch("node.blocks.validation.log", _NullLogger()),
+            patch("node.sync.fetches.log", _NullLogger()),
+        ):
+            run_phases(world, result)
+    except Violation as violation:
+        result.invariant = violation.invariant
+        result.detail = violation.detail
+    except Exception as error:  # Any other exception is a bug that this seed has found.
+        if sink is not None:
+            raise
+        result.invariant = "CRASH"
+        result.detail = f"{type(error).__name__}: {error}"
+    checker = world.checker
+    result.at_ms = result.virtual_ms = world.timeline.now_ms
+    result.events = world.timeline.events_run
+    result.height = len(checker.chain) - 1
+    result.epochs = len(checker.sets) - 1
+    result.views = checker.highest_view
+    result.transactions = len(checker.acknowledged)
+    result.evidence = checker.evidence
+    result.faults = world.faults + world.net.faults
+    result.coverage = world.coverage
+    world.timeline.record(f"end {result.invariant} height {result.height}")
+    result.digest = world.timeline.trace_hash.hexdigest() if world.timeline.is_traced else ""
+    return result
+
+
+def run_phases(world: World, result: Result) -> None:
+    """Run a new world through all phases. Raises Violation if an invariant is broken."""
+    workload = Workload(world)
+    governance = Governance(world, workload)
+    faults = Faults(world, governance)
+    faults.start()
+    workload.start()
+    governance.start()
+    world.start()
+    world.timeline.wait(world.options.safety_ms)
+    workload.is_stopped = governance.is_stopped = True
+    _check_light_client(world)
+    for node in world.nodes.values():
+        world.checker.check_memory(node)
+    if world.options.whole_chamber:
+        return
+    faults.heal()
+    healed_at_ms = world.timeline.now_ms
+    _require_progress(world, workload, faults.core)
+    result.healed_ms = world.timeline.now_ms - healed_at_ms
+    are_all_healthy = not world.byzantine and len(faults.core) == len(world.nodes)
+    if world.options.rejoins and are_all_healthy:
+        _require_rejoins(world)
+        _require_progress(world, workload, faults.core)
+    for index, process in world.running().items():
+        if index in faults.core:
+            world.checker.check_acknowledged(process)
+    _check_light_client(world)
+    if are_all_healthy:
+        _require_silence(world)
+
+
+def _require_progress(world: World, workload: Workload, core: tuple[int, ...]) -> None:
+    """LIVE: a new transaction becomes final on all core nodes."""
+    world.timeline.wait(world.random.randint(0, 1_000))
+    transaction_id = workload.submit(world.random.choice(core))
+
+    def lagging_nodes() -> Iterator[int]:
+        running = world.running()
+        return (
+            i
+            for i in core
+            if i not in running or not running[i].components.has_executed(transaction_id)
+        )
+
+    def is_final_everywhere() -> bool:
+        return transaction_id in world.checker.acknowledged and next(lagging_nodes(), None) is None
+
+    if not world.timeline.wait(LIVENESS_MS, is_final_everywhere):
+        states = "; ".join(_describe_node(world, index) for index in core)
+        raise Violation(
+            "LIVE", f"core nodes {list(lagging_nodes())} lack the new transaction: {states}"
+        )
+
+
+def _require_rejoins(world: World) -> None:
+    """LIVE: on an idle chain, each validator in turn loses its disk and resumes voting."""
+    world.timeline.wait(QUIESCE_MS)
+    members = world.checker.sets[max(world.checker.sets)]
+    for member in world.random.sample(range(members.size), members.size):
+        others_mask = ((1 << members.size) - 1) & ~(1 << member)
+        if any(members.missing_for_quorum(others_mask)):
+            continue
+        index = world.peer_indexes[PeerId(members[member].node_key)]
+        world.replace_disk(world.nodes[index])
+        world.count("rejoin in turn")
+
+        def is_voting(index: int = index) -> bool:
+            process = world.nodes[index].process
+            if process is None or not process.is_booted:
+                return False
+            status = process.replica.status()
+            return status.own_index is not None and not status.quarantined
+
+        if not world.timeline.wait(LIVENESS_MS, is_voting):
+            raise Violation("LIVE", f"the quarantine did not end: {_describe_node(world, index)}")
+
+
+def _describe_node(world: World, index: int) -> str:
+    """Describe a node's consensus state, for the message of a violation."""
+    process = world.nodes[index].process
+    if process is None or not process.is_alive:
+        return f"{index} is down"
+    status = process.replica.status()
+    return (
+        f"{index} in view {status.view}, final {status.finalized_height} of view"
+        f" {status.finalized_view}, certified {status.certified_view}, executed"
+        f" {status.executed_height} (active: {status.active}, quarantined: {status.quarantined})"
+    )
+
+
+def _check_light_client(world: World) -> None:
+    """I12: a light client can verify the chain of the most advanced honest node."""
+    world.coverage.update({"light client accepted": 0, "light client rejected": 0})
+    if best := world.most_advanced():
+        best.guarded(check_light_client, world.checker, best)
+
+
+def _require_silence(world: World) -> None:
+    """I11: an idle network fires no timers and sends no messages."""
+    world.timeline.wait(QUIESCE_MS)
+    before = world.checker.activity_count
+    world.coverage["silence checked"] += 1
+    if world.options.idle_ms is not None:
+        return
+    world.timeline.wait(SILENCE_MS)
+    activity = world.checker.activity_count - before
+    if activity:
+        raise Violation("I11", f"{activity} timers and messages in {SILENCE_MS} ms of idleness")

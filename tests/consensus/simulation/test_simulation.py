@@ -1,0 +1,158 @@
+"""Runs the simulator over many seeds, and tests its determinism, mutants and command line."""
+
+from __future__ import annotations
+
+import json
+import multiprocessing
+import os
+import subprocess
+import sys
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import replace
+from functools import cache, partial
+from itertools import count, islice
+from pathlib import Path
+
+import pytest
+
+from tests.consensus.simulation import __main__ as campaign
+from tests.consensus.simulation.__main__ import explain
+from tests.consensus.simulation.mutants import MUTANTS, Mutant, find
+from tests.consensus.simulation.options import Options, expand
+from tests.consensus.simulation.simulation import Result, run
+
+SEEDS = 200
+"""Number of seeds in the test suite. ``make simulate SEEDS=0..2000`` runs more."""
+
+CHUNKS = 8
+
+DETERMINISM_SEEDS = (1, 2, 3, 4, 5)
+
+
+@cache
+def run_cached(seed: int) -> Result:
+    """Run a seed, or return its result from an earlier test."""
+    return run(expand(seed))
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("chunk", range(CHUNKS))
+def test_runs_are_safe_under_faults_and_live_after_healing(chunk: int) -> None:
+    failures = [
+        explain(each)
+        for each in map(run_cached, range(chunk, SEEDS, CHUNKS))
+        if each.invariant is not None
+    ]
+    assert not failures, "\n" + "\n".join(failures)
+
+
+@pytest.mark.simulation
+@pytest.mark.parametrize("seed", DETERMINISM_SEEDS)
+def test_two_runs_of_a_seed_have_the_same_trace_hash(seed: int) -> None:
+    first, second = (run(expand(seed), traced=True) for _ in range(2))
+    assert first == second
+    assert first.digest != run(expand(seed + 1_000), traced=True).digest
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(1800)
+def test_trace_hash_does_not_depend_on_the_hash_seed() -> None:
+    """The iteration order of sets of bytes or strings must not influence any decision."""
+    program = (
+        "from tests.simulation.options import expand\n"
+        "from tests.simulation.simulation import run\n"
+        f"print([run(expand(seed), traced=True).digest for seed in {DETERMINISM_SEEDS}])"
+    )
+    outputs = {
+        subprocess.run(
+            [sys.executable, "-c", program],
+            env={**os.environ, "PYTHONHASHSEED": hash_seed},
+            capture_output=True,
+            check=True,
+            text=True,
+        ).stdout
+        for hash_seed in ("0", "1", "4242")
+    }
+    assert len(outputs) == 1
+
+
+@pytest.mark.simulation
+def test_printing_the_trace_does_not_change_the_run() -> None:
+    lines: list[str] = []
+    printed_run = run(expand(7), lines.append)
+    assert printed_run == run(expand(7), traced=True)
+    assert replace(printed_run, digest="") == run_cached(7)
+    assert len(lines) > 100
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(1800)
+def test_random_runs_include_set_changes_and_equivocation_evidence() -> None:
+    """Otherwise the invariants about them would hold vacuously."""
+    changing = (each for each in map(expand, count()) if each.change_every_ms)
+    results = [run_cached(options.seed) for options in islice(changing, 30)]
+    assert sum(each.epochs for each in results) >= 5
+    assert sum(each.coverage["set changed as planned"] for each in results) >= 2
+    equivocating = (each for each in map(expand, count()) if "equivocator" in str(each))
+    assert any(run_cached(options.seed).evidence for options in islice(equivocating, 12))
+
+
+def test_a_response_to_a_request_from_before_a_restart_is_not_penalized() -> None:
+    assert run(expand(2606)).invariant is None
+
+
+# --- Mutants --------------------------------------------------------------------------------------
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
+def test_mutant_is_detected(mutant: Mutant) -> None:
+    """Each injected bug violates an invariant in a random run or fails a scenario."""
+    finding = find(mutant)
+    assert finding.detected_by, f"{finding.seeds} seeds: {finding.detail}"
+
+
+def test_there_are_at_least_twenty_mutants_with_unique_names() -> None:
+    assert len({mutant.name for mutant in MUTANTS}) == len(MUTANTS) >= 20
+
+
+# --- The command line -----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("seeds", "failed"), [("10..13", [11]), ("0..5", [])])
+def test_command_names_failed_seeds_and_how_to_replay_them(
+    seeds: str,
+    failed: list[int],
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def run(options: Options) -> Result:
+        if options.seed == 11:
+            return Result(11, invariant="I1", detail="two final blocks at height 3", at_ms=1234)
+        return Result(options.seed, virtual_ms=3_600_000, healed_ms=options.seed)
+
+    monkeypatch.setattr(campaign, "run", run)
+    # Only forked workers inherit the replaced function, and Python 3.14 does not fork by default.
+    forking_pool = partial(ProcessPoolExecutor, mp_context=multiprocessing.get_context("fork"))
+    monkeypatch.setattr(campaign, "ProcessPoolExecutor", forking_pool)
+    out = tmp_path / "summary.json"
+    assert campaign.main(["--seeds", seeds, "--out", str(out)]) == bool(failed)
+    printed = capsys.readouterr()
+    summary = json.loads(printed.out)
+    assert summary == json.loads(out.read_text())
+    assert summary["failed"] == failed
+    assert summary["healing_ms"]["worst_seed"] == int(seeds.partition("..")[2]) - 1
+    for expected in (
+        "seed 11 violates I1 at 1234 ms: two final blocks at height 3",
+        "loss_percent=",
+        "python -m tests.consensus.simulation --seed 11 --trace",
+    ):
+        assert (expected in printed.err) == bool(failed)
+
+
+@pytest.mark.simulation
+def test_a_run_terminates_when_a_byzantine_leader_reaches_a_huge_view() -> None:
+    assert run_cached(58703).invariant is None

@@ -1,1 +1,0 @@
-"""Contract tests, which run against every implementation of an interface."""

@@ -1,1 +1,0 @@
-"""Golden encodings, signatures and roots that pin the formats of docs/protocol.md."""

@@ -1,0 +1,492 @@
+"""Regenerate the test vectors with ``python -m tools.generate.vectors``.
+
+Other implementations test themselves against these JSON files, so any change to an encoded value is
+a change to the protocol. The command also updates the generated tables in ``docs/protocol.md``
+(``tools.generate.tables``).
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from ledger.block import Block, block_hash, transactions_root
+from ledger.crypto import SigningKey, validate_public_key, verify
+from ledger.errors import LedgerError
+from ledger.genesis import (
+    DEFAULT_PARAMETERS,
+    chain_id,
+    encode_genesis,
+    genesis_block,
+    genesis_json,
+    genesis_state,
+)
+from ledger.idempotency import idempotency_record
+from ledger.instruments.accounts import (
+    AdoptAccount,
+    RegisterAccount,
+    SetKeys,
+    SetStatus,
+    account_address,
+)
+from ledger.instruments.anchors import AnchorRecord
+from ledger.instruments.assets import AuthoriseHolder, Burn, CreateAsset, Mint, SetAsset, Transfer
+from ledger.instruments.attestations import AttestDocument, RevokeDocument
+from ledger.instruments.freezes import FreezeAccount, RecoverAccount
+from ledger.instruments.governance import (
+    Change,
+    ChangeNetwork,
+    SetOrganisation,
+    SetParameters,
+    SetValidators,
+    approve,
+)
+from ledger.instruments.orders import OrderHold
+from ledger.instruments.organisations import (
+    GrantLicence,
+    RegisterOrganisation,
+    RevokeLicence,
+    Sandbox,
+)
+from ledger.instruments.settlements import (
+    AffirmSettlement,
+    CancelSettlement,
+    Leg,
+    ProposeSettlement,
+)
+from ledger.instruments.titles import ChargeTitle, DischargeTitle, EnterCaveat, RegisterTitle, Share
+from ledger.json_codec import operation_to_json, transaction_to_json
+from ledger.operation import Operation
+from ledger.records import AccountStatus, AssetClass, AssetPolicy, Holding, KeyWeight
+from ledger.transaction import decode_transaction, sign_transaction
+from ledger.validators import Chamber, Validator, ValidatorSet
+from ledger.values import Amount, Digest, Height, TimeMs, encode, format_address
+from tests.support import zip215
+from tests.support.chain import Chain, make_header
+from tests.support.genesis import (
+    GENESIS_TIME_MS,
+    MYR,
+    address,
+    consensus_key,
+    key_weight,
+    make_genesis,
+    make_key,
+    make_network,
+    validator,
+)
+from tools.generate import ops_module
+from tools.generate.execution import execution
+from tools.generate.rejections import rejections
+from tools.generate.tables import with_tables
+from tools.generate.typescript import DECLARATIONS, declarations
+
+FOLDER = Path(__file__).parents[2] / "docs" / "vectors"
+PROTOCOL = FOLDER.parent.parent / "docs" / "protocol.md"
+
+JsonObject = dict[str, Any]
+
+POLICY = AssetPolicy(
+    holder_authorisation=True,
+    transfer_max=Amount(1_000),
+    day_max=Amount(2**63 - 1),
+    memo_required=False,
+)
+
+CHANGES: list[Change] = [
+    SetValidators(ValidatorSet(validator(name) for name in ("gov-1", "com-1", "com-9")).members),
+    SetParameters(DEFAULT_PARAMETERS),
+    SetOrganisation("bank", 7, (AssetClass.E_MONEY, AssetClass.SECURITY), address("issuer")),
+]
+
+
+DOCUMENT = Digest(bytes(range(32)))
+UNTIL_MS = TimeMs(GENESIS_TIME_MS + 86_400_000)
+
+
+def _signed_change(change: Change) -> ChangeNetwork:
+    """Return a change that two validators have signed."""
+    fields = 128, UNTIL_MS, change
+    signed = [
+        approve(Chain().chain_id, *fields, consensus_key(name)) for name in ("gov-1", "com-9")
+    ]
+    return ChangeNetwork(None, *fields, tuple(sorted(signed, key=lambda each: each.consensus_key)))
+
+
+OPERATIONS: list[Operation] = [
+    RegisterAccount(None, "bank", (key_weight("dave", 2), key_weight("erin")), 2, 3),
+    SetKeys(address("alice"), (key_weight("alice 2"),), 1, 1),
+    SetStatus(None, address("alice"), AccountStatus.SUSPENDED),
+    CreateAsset(None, "bank/GOLD.1", "Gold é", AssetClass.COMMODITY, 3, address("issuer"), POLICY),
+    Mint(None, MYR, address("alice"), Amount(128)),
+    Burn(None, MYR, Amount(65_536)),
+    Transfer(None, address("bob"), MYR, Amount(1)),
+    AuthoriseHolder(None, MYR, address("bob"), True),
+    _signed_change(CHANGES[0]),
+    ProposeSettlement(
+        None,
+        128,
+        (
+            Leg(address("alice"), address("bob"), "land/JOHOR:GRN-1234", Amount(1)),
+            Leg(address("bob"), address("alice"), MYR, Amount(300)),
+        ),
+        (address("bank"),),
+        None,
+        UNTIL_MS,
+    ),
+    AffirmSettlement(None, DOCUMENT, b"s" * 32),
+    CancelSettlement(address("bob"), DOCUMENT, address("court")),
+    RegisterOrganisation(
+        None, "ministry", "Ministry", Chamber.GOVERNMENT, (key_weight("minister"),), 1, 1
+    ),
+    GrantLicence(
+        None,
+        "bank",
+        AssetClass.DEPOSIT,
+        "trial of tokens",
+        UNTIL_MS,
+        Sandbox("bank/TOK", Amount(500), 200),
+    ),
+    RevokeLicence(None, "bank", AssetClass.DEPOSIT),
+    RegisterTitle(
+        None, "land/JOHOR", "GRN-1234/1", DOCUMENT, (Share(address("alice"), Amount(3)),)
+    ),
+    ChargeTitle(None, "land/JOHOR:GRN-1234", (address("alice"),), address("bank"), DOCUMENT),
+    EnterCaveat(None, "land/JOHOR:GRN-1234", address("bob"), DOCUMENT, address("alice"), UNTIL_MS),
+    DischargeTitle(None, "land/JOHOR:GRN-1234", DOCUMENT, None),
+    OrderHold(
+        None,
+        address("alice"),
+        MYR,
+        Amount(2**40),
+        address("bob"),
+        address("bank"),
+        DOCUMENT,
+        "Act 593 s. 51",
+        UNTIL_MS,
+    ),
+    AnchorRecord(None, "INV/2026/0077", DOCUMENT),
+    AdoptAccount(None, "bank", address("alice")),
+    FreezeAccount(None, address("alice"), address("bank"), DOCUMENT, "Act 613 s. 44", UNTIL_MS),
+    RecoverAccount(
+        None, address("alice"), (key_weight("heir"),), 1, 1, address("bank"), DOCUMENT, "Act 97"
+    ),
+    SetAsset(None, MYR, address("issuer"), POLICY, True, DOCUMENT),
+    AttestDocument(None, "bank", DOCUMENT, UNTIL_MS),
+    RevokeDocument(None, "bank", DOCUMENT),
+]
+
+
+def encodings() -> JsonObject:
+    """Return the JSON form and the encoding of every operation and every kind of change."""
+    return {
+        "operations": [
+            {"json": operation_to_json(operation), "encoded": encode(operation).hex()}
+            for operation in OPERATIONS
+        ],
+        "changes": [
+            {"json": operation_to_json(operation), "encoded": encode(operation).hex()}
+            for operation in map(_signed_change, CHANGES)
+        ],
+        "chain_id": Chain().chain_id.hex(),
+    }
+
+
+def keys() -> JsonObject:
+    """Return addresses derived from seeds, and examples of valid and weak public keys."""
+    return {
+        "addresses": [
+            *(_address_vector([(number, 1)], 1, 1, 0) for number in range(3)),
+            # Changing the number, a weight, a threshold or the key order changes the address.
+            _address_vector([(0, 1)], 1, 1, 1),
+            _address_vector([(0, 2)], 1, 1, 0),
+            _address_vector([(0, 2)], 1, 2, 0),
+            _address_vector([(0, 1), (1, 1)], 1, 1, 0),
+            _address_vector([(1, 1), (0, 1)], 1, 1, 0),
+            _address_vector([(number, 1000) for number in range(16)], 300, 16_000, 2**32 - 1),
+        ],
+        "public_keys": [
+            {"public_key": candidate.hex(), "is_valid": _is_valid_key(candidate)}
+            for candidate in (
+                make_key("alice").public_key,
+                *zip215.LOW_ORDER_ENCODINGS,
+                (2).to_bytes(32, "little"),  # not a point
+                (zip215.P + 3).to_bytes(32, "little"),  # y = 3, not reduced
+                zip215.sign(7, b"", zip215.IDENTITY, zip215.ORDER_8)[0],  # not of prime order
+            )
+        ],
+    }
+
+
+def _address_vector(
+    seeds: list[tuple[int, int]], transfer: int, admin: int, number: int
+) -> JsonObject:
+    """Return one address vector. Each (byte, weight) gives a seed of that byte, repeated."""
+    keys = [(SigningKey(bytes([seed]) * 32).public_key, weight) for seed, weight in seeds]
+    made = account_address(tuple(KeyWeight(*key) for key in keys), transfer, admin, number)
+    return {
+        "seeds": [(bytes([seed]) * 32).hex() for seed, _ in seeds],
+        "keys": [{"public_key": key.hex(), "weight": weight} for key, weight in keys],
+        "transfer_threshold": transfer,
+        "admin_threshold": admin,
+        "number": number,
+        "address": made.hex(),
+        "text": format_address(made),
+    }
+
+
+def _is_valid_key(key: bytes) -> bool:
+    try:
+        validate_public_key(key)
+    except LedgerError:
+        return False
+    return True
+
+
+def signatures() -> JsonObject:
+    """Return valid and hostile signatures with their results according to ZIP 215."""
+    key, message = make_key("alice").public_key, b"message"
+    signature = make_key("alice").sign(message)
+    r, s = signature[:32], int.from_bytes(signature[32:], "little")
+    identity, no_point = zip215.write_point(zip215.IDENTITY), (2).to_bytes(32, "little")
+    cases = [
+        ("honest", key, message, signature),
+        ("other message", key, b"other", signature),
+        ("other key", make_key("bob").public_key, message, signature),
+        ("S + L", key, message, r + (s + zip215.L).to_bytes(32, "little")),
+        ("S = L", identity, message, identity + zip215.L.to_bytes(32, "little")),
+        ("R is not a point", key, message, no_point + signature[32:]),
+        ("key is not a point", no_point, message, identity + bytes(32)),
+        ("R = 0, S = 0", key, message, identity + bytes(32)),
+        ("63 bytes", key, message, signature[:63]),
+        ("65 bytes", key, message, signature + b"\0"),
+        ("key of 31 bytes", key[:31], message, signature),
+    ]
+    for in_r, in_key in ((4, 0), (2, 0), (1, 0), (0, 4), (0, 1), (1, 1), (3, 6)):
+        torsion = zip215.TORSION[in_r], zip215.TORSION[in_key]
+        odd_key, odd = zip215.sign(7, message, *torsion)
+        cases.append((f"torsion {in_r} in R, {in_key} in key", odd_key, message, odd))
+    low = zip215.LOW_ORDER_ENCODINGS
+    for encoding, other in zip(low, low[1:] + low[:1], strict=True):
+        cases.append(("low order", encoding, message, other + bytes(32)))
+    return {
+        "signatures": [
+            {
+                "case": name,
+                "public_key": public_key.hex(),
+                "message": text.hex(),
+                "signature": case.hex(),
+                "is_valid": verify(public_key, text, case),
+            }
+            for name, public_key, text, case in cases
+        ]
+    }
+
+
+def transactions() -> JsonObject:
+    """Return signed transactions with their preimages, hashes and weights."""
+    chain = Chain()
+    wires = [
+        sign_transaction(
+            chain.chain_id,
+            address("alice"),
+            nonce,
+            GENESIS_TIME_MS + 60_000,
+            operations,
+            memo,
+            [make_key(name) for name in signers],
+        )
+        for nonce, operations, memo, signers in (
+            (0, [OPERATIONS[6]], "", ["alice"]),
+            (2**64 - 1, [OPERATIONS[6], OPERATIONS[4]], "invoice 4711", ["alice", "issuer"]),
+            (300, OPERATIONS, "café", [f"key {number}" for number in range(17)]),
+        )
+    ]
+    cases = []
+    for wire in wires:
+        decoded = decode_transaction(chain.chain_id, wire)
+        cases.append(
+            {
+                "wire": wire.hex(),
+                "preimage": decoded.preimage.hex(),
+                "id": decoded.id.hex(),
+                "weight": decoded.weight,
+                "wire_hash": decoded.wire_hash.hex(),
+                "json": transaction_to_json(decoded),
+            }
+        )
+    return {"chain_id": chain.chain_id.hex(), "transactions": cases}
+
+
+def idempotency() -> JsonObject:
+    """Return requests with the records that their idempotency keys produce."""
+    cases = []
+    for key, operations, memo in (
+        ("invoice-4711", [OPERATIONS[6]], ""),
+        ("shop:order_17", [OPERATIONS[6]], ""),
+        ("a/../b", [OPERATIONS[6], OPERATIONS[4]], "café"),
+    ):
+        record = idempotency_record(key, operations, memo)
+        cases.append(
+            {
+                "key": key,
+                "operations": [operation_to_json(operation) for operation in operations],
+                "memo": memo,
+                "request": encode((operations, memo)).hex(),
+                "record": operation_to_json(record),
+            }
+        )
+    return {"requests": cases}
+
+
+def genesis() -> JsonObject:
+    """Return a genesis with its encoding, its initial state and its header."""
+    made = make_genesis()
+    header = genesis_block(made)
+    return {
+        "json": json.loads(genesis_json(made)),
+        "encoded": encode_genesis(made).hex(),
+        "chain_id": chain_id(made).hex(),
+        "state": [[key.hex(), value.hex()] for key, value in genesis_state(made)],
+        "state_root": header.state_root.hex(),
+        "header": encode(header).hex(),
+        "block_hash": block_hash(chain_id(made), header).hex(),
+    }
+
+
+def blocks() -> JsonObject:
+    """Return three blocks with their receipts and roots, and proofs of the resulting state."""
+    chain = Chain()
+    plans: list[list[tuple[str, list[Operation]]]] = [
+        [
+            ("alice", [Transfer(None, address("bob"), MYR, Amount(5))]),
+            ("alice", [Transfer(None, address("bob"), MYR, Amount(9_999))]),
+            ("bank", [RegisterAccount(None, "bank", (key_weight("dave"),), 1, 1)]),
+        ],
+        [],
+        [
+            ("issuer", [Mint(None, MYR, address("dave"), Amount(70))]),
+            ("nobody", [Transfer(None, address("bob"), MYR, Amount(1))]),
+        ],
+    ]
+    executed = []
+    for plan in plans:
+        made = [chain.transaction(sender, *operations) for sender, operations in plan]
+        header = make_header(chain.state.height + 1, made)
+        outcome = chain.add(Block(header, b"", [each.wire for each in made], ())).outcome
+        executed.append(
+            {
+                "header": encode(header).hex(),
+                "block_hash": block_hash(chain.chain_id, header).hex(),
+                "transactions": [decoded.wire.hex() for decoded in made],
+                "transactions_root": transactions_root([item.wire_hash for item in made]).hex(),
+                "receipts": [encode(receipt).hex() for receipt in outcome.receipts],
+                "receipts_root": outcome.receipts_root.hex(),
+                "state_root": outcome.state_root.hex(),
+                "history_root": outcome.history_root.hex(),
+                "state_writes": [
+                    [key.hex(), record.index, record.next_key.hex(), record.value.hex()]
+                    for key, record in outcome.state_writes
+                ],
+            }
+        )
+    proofs = []
+    for name in ("dave", "nobody"):
+        key = Holding.key(address(name), MYR)
+        value = chain.state.get(key)
+        proofs.append(
+            {
+                "key": key.hex(),
+                "value": None if value is None else value.hex(),
+                "proof": encode(chain.state.prove(key)).hex(),
+            }
+        )
+    return {
+        "chain_id": chain.chain_id.hex(),
+        "blocks": executed,
+        "proofs": proofs,
+        "history_path_of_block_1": [part.hex() for part in chain.state.history_path(4, Height(1))],
+    }
+
+
+class UnlinkedChain(Chain):
+    """A chain whose headers have zeros in the consensus fields that execution does not read."""
+
+    def next_block(
+        self, wires: Sequence[bytes] = (), next_members: tuple[Validator, ...] = ()
+    ) -> Block:
+        linked = super().next_block(wires, next_members).header
+        header = replace(
+            make_header(linked.height, self.decoded(wires)),
+            epoch=linked.epoch,
+            executed_height=linked.executed_height,
+            proposer=linked.height % len(self.members),
+            next_validator_set_hash=linked.next_validator_set_hash,
+        )
+        return Block(header, b"", list(wires), next_members)
+
+
+def network() -> JsonObject:
+    """Return the blocks of two validator set changes, up to their boundary blocks."""
+    chain = UnlinkedChain(make_network())
+    chain.submit_change(SetValidators(chain.members_with(validator("com-9"))))
+    chain.advance_to_next_epoch()
+    chain.submit_change(SetValidators(chain.members_with(without=["com-2"])))
+    chain.advance_to_next_epoch()
+    return {
+        "genesis": json.loads(genesis_json(chain.genesis)),
+        "chain_id": chain.chain_id.hex(),
+        "blocks": [
+            {
+                "block": encode(block).hex(),
+                "block_hash": block_hash(chain.chain_id, block.header).hex(),
+                "receipts": [encode(receipt).hex() for receipt in outcome.receipts],
+                "state_root": outcome.state_root.hex(),
+                "history_root": outcome.history_root.hex(),
+                "schedule": None
+                if outcome.schedule is None
+                else [outcome.schedule[0], ValidatorSet(outcome.schedule[1]).hash.hex()],
+                "state_writes": [
+                    [key.hex(), record.value.hex()] for key, record in outcome.state_writes
+                ],
+            }
+            for _, block, outcome, _ in chain.steps[1:]
+        ],
+    }
+
+
+DOCUMENTS = {
+    "encodings": encodings,
+    "keys": keys,
+    "signatures": signatures,
+    "transactions": transactions,
+    "idempotency": idempotency,
+    "genesis": genesis,
+    "blocks": blocks,
+    "execution": execution,
+    "rejections": rejections,
+    "network": network,
+}
+"""The function that generates each vector file, by file name."""
+
+
+def document(name: str) -> bytes:
+    """Return the content of one vector file as the current code generates it."""
+    text = json.dumps(DOCUMENTS[name](), indent=1, ensure_ascii=False)
+    return (text + "\n").encode()
+
+
+def main() -> None:
+    """Write all files."""
+    for name in DOCUMENTS:
+        (FOLDER / f"{name}.json").write_bytes(document(name))
+    PROTOCOL.write_text(with_tables(PROTOCOL.read_text()))
+    ops_module.PATH.write_text(ops_module.source())
+    DECLARATIONS.write_text(declarations())
+
+
+if __name__ == "__main__":
+    main()
