@@ -1,4 +1,5 @@
-// Runs the commands of the README, except those for Docker, in a fresh clone while `make dev` runs.
+// Runs the commands of the README and of the local network guide, except those for Docker, in a
+// fresh clone while `make dev` runs.
 import assert from "node:assert/strict";
 import { execSync, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -13,11 +14,15 @@ execSync(`git clone --quiet ../.. '${clone}'`);
 // The README's ports may be in use, so they are all shifted by the same offset.
 const port = Number(new URL(nodes[0].http).port) + 99;
 const shiftPorts = (text) => text.replace(/\b26\d{3}\b/g, (match) => match - 26100 + port);
-const readme = shiftPorts(readFileSync(join(clone, "README.md"), "utf8"));
-const section = readme.split("\n## ").find((text) => text.startsWith("Your first payment"));
-const [first, overHttp, second] = [...section.matchAll(/```sh\n(.*?)\n```/gs)].map(
-  ([, block]) => block,
-);
+const read = (page) => shiftPorts(readFileSync(join(clone, page), "utf8"));
+const sectionOf = (page, heading) => page.split("\n## ").find((text) => text.startsWith(heading));
+const blocksOf = (text) => [...text.matchAll(/```sh\n(.*?)\n```/gs)].map(([, block]) => block);
+
+const readme = read("README.md");
+const section = sectionOf(readme, "Your first payment");
+const [first, overHttp] = blocksOf(section);
+const guide = read("docs/local-network.md");
+const [second] = blocksOf(sectionOf(guide, "A network that keeps its data"));
 const env = {
   ...process.env,
   MAKEFLAGS: "",

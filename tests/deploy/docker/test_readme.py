@@ -1,4 +1,4 @@
-"""Runs the README's Docker Compose commands verbatim in a fresh clone."""
+"""Runs the Compose commands of the README and the local network guide in a fresh clone."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
 PORT: Final = "26101"
 """The port that the README uses. The test overrides it, because it may be in use."""
 
+GUIDE: Final = "docs/local-network.md"
 
 OWNER: Final = 1234 if os.geteuid() == 0 else os.geteuid()
 """The owner of the clone. If the tests run as root, the clone is given to an ordinary user."""
@@ -73,7 +74,8 @@ def identifier_of(text: str) -> str:
 
 def test_readme_commands_work_as_described(shell: Shell) -> None:
     """The network survives one stopped validator, halts with two, resumes, and is removed."""
-    faults, tools = map(commands_of, blocks("README.md", "Docker Compose"))
+    (faults,) = map(commands_of, blocks("README.md", "Docker Compose"))
+    (tools,) = map(commands_of, blocks(GUIDE, "The Compose network"))
     up, ready, send, stop_one, again, stop_two, show_missing, start, resumed = faults
     new_account, pay, statement, bench, down = tools
     network = shell.network
@@ -94,7 +96,7 @@ def test_readme_commands_work_as_described(shell: Shell) -> None:
     shell(start)
     assert json.loads(shell(resumed))["ready"] is True
 
-    (post_payment,) = blocks("docs/operating.md", "Rehearsing faults")
+    (post_payment,) = blocks(GUIDE, "Rehearsing faults")
     posted = json.loads(shell(post_payment))
     assert posted["status"] == "finalized"
 
