@@ -436,7 +436,7 @@ export class Client {
     const blanked = operations.map((op) => (isClaim(op) ? { ...op, secret: BLANK_SECRET } : op));
     const signed = await this.sign(key, sender, blanked, signingOptions);
     const tx = signed.tx.slice(0, -BLANK_SIGNATURE.length) + BLANK_SIGNATURE;
-    const simulation = await this.request("/v1/transactions/preview", { tx });
+    const simulation = await this.request("/v1/transactions/simulate", { tx });
     if (!simulation.would_succeed) throw withheld(simulation.code, simulation.detail);
     const status = await this.#status();
     if (!status.ready) throw withheld("not_ready", status.reason);

@@ -116,7 +116,7 @@ class Client:
         validators' approvals in a ``ChangeNetwork``.
 
         Returns:
-            The response of ``POST /v1/transactions/preview``, with the fields ``would_succeed``,
+            The response of ``POST /v1/transactions/simulate``, with the fields ``would_succeed``,
             ``code``, ``detail``, ``events`` and ``changes``. An expired transaction has the code
             ``expired``. A transaction whose expiry is still too far in the future for a node to
             accept it is treated as valid.

@@ -36,7 +36,7 @@ from mbi.sdk.settlements import verify_terms
 from mbi.sdk.steps import Steps
 from mbi.sdk.transactions import Transaction
 
-PREVIEW_PATH: Final = "/v1/transactions/preview"
+SIMULATE_PATH: Final = "/v1/transactions/simulate"
 """The route that executes a transaction without checking its signatures and its expiry."""
 CLAIM_MARGIN_MS: Final = VALIDITY_WINDOW_MS_MAX
 """The time that a settlement must have left when its secret is sent. A node accepts no transaction
@@ -55,8 +55,8 @@ def simulate(pool: NodePool, transaction: Transaction) -> Steps[Json]:
     decoded = transaction.decoded
     require_valid_signatures(decoded)
     yield from queries.require_chain(pool, transaction.chain_id)
-    body = preview_body(decoded)
-    simulation: Json = yield from queries.post(pool, PREVIEW_PATH, body, repeatable=True)
+    body = simulation_body(decoded)
+    simulation: Json = yield from queries.post(pool, SIMULATE_PATH, body, repeatable=True)
     if claims(decoded):
         simulation = yield from _correct_for_secrets(pool, decoded, simulation)
     status = yield from pool.get("/v1/status")
@@ -154,8 +154,8 @@ def claims(decoded: DecodedTransaction) -> dict[int, AffirmSettlement]:
     }
 
 
-def preview_body(decoded: DecodedTransaction) -> Json:
-    """Return the request body for ``PREVIEW_PATH``, with blank signatures and blank secrets."""
+def simulation_body(decoded: DecodedTransaction) -> Json:
+    """Return the request body for ``SIMULATE_PATH``, with blank signatures and blank secrets."""
     operations: list[Operation] = list(decoded.transaction.operations)
     for index, claim in claims(decoded).items():
         operations[index] = replace(claim, secret=BLANK_SECRET)

@@ -116,7 +116,6 @@ def _request_body(devnet: Devnet, route_id: str) -> Any:
         "submit_transaction": signed,
         "submit_batch": [signed["tx"]],
         "simulate_transaction": signed,
-        "preview_transaction": signed,
         "faucet": {"address": key.address, "amount": "1000"},
         "move_clock": {"now_ms": prepared["until_ms"]},
     }

@@ -44,7 +44,7 @@ from mbi.cli.common.units import (
 )
 from mbi.errors import ApiProblem, Unreachable
 from mbi.results import Json
-from mbi.sdk.simulation import PREVIEW_PATH, preview_body, signature_states
+from mbi.sdk.simulation import SIMULATE_PATH, signature_states, simulation_body
 
 RECORD_TYPES: Final = {name_of(record_type): record_type for record_type in RECORDS.values()}
 NOTHING: Final = "none"
@@ -227,7 +227,7 @@ def request_simulation(session: Session, decoded: DecodedTransaction) -> Json:
 
     The signatures and the secrets of hash locks are left out, so that the node cannot use them.
     """
-    return dict(session.client().post(PREVIEW_PATH, preview_body(decoded), repeatable=True))
+    return dict(session.client().post(SIMULATE_PATH, simulation_body(decoded), repeatable=True))
 
 
 def failure_text(simulation: Json, operations: Sequence[Operation]) -> str:

@@ -436,15 +436,6 @@ def submit(session: Session, /, file: BinaryIO, **options: Any) -> None:
         submit_signed(session, decoded, wait=options["wait"], secret_is_public=secret_is_public)
 
 
-@tx.command()
-@_file_argument
-def simulate(session: Session, file: BinaryIO) -> None:
-    """Simulate a signed transaction without submitting it."""
-    wire = load_signed_file(session, file)
-    session.view.require_node()
-    simulate_signed(session, decode_transaction(session.view.chain_id, wire))
-
-
 @tx.command(params=[*OFFLINE_OPTIONS])
 @_file_argument
 def decode(session: Session, file: BinaryIO) -> None:

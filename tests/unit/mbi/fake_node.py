@@ -16,7 +16,6 @@ CHAIN_ID = "11" * 32
 ID = "ab" * 32
 SUBMIT = "/v1/transactions"
 SIMULATE = "/v1/transactions/simulate"
-PREVIEW = "/v1/transactions/preview"
 
 
 def http_response(status: int, content_type: str, body: bytes) -> bytes:
@@ -51,8 +50,7 @@ class FakeNode:
             "/v1/assets/issuer/MYR": {"asset": {"id": "issuer/MYR", "decimals": 2}},
             SUBMIT: {"id": ID, "status": "pending"},
             f"{SUBMIT}/{ID}": {"id": ID, "status": "pending"},
-            SIMULATE: {"would_succeed": True, "code": "ok", "detail": None},
-            PREVIEW: {"would_succeed": True, "code": "ok", "detail": None, "changes": []},
+            SIMULATE: {"would_succeed": True, "code": "ok", "detail": None, "changes": []},
         }
         """Responses by path. A list is paginated, and bytes are sent as the raw HTTP response."""
 

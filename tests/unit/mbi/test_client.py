@@ -13,7 +13,7 @@ from tests.unit.mbi.fake_node import (
     ID,
     NO_RESPONSE,
     NOT_READY,
-    PREVIEW,
+    SIMULATE,
     SUBMIT,
     TRUNCATED_RESPONSE,
     FakeNode,
@@ -40,7 +40,7 @@ def html(status: int) -> bytes:
         (SUBMIT, problem(409, "nonce_used"), SEND, ExitCode.FAILED, "the test (request r-1)"),
         # Queries and simulations change nothing, so their outcome is never unknown.
         ("/v1/status", NO_RESPONSE, STATUS, ExitCode.UNREACHABLE, "closed the connection"),
-        (PREVIEW, NO_RESPONSE, f"{SEND} --dry-run", ExitCode.UNREACHABLE, "closed the connection"),
+        (SIMULATE, NO_RESPONSE, f"{SEND} --dry-run", ExitCode.UNREACHABLE, "closed the connection"),
         # A submission may have arrived although the response was lost.
         (SUBMIT, NO_RESPONSE, SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),
         (SUBMIT, TRUNCATED_RESPONSE, SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),

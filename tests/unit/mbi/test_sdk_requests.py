@@ -11,7 +11,7 @@ import pytest
 import mbi
 from mbi import ops
 from mbi.results import Json
-from tests.unit.mbi.fake_node import CHAIN_ID, PREVIEW, FakeNode
+from tests.unit.mbi.fake_node import CHAIN_ID, SIMULATE, FakeNode
 
 KEY = mbi.Key(bytes(32))
 BURN = ops.Burn(asset="issuer/MYR", amount=mbi.MinorUnits(1))
@@ -36,8 +36,8 @@ def test_simulation_sends_no_signature(node: FakeNode) -> None:
 
     assert mbi.Client(node.url).simulate(unsigned.sign(KEY))["would_succeed"]
     assert asyncio.run(simulate_asynchronously())["would_succeed"]
-    assert list(node.posted) == [PREVIEW]
-    assert [json.loads(body)["tx"] for body in node.posted[PREVIEW]] == 2 * [unsigned.wire.hex()]
+    assert list(node.posted) == [SIMULATE]
+    assert [json.loads(body)["tx"] for body in node.posted[SIMULATE]] == 2 * [unsigned.wire.hex()]
 
 
 def test_async_client_must_be_closed_before_another_event_loop_uses_it(node: FakeNode) -> None:

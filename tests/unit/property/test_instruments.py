@@ -280,7 +280,7 @@ class Player:
     def compare_rejection(self, transaction: Transaction, code: str) -> None:
         """Check a rejected transaction in a simulation, which is much cheaper than a block."""
         decoded = decode_transaction(self.chain.chain_id, encode(transaction))
-        receipt, _ = simulate(self.chain.state, decoded, TimeMs(self.now))
+        receipt, _, _ = simulate(self.chain.state, decoded, TimeMs(self.now))
         assert receipt.code == code, transaction
         self.record_outcome(transaction, receipt)
 

@@ -37,7 +37,7 @@ def chain() -> Chain:
 def simulate_change(chain: Chain, operation: Operation) -> tuple[str, str]:
     """Simulate an operation from an ordinary account, and return its code and error message."""
     transaction = chain.transaction("gov-9 clerk", operation)
-    receipt, reason = simulate(chain.state, transaction, TimeMs(chain.next_time_ms))
+    receipt, reason, _ = simulate(chain.state, transaction, TimeMs(chain.next_time_ms))
     return receipt.code, reason
 
 

@@ -14,7 +14,7 @@ import pytest
 from node.http.limits import budget
 from node.http.limits import per_request as limits
 from node.http.limits.connection import HttpConnection
-from node.http.routes import events, submission
+from node.http.routes import events, simulation
 from tests.support.wallet import operation
 from tests.unit.node.http.conftest import Served
 from tests.unit.node.http.limited import (
@@ -122,7 +122,7 @@ def test_simulations_of_a_client_that_has_left_are_not_run(
     wire = served.alice.transfer("issuer/MYR", served.bob, 1).wire
     with (
         limited_server(served, client_cpu_percent=1) as limited,
-        patch.object(submission, "simulate", wraps=vars(submission)["simulate"]) as simulate,
+        patch.object(simulation, "simulate", wraps=vars(simulation)["simulate"]) as simulate,
     ):
         attacker_budget = exhaust_budget(limited, ATTACKER)
         post = request_bytes("/v1/transactions/simulate", wire)
@@ -239,8 +239,7 @@ def test_memory_is_bounded_and_taken_from_the_client_that_uses_the_most(
         assert read_response(honest).document["code"] == "malformed_encoding"
 
 
-@pytest.mark.parametrize("route", ["preview", "simulate"])
-def test_a_dry_run_counts_the_memory_of_its_decoded_transaction(served: Served, route: str) -> None:
+def test_a_dry_run_counts_the_memory_of_its_decoded_transaction(served: Served) -> None:
     """Dry runs take turns, so the node holds the decoded forms of all of them at once."""
     fields = [{"reference": f"dry-{number}", "document": "d" * 64} for number in range(100)]
     wire = served.alice.sign([operation("anchor_record", item) for item in fields]).wire
@@ -248,10 +247,10 @@ def test_a_dry_run_counts_the_memory_of_its_decoded_transaction(served: Served, 
         limited_server(served) as limited,
         patch.object(limited.table, "set_memory", wraps=limited.table.set_memory) as set_memory,
     ):
-        assert limited.request(ATTACKER, f"/v1/transactions/{route}", wire).document["code"] == "ok"
+        assert limited.request(ATTACKER, "/v1/transactions/simulate", wire).document["code"] == "ok"
         peak_bytes = max(call.args[1] for call in set_memory.call_args_list)
-    # A preview also holds the records that the transaction writes.
-    assert peak_bytes > (25 if route == "preview" else 10) * len(wire)
+    # A simulation also holds the records that the transaction writes.
+    assert peak_bytes > 25 * len(wire)
 
 
 def test_memory_is_released_after_each_request(served: Served) -> None:

@@ -18,7 +18,6 @@ from ledger.json_codec import load_json
 from ledger.values import Address, Amount, Digest, Height, format_address, parse_address
 from node.core.mempool import Dropped
 from node.http import request_body
-from node.http.limits import budget
 from node.http.request_body import BODY_BYTES_MAX
 from node.http.routes import faucet
 from node.http.routes.submission import BATCH_TRANSACTIONS_MAX
@@ -97,16 +96,15 @@ def test_simulation_of_a_transaction_that_cannot_be_included_does_not_succeed(
     for code, signed in {
         "already_final": final,
         "nonce_used": served.alice.sign([transfer(bob, 2)], nonce=26),
-        "expired": served.alice.sign([transfer(bob)], valid_for_s=-0.001),
     }.items():
         response = served.post("/v1/transactions/simulate", {"tx": signed.wire.hex()}).document
         assert (response["would_succeed"], response["code"]) == (False, code)
 
 
-def test_preview_needs_no_signature_and_lists_the_changed_records(served: Served) -> None:
+def test_simulation_needs_no_signature_and_lists_the_changed_records(served: Served) -> None:
     signed = served.alice.transfer("issuer/MYR", served.bob, 25)
     unsigned = signed.wire[:-64] + bytes(64)
-    changes = served.post("/v1/transactions/preview", {"tx": unsigned.hex()}).document["changes"]
+    changes = served.post("/v1/transactions/simulate", {"tx": unsigned.hex()}).document["changes"]
     differences = {
         item["after"]["account"]: int(item["after"]["amount"]) - int(item["before"]["amount"])
         for item in changes
@@ -134,26 +132,8 @@ def test_public_keys_are_validated_only_for_correctly_signed_submissions(served:
         assert served.api.get(f"/v1/transactions/{signed.id}")["operations"]
         forged = unsent[:-64] + bytes(64)
         for wire, code in ((forged, "invalid_signature"), (unsent, "weak_public_key")):
-            response = served.post("/v1/transactions/simulate", {"tx": wire.hex()})
+            response = served.post("/v1/transactions", {"tx": wire.hex()})
             assert response.document["code"] == code
-
-
-def test_simulation_yields_to_the_event_loop_while_it_validates_keys(served: Served) -> None:
-    wire = served.alice.sign([register("dave")] * 100).wire
-    ended_iterations: list[None] = []
-    iteration_of_each_key: list[int] = []
-
-    def record_iteration(_key: bytes) -> None:
-        iteration_of_each_key.append(len(ended_iterations))
-        served.loop.call_soon(ended_iterations.append, None)
-
-    with (
-        patch("ledger.instruments.accounts.validate_public_key", record_iteration),
-        patch.object(budget, "SLICE_S", 0),
-    ):
-        assert served.post("/v1/transactions/simulate", {"tx": wire.hex()}).status == 200
-    assert len(iteration_of_each_key) == 100
-    assert len(set(iteration_of_each_key)) > 5
 
 
 @pytest.mark.parametrize(

@@ -201,11 +201,10 @@ def test_a_pruned_payment_is_never_reported_as_expired_or_rejected(
     assert complete.submit(wire).document["status"] == "finalized"
 
     assert_pruned(partial.submit(wire, "?wait=finalized"), archive)
-    for route in ("simulate", "preview"):
-        response = partial.request(
-            "POST", f"/v1/transactions/{route}", wire, Content_Type="application/msgpack"
-        )
-        assert_pruned(response, archive)
+    response = partial.request(
+        "POST", "/v1/transactions/simulate", wire, Content_Type="application/msgpack"
+    )
+    assert_pruned(response, archive)
     (item,) = partial.submit_batch([wire])
     assert (item["id"], item["status"], item["code"]) == (identifier, "unknown", "pruned")
     found = partial.get(f"/v1/transactions/{identifier}")
