@@ -1,7 +1,7 @@
 """Runs the consensus engine: queues its inputs, persists its votes, and handles its block effects.
 
 The engine performs no I/O. It returns *effects*, which are instructions such as "send this vote".
-Like the engine, the driver has no event loop, timer or socket. ``node.node`` calls it in
+Like the engine, the driver has no event loop, timer or socket. ``node.runner`` calls it in
 production, and the simulator calls it with a virtual clock. The caller runs the engine in *turns*,
 each of which has three steps. The order of these steps makes a crash at any point safe (see the
 persistence rules P1 to P4 in ``docs/protocol.md``):

@@ -1,0 +1,282 @@
+"""The consensus loop: gives the engine its inputs, performs its effects, and runs its timers.
+
+The consensus *engine* (:mod:`consensus.engine`) does no I/O. It receives inputs and returns
+*effects*, which are instructions such as "send this vote" or "set this timer". The *driver*
+(:mod:`node.blocks.driver`) queues the engine's inputs and prepares its database writes, also
+without I/O. The *runner* connects both to the event loop, the disk and the network.
+
+Start reading at :meth:`ConsensusRunner.run`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from collections.abc import Container, Sequence
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import asdict
+
+from consensus import ports
+from consensus.epochs import Replica
+from consensus.messages import Certificate
+from ledger.validators import VoteKind
+from ledger.values import Epoch, View
+from node.admission.pipeline import Admission
+from node.blocks.block_size import Pacing
+from node.blocks.builder import BlockBuilder
+from node.blocks.driver import Driver, PendingWrite
+from node.blocks.evidence import EvidencePool
+from node.blocks.validation import BlockValidator
+from node.core.clock import now_ms
+from node.core.peers import PeerManager
+from node.core.shared import Spawn
+from node.core.threads import Writer
+from node.home.directory import OpenHome
+from node.sync.fetcher import Fetcher
+from p2p.messages import (
+    Priority,
+)
+from p2p.network import Network
+from storage.chain import Evidence
+
+_PROPOSAL_TIMER: Final = "proposal"
+"""Key in ``ConsensusRunner._timers`` of the timer that delays a proposal so that more
+transactions can arrive. All other entries there are timers of the engine."""
+
+log = logging.getLogger("node")
+
+
+class _PendingProposal(NamedTuple):
+    """The engine's request to build a block, with the epoch and view in which it was made."""
+
+    request: ports.RequestProposal
+    epoch: Epoch
+    view: View
+
+
+class ConsensusRunner:
+    """Runs the consensus engine on the event loop."""
+
+    def __init__(
+        self,
+        driver: Driver,
+        *,
+        home: OpenHome,
+        writer: Writer,
+        network: Network,
+        peers: PeerManager,
+        admission: Admission,
+        builder: BlockBuilder,
+        pacing: Pacing,
+        block_validator: BlockValidator,
+        fetcher: Fetcher,
+        evidence: EvidencePool,
+        spawn: Spawn,
+        spawned_keys: Container[object],
+    ) -> None:
+        """Connect the driver to the components that carry out the engine's effects.
+
+        Args:
+            driver: Owns the engine and its queue of inputs.
+            home: Records a halt and its evidence.
+            writer: Makes votes durable before they are sent.
+            network: Sends the engine's messages.
+            peers: Penalizes the peers that the engine reports.
+            admission: Tells whether transactions are still arriving for a proposal.
+            builder: Decides when a proposal is due.
+            pacing: Observes the effects, to measure how long blocks take to become final.
+            block_validator: Validates proposed and fetched blocks.
+            fetcher: Fetches the blocks that the engine lacks.
+            evidence: Stores and relays conflicting votes.
+            spawn: Starts the tasks that validate and fetch blocks.
+            spawned_keys: The keys of those tasks that are still running.
+        """
+        self._driver = driver
+        self._home = home
+        self._writer = writer
+        self._network = network
+        self._peers = peers
+        self._admission = admission
+        self._builder = builder
+        self._pacing = pacing
+        self._block_validator = block_validator
+        self._fetcher = fetcher
+        self._evidence = evidence
+        self._spawn = spawn
+        self._spawned_keys = spawned_keys
+        self._input_posted = asyncio.Event()
+        self._timers: dict[ports.Timer | str, asyncio.TimerHandle] = {}
+        self._pending_proposal: _PendingProposal | None = None
+        self._abandoned_validation: ports.RequestVerification | None = None
+        """The latest validation of a proposal that was stopped because its view was nullified."""
+
+    @property
+    def _engine(self) -> Replica:
+        return self._driver.engine
+
+    def post(self, event: ports.Input) -> None:
+        """Queue an input for the engine's next turn."""
+        self._driver.post(event)
+        self._input_posted.set()
+
+    async def run(self) -> None:
+        """Repeatedly pass the queued inputs to the engine (one *turn*), and perform its effects."""
+        inbox = self._driver.inbox
+        await self.perform(self._engine.start(_loop_time_ms()))
+        while True:
+            await self._input_posted.wait()
+            effects = self._driver.turn(_loop_time_ms())
+            if not inbox:
+                self._input_posted.clear()
+            self._pacing.on_effects(effects, self._engine.view)
+            await self.perform(effects)
+            if inbox:
+                await asyncio.sleep(0)  # Let other tasks run before the next turn.
+
+    async def perform(self, effects: Sequence[ports.Effect]) -> None:
+        """Make the votes of a turn durable, and then perform the turn's effects in order."""
+        await self._write(self._driver.prepare_write(effects))
+        for effect in effects:
+            match effect:
+                case ports.Broadcast(message):
+                    self._network.broadcast(message, priority=Priority.CONSENSUS)
+                case ports.Send(peer, message):
+                    self._network.send(peer, message, priority=Priority.CONSENSUS)
+                case ports.SetTimer(timer, at_ms):
+                    self._set_timer(timer, at_ms)
+                case ports.CancelTimer(timer):
+                    self._cancel_timer(timer)
+                case ports.RequestProposal():
+                    engine = self._engine
+                    self._pending_proposal = _PendingProposal(effect, engine.epoch, engine.view)
+                    self.propose_when_due()
+                case ports.RequestVerification():
+                    self._start_validation(effect)
+                case ports.Store(certificates):
+                    # `prepare_write` has already taken care of storing them.
+                    for certificate in certificates:
+                        self._on_certificate(certificate)
+                case ports.FetchBlock(block_hash):
+                    # A running validation already fetches the parts of the block that are missing.
+                    if ("validate", block_hash) not in self._spawned_keys:
+                        self._spawn(("block", block_hash), self._fetcher.fetch_block(effect))
+                case ports.FetchChain():
+                    # The target is a certificate which proves that later blocks exist. A fetch
+                    # without one relies on a peer's unproven claim to be ahead. Such a fetch has a
+                    # different key, so that it cannot keep a fetch with a target from starting.
+                    key = "claimed chain" if effect.target is None else "certified chain"
+                    self._spawn(key, self._fetcher.fetch_chain(effect))
+                case ports.Finalize():
+                    self._driver.finalize(effect)
+                case ports.ReportEvidence(first, second):
+                    self._evidence.add(Evidence(first, second))
+                case ports.Penalize(peer, reason):
+                    self._peers.penalize(peer, reason)
+                case ports.Halt():
+                    self._halt(effect)
+
+    async def flush_deferred_writes(self) -> None:
+        """Write the certificates that the driver has kept for the write of the next vote."""
+        await self._write(self._driver.prepare_write(effects=(), flush=True))
+
+    def close(self) -> None:
+        """Cancel all timers. Call this after :meth:`run` ends."""
+        for timer in list(self._timers):
+            self._cancel_timer(timer)
+
+    def propose_when_due(self) -> None:
+        """Build the block that the engine has requested, or set a timer if it is not due yet."""
+        pending = self._pending_proposal
+        if pending is None:
+            return
+        self._cancel_timer(_PROPOSAL_TIMER)
+        is_current = pending.epoch == self._engine.epoch and pending.view == self._engine.view
+        if is_current:
+            parent = pending.request.parent
+            validator_count = self._engine.config.validators.size
+            delay_s = self._builder.delay_s(parent, validator_count, self._admission.idle_s)
+            if delay_s > 0:
+                loop = asyncio.get_running_loop()
+                self._timers[_PROPOSAL_TIMER] = loop.call_later(delay_s, self.propose_when_due)
+                return
+            # Flush the buffered gossip first, so that peers have the transactions of the proposal.
+            self._network.flush_gossip()
+            self._driver.build(pending.request)
+        self._pending_proposal = None
+
+    def _start_validation(self, request: ports.RequestVerification) -> None:
+        abandoned = self._abandoned_validation
+        if abandoned is not None and abandoned.block_hash == request.block_hash:
+            self._abandoned_validation = None
+        self._spawn(("validate", request.block_hash), self._validate(request))
+
+    def _on_certificate(self, certificate: Certificate) -> None:
+        """Stop or resume the validation of a proposal, depending on the certificate's kind.
+
+        When a view is nullified, its proposal is abandoned, because a faulty leader could otherwise
+        keep this node busy during the next leader's view. A block for which a quorum has voted is
+        still needed, however. It is exempt if it is the engine's ``tip`` (the highest notarized or
+        finalized block), and its validation resumes if its certificate arrives later.
+        """
+        abandoned = self._abandoned_validation
+        if certificate.kind is VoteKind.NULLIFY:
+            request = self._fetcher.abandon_proposal(certificate.view, unless=self._engine.tip)
+            self._abandoned_validation = request or abandoned
+        elif abandoned is not None and abandoned.block_hash == certificate.value.block_hash:
+            # The engine would also repeat its request, but only at its next retry.
+            self._start_validation(abandoned)
+
+    async def _validate(self, request: ports.RequestVerification) -> None:
+        # If the block's time is slightly too far ahead of the local clock, wait until it is valid.
+        if wait_ms := self._block_validator.clock_wait_ms(request.header):
+            await asyncio.sleep(wait_ms / 1000)
+        verdict = await self._block_validator.validate(request)
+        self._driver.on_validated(request.block_hash, verdict)
+
+    async def _write(self, write: PendingWrite | None) -> None:
+        if write is not None:
+            await self._writer.write(write.batch, after_write=write.after_write)
+
+    def _set_timer(self, timer: ports.Timer, at_ms: int) -> None:
+        self._cancel_timer(timer)
+        # The extra millisecond ensures that, despite rounding, the timer never fires at a time that
+        # the engine reads as earlier than `at_ms`.
+        at_s = (at_ms + 1) / 1000
+        self._timers[timer] = asyncio.get_running_loop().call_at(at_s, self._on_timer, timer)
+
+    def _cancel_timer(self, timer: ports.Timer | str) -> None:
+        handle = self._timers.pop(timer, None)
+        if handle is not None:
+            handle.cancel()
+
+    def _on_timer(self, timer: ports.Timer) -> None:
+        del self._timers[timer]
+        self.post(ports.TimerFired(timer))
+
+    def _halt(self, effect: ports.Halt) -> None:
+        """Save the evidence for a halt and leave the network. The node keeps serving HTTP reads.
+
+        The engine halts when it detects a safety violation, for example because a second process
+        is running with this validator's keys. Peers keep one connection per node id, so if this
+        process is the duplicate, it must disconnect to let the original validator connect.
+
+        The halt is recorded in the home directory, so that a supervisor's restart cannot make the
+        node vote again.
+        """
+        path = self._home.path / f"halt-{now_ms()}.json"
+        path.write_text(json.dumps(asdict(effect), default=_to_json, indent=2))
+        self._home.record_halt(effect.reason, evidence=path)
+        log.error("halted", extra={"reason": effect.reason, "evidence": str(path)})
+        self._network.leave("halted", f"the node has halted: {effect.reason}")
+
+
+def _to_json(value: Any) -> object:
+    """Convert bytes to hex and a struct to a dictionary, for ``json.dumps``."""
+    return value.hex() if isinstance(value, bytes) else asdict(value)
+
+
+def _loop_time_ms() -> int:
+    """Return the event loop's monotonic time, on which the engine's timers are based."""
+    return int(asyncio.get_running_loop().time() * 1000)
