@@ -29,7 +29,9 @@ Each module imports only modules that are listed below it:
 * ``saved_tree``: hands the state tree from a restore to the node's first start.
 * ``pruning``: deletes old blocks and frees their disk space.
 * ``votes``: this validator's votes, proposals and recent certificates.
-* ``chain``: blocks, receipts and the ledger state.
+* ``queries``: reads for clients: receipts, Merkle paths, histories and past balances.
+* ``chain``: writes executed blocks with all their results, and reads them. Start reading here.
+* ``state``: the records of the ledger state.
 * ``index``: finds transactions by account, holding, object or event type.
 * ``nonces``: a compact in-memory set of the (sender, nonce) pairs that cannot be reused yet.
 * ``relations``: finds the holders of an asset, and the settlements that lock an account's funds.

@@ -1,4 +1,7 @@
-"""Stores the finalized chain, its receipts and the ledger state.
+"""Stores the finalized chain, and reads the parts of it that the node itself needs.
+
+Start reading at :meth:`ChainStore.add_finalized`. The reads that only serve clients are in
+:mod:`storage.queries`, and the ledger state is in :mod:`storage.state`.
 
 The *head* is the last block that was executed and stored. A block's body is written once: when this
 node first votes for the block, or else when it executes the block. All results of executing a block
@@ -25,27 +28,21 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-import msgspec
-from msgspec import Raw, Struct
 from msgspec.structs import replace
 
 from consensus.rules import is_boundary
 from ledger.block import BLOCK_TRANSACTIONS_MAX, Block, Header, block_hash
 from ledger.block_rules import nonce_window_start_ms
-from ledger.merkle import page_digests, path_through_page
-from ledger.movements import movements
-from ledger.operation import Event
-from ledger.records import VALIDITY_WINDOW_MS_MAX, Holding
-from ledger.transaction import Receipt, receipt_leaf, wire_hash
+from ledger.merkle import page_digests
+from ledger.records import VALIDITY_WINDOW_MS_MAX
+from ledger.transaction import Receipt
 from ledger.validators import Vote
-from ledger.values import Address, Digest, Height, TimeMs
+from ledger.values import Digest, Height, TimeMs
 from storage.errors import HistoryPruned, StoreCorrupt
 from storage.index import TopicIndex, first_height_in_memory
 from storage.kv import prefix_end
-from storage.relations import put_relations
 from storage.schema import (
     BLOCK_HEIGHT_PREFIX,
     BLOCKS,
@@ -59,45 +56,29 @@ from storage.schema import (
     EXECUTED,
     FIRST_HEIGHT_KEY,
     HEAD_KEY,
-    HISTORY_PAGE_PREFIX,
     RECEIPTS,
     SCHEDULES,
     SPAN_HEIGHTS,
-    STATE,
     TRANSACTION_PREFIX,
     ChunkDigests,
     ChunkResults,
     ExecutedBlock,
     Location,
     Table,
-    Topic,
     decode_height,
     decode_location,
-    encode,
     encode_chunk,
     encode_height,
 )
-from storage.totals import add_to_totals, changes_in_receipts, totals_in_records
+from storage.state import put_state
 
 if TYPE_CHECKING:
     from consensus.messages import Certificate
     from ledger.execution import BlockOutcome
-    from ledger.state import StateRecord
     from ledger.validators import Validator
     from storage.kv import Batch, KeyValueStore
 
 T = TypeVar("T")
-
-
-class HistoryPage(NamedTuple):
-    """One page of the transactions that involve a *topic*: an account, object or event type.
-
-    This is a page of query results. It is unrelated to the pages of the history tree.
-    """
-
-    locations: list[Location]
-    next_cursor: Location | None
-    """The ``after`` argument for the next page, or None if this is the last page."""
 
 
 class Evidence(NamedTuple):
@@ -107,51 +88,8 @@ class Evidence(NamedTuple):
     second: Vote
 
 
-class FinalTransaction(NamedTuple):
-    """A transaction of an executed block, with its results."""
-
-    wire: bytes
-    receipt: Receipt
-    balances: Sequence[int]
-    """The balance after each of the receipt's movements (``ledger.movements``)."""
-
-
-class MerklePaths(NamedTuple):
-    """The paths that prove a transaction and its receipt to be part of a block."""
-
-    transaction: tuple[bytes, ...]
-    receipt: tuple[bytes, ...]
-
-
-class ReceiptSummary(Struct, array_like=True, frozen=True, gc=False):
-    """The first fields of a ``Receipt``, which give the outcome without the events."""
-
-    transaction_id: Digest
-    status: int
-    code: str
-
-
-class _ChunkSummaries(Struct, array_like=True, frozen=True, gc=False):
-    """A ``ChunkResults`` of which only the summaries of the receipts are decoded."""
-
-    receipts: list[ReceiptSummary]
-
-
-class _RawChunk(Struct, array_like=True, frozen=True, gc=False):
-    """A ``ChunkResults`` whose items are still encoded."""
-
-    receipts: list[Raw]
-    balances: list[Raw]
-
-
-_RECEIPT_SUMMARIES: Final = Table[_ChunkSummaries](RECEIPTS.prefix, _ChunkSummaries, "receipts")
-_RAW_RECEIPTS: Final = Table[_RawChunk](RECEIPTS.prefix, _RawChunk, "receipts")
-_decode_receipt = msgspec.msgpack.Decoder(Receipt).decode
-_decode_balances = msgspec.msgpack.Decoder(list[int]).decode
-
-
 class ChainStore:
-    """Reads the chain, and adds new blocks to write batches.
+    """Adds new blocks to write batches, and reads the chain.
 
     Reads reflect only batches that have been written. Every read may raise ``StoreCorrupt``.
     Reading the receipts of a pruned block raises ``HistoryPruned``.
@@ -177,65 +115,116 @@ class ChainStore:
             height, digest = _decode_block_key(key[len(BLOCKS.prefix) :])
             self._block_hashes_by_height.setdefault(height, set()).add(digest)
 
-    # --- The retained history ---------------------------------------------------------------------
+    # --- Writing ----------------------------------------------------------------------------------
 
-    @property
-    def first_time_ms(self) -> TimeMs:
-        """The time of the block at the first retained height."""
-        if self._cached_first is None or self._cached_first.height != self.first_height:
-            self._cached_first = self.require_executed(self.first_height)
-        return self._cached_first.header.time_ms
-
-    def require_retained(self, height: int) -> None:
-        """Raise HistoryPruned unless this node has all executed blocks from a height onwards."""
-        if height < self.first_height:
-            raise HistoryPruned(self.first_height, self.first_time_ms)
-
-    def may_have_pruned(self, until_ms: int) -> bool:
-        """Return whether a transaction with this expiry time could be in a pruned block."""
-        earliest_block_ms = until_ms - VALIDITY_WINDOW_MS_MAX
-        return self.first_height > 0 and earliest_block_ms <= self.first_time_ms
-
-    def first_required_height(self, height: Height, retention_ms: int = 0) -> Height:
-        """Return the first height that a node must retain if its head is at ``height``.
-
-        A starting node reads the blocks whose nonces may still be in use, and the blocks that the
-        topic index holds in memory. The next block may refer to the roots of any height from the
-        head's ``executed_height`` on.
+    def add_genesis(self, batch: Batch, header: Header, outcome: BlockOutcome) -> None:
+        """Add the genesis block to the first batch of a new database.
 
         Args:
-            height: The height of a retained block.
-            retention_ms: Blocks up to this much older than that block are required too.
-
-        Returns:
-            A multiple of ``SPAN_HEIGHTS``. It is below :attr:`first_height` if required blocks may
-            be missing.
+            batch: The batch to add to.
+            header: Header of the genesis block.
+            outcome: The genesis state.
         """
-        header = self.require_executed(height).header
-        cutoff_ms = min(nonce_window_start_ms(header.time_ms), header.time_ms - retention_ms)
+        digest = block_hash(self._chain_id, header)
+        block = Block(header, parent_certificate=b"", transactions=[], next_validators=())
+        self.add_block(batch, digest, block)
+        self._put_executed(batch, digest, header, outcome)
 
-        def block_time_ms(other: int) -> int:
-            return self.require_executed(other).header.time_ms
+    def add_block(self, batch: Batch, digest: Digest, block: Block) -> None:
+        """Add a complete block, unless it is already stored. This does not change the head.
 
-        inside = bisect_left(range(height), cutoff_ms, lo=self.first_height, key=block_time_ms)
-        # One block from before the cutoff is required too. It shows that no later one is missing.
-        lowest = min(max(inside - 1, 0), first_height_in_memory(height), header.executed_height)
-        return Height(lowest - lowest % SPAN_HEIGHTS)
-
-    def start_history_at(self, batch: Batch, height: Height) -> None:
-        """Prepare a new database for a snapshot, which lacks the pruned blocks below a height."""
-        self.set_first_height(batch, height)
-        batch.put(DELETED_HEIGHT_KEY, encode_height(height))
-        self._topic_index = TopicIndex(self._store, height)
-
-    def set_first_height(self, batch: Batch, height: Height) -> None:
-        """Raise the first retained height. Reads respect it at once, before the batch is written.
-
-        The order matters because another thread writes the batches: a block must count as absent
-        before that thread can delete any part of it.
+        Args:
+            batch: The batch to add to.
+            digest: The block's hash.
+            block: A block that this node votes for or has executed.
         """
-        self.first_height = height
-        batch.put(FIRST_HEIGHT_KEY, encode_height(height))
+        if self._store.get(BLOCK_HEIGHT_PREFIX + digest) is not None:
+            return
+        put_block(batch, digest, block)
+        self._block_hashes_by_height.setdefault(block.header.height, set()).add(digest)
+
+    def add_finalized(
+        self,
+        batch: Batch,
+        digest: Digest,
+        block: Block,
+        outcome: BlockOutcome,
+        certificate: Certificate | None,
+    ) -> None:
+        """Add an executed block with all its results, and make it the head.
+
+        Args:
+            batch: The batch to add to. Writing it moves the head atomically.
+            digest: The block's hash.
+            block: The next finalized block. The batch of its parent must have been written.
+            outcome: The result of executing the block.
+            certificate: The block's own finalization, or None if it was finalized only through a
+                descendant.
+        """
+        height = block.header.height
+        height_key = encode_height(height)
+        self.add_block(batch, digest, block)
+        self._delete_abandoned_blocks(batch, height - 1)
+        if certificate is not None:
+            CERTIFICATES.put(batch, height_key, certificate)
+        put_receipts(batch, height, outcome.receipts, outcome.balances)
+        put_chunk_digests(batch, height, outcome.wire_hashes, outcome.receipt_leaves)
+        put = batch.put
+        # ENCODED_INDEXES holds the encodings of 0, 1, 2, ... for the largest possible block.
+        for receipt, index in zip(outcome.receipts, ENCODED_INDEXES, strict=False):
+            put(TRANSACTION_PREFIX + receipt.transaction_id, height_key + index)
+        if height >= self.first_height:  # A snapshot also has earlier boundary blocks.
+            topics = self.load_topic_index()
+            topics.add(height, block.transactions, outcome.receipts)
+            topics.flush(batch, height)
+        self._put_executed(batch, digest, block.header, outcome)
+
+    def add_evidence(self, batch: Batch, evidence: Evidence) -> None:
+        """Add verified evidence, replacing earlier evidence against the same voter in that epoch.
+
+        One proof per epoch is sufficient, and the limit keeps a faulty validator from filling the
+        disks of the other nodes.
+        """
+        vote = evidence.first
+        key = encode_height(vote.epoch) + vote.voter.to_bytes(2, "big")
+        EVIDENCE.put(batch, key, evidence)
+
+    def _put_executed(
+        self, batch: Batch, digest: Digest, header: Header, outcome: BlockOutcome
+    ) -> None:
+        put_state(batch, self._store, outcome)
+        if outcome.schedule is not None:
+            height, members = outcome.schedule
+            SCHEDULES.put(batch, encode_height(height), members)
+        executed = ExecutedBlock(
+            block_hash=digest,
+            header=header,
+            state_root=outcome.state_root,
+            history_root=outcome.history_root,
+            receipts_root=outcome.receipts_root,
+        )
+        EXECUTED.put(batch, encode_height(header.height), executed)
+        batch.put(HEAD_KEY, encode_height(header.height))
+        self._last_added_height = header.height
+
+    def _delete_abandoned_blocks(self, batch: Batch, height: int) -> None:
+        """Delete all blocks at an executed height, except the one that was finalized.
+
+        The deletion lags by one block: adding block H + 1 deletes the abandoned blocks at height H.
+        It cannot happen with block H, because the batch that stores a competing block at height H
+        may then still be waiting to be written. That batch is on disk before H + 1 is executed.
+        """
+        stored = self._block_hashes_by_height.get(height, set())
+        if len(stored) > 1:
+            finalized = self.require_executed(height).block_hash
+            for digest in sorted(stored - {finalized}):
+                block_key = encode_height(height) + digest
+                for chunk_key, _ in self._body_chunks(block_key):
+                    batch.delete(BODIES.prefix + chunk_key)
+                batch.delete(BLOCKS.prefix + block_key)
+                batch.delete(BLOCK_HEIGHT_PREFIX + digest)
+        for pruned_height in [other for other in self._block_hashes_by_height if other <= height]:
+            del self._block_hashes_by_height[pruned_height]
 
     # --- Reading ----------------------------------------------------------------------------------
 
@@ -367,146 +356,26 @@ class ChainStore:
 
     def receipts(self, height: int) -> list[Receipt]:
         """Return a block's receipts in transaction order, or an empty list above the head."""
-        chunks = self._receipt_chunks(RECEIPTS, height)
+        chunks = self.receipt_chunks(RECEIPTS, height)
         return [receipt for chunk in chunks for receipt in chunk.receipts]
 
-    def receipt_summaries(self, height: int) -> list[ReceiptSummary]:
-        """Return the outcomes of a block's transactions in order, or an empty list above the head.
-
-        This is several times as fast as :meth:`receipts`, because it does not decode the events.
-        """
-        chunks = self._receipt_chunks(_RECEIPT_SUMMARIES, height)
-        return [receipt for chunk in chunks for receipt in chunk.receipts]
-
-    def encoded_results(self, height: int) -> tuple[list[Raw], list[Raw]]:
-        """Return a block's receipts, and the balances after each of them, without decoding them."""
-        receipts: list[Raw] = []
-        balances: list[Raw] = []
-        for chunk in self._receipt_chunks(_RAW_RECEIPTS, height):
-            receipts += chunk.receipts
-            balances += chunk.balances
-        return receipts, balances
-
-    def receipt(self, height: int, index: int) -> Receipt | None:
-        """Return one receipt without decoding the block's other receipts, or None if absent."""
-        self.require_retained(height)
-        if not 0 <= index < BLOCK_TRANSACTIONS_MAX:
-            return None
-        chunk = _RAW_RECEIPTS.get(self._store, encode_height(height) + encode_chunk(index))
-        offset = index % CHUNK_TRANSACTIONS
-        if chunk is None or offset >= len(chunk.receipts):
-            return None
-        return _decode_receipt(chunk.receipts[offset])
-
-    def transaction(self, block: ExecutedBlock, index: int) -> FinalTransaction:
-        """Return the transaction with an index in a block. Only its own chunk is read."""
-        wires, results = self._require_chunk(block, index)
-        offset = index % CHUNK_TRANSACTIONS
-        return FinalTransaction(
-            wire=wires[offset],
-            receipt=_decode_receipt(results.receipts[offset]),
-            balances=_decode_balances(results.balances[offset]),
-        )
-
-    def merkle_paths(self, block: ExecutedBlock, index: int) -> MerklePaths:
-        """Return the paths of the transaction with an index in a block, and of its receipt."""
-        wires, results = self._require_chunk(block, index)
-        digests = CHUNK_DIGESTS.get(self._store, encode_height(block.height))
-        if digests is None:
-            raise self._corrupt(f"the chunk digests of height {block.height}", "they are missing")
-        wire_hashes = [wire_hash(wire) for wire in wires]
-        receipt_leaves = [receipt_leaf(bytes(receipt)) for receipt in results.receipts]
-        return MerklePaths(
-            transaction=path_through_page(wire_hashes, digests.transactions, index),
-            receipt=path_through_page(receipt_leaves, digests.receipts, index),
-        )
-
-    def balance_at(self, address: Address, asset: str, height: int) -> int:
-        """Return an account's available balance after a block, in minor units.
-
-        That is the balance before its first later change, or the current balance if there is no
-        such change. The work does not depend on the number of later transactions.
-
-        Args:
-            address: The account.
-            asset: The id of the asset or title.
-            height: The height of an executed block.
-
-        Raises:
-            HistoryPruned: The blocks above that height are not all retained.
-        """
-        self.require_retained(height + 1)
-        # The writer thread may store a block at any moment. The state is read before the index, so
-        # that the index includes every change that the state includes.
-        current = StateStore(self._store).get(Holding.key(address, asset))
-        if current is None:
-            return 0
-        end_of_block = Location(Height(height), BLOCK_TRANSACTIONS_MAX - 1)
-        later = self.locations(Topic.holding(address, asset), end_of_block, newest_first=False)
-        location = next(later, None)
-        if location is None:
-            return msgspec.msgpack.decode(current.value, type=Holding).amount
-        final = self.transaction(self.require_executed(location.height), location.index)
-        for movement, balance in zip(movements(final.receipt.events), final.balances, strict=True):
-            if movement.account == address and movement.asset == asset:
-                return balance - movement.amount
-        raise self._corrupt("the index", f"it lists {location} for a balance that did not change")
-
-    def locations(
-        self, topic: Topic, after: Location | None, *, newest_first: bool
-    ) -> Iterator[Location]:
-        """Iterate over the transactions that involve a topic. Do not await while iterating.
-
-        Args:
-            topic: The account, holding, object or event type.
-            after: The location after which to continue, or None to start at one end of the
-                retained history.
-            newest_first: Whether to go backward through the chain.
-
-        Raises:
-            HistoryPruned: The iteration would go forward through blocks that are not retained.
-        """
-        if after is not None and not newest_first:
-            is_end_of_block = after.index == BLOCK_TRANSACTIONS_MAX - 1
-            self.require_retained(after.height + 1 if is_end_of_block else after.height)
-        heights = range(self.first_height, self.head().height + 1)
-        return self._load_topic_index().find(topic, after, heights, newest_first=newest_first)
-
-    def _receipt_chunks(self, table: Table[T], height: int) -> Iterator[T]:
+    def receipt_chunks(self, table: Table[T], height: int) -> Iterator[T]:
+        """Iterate over the chunks of a block's results, as the type that ``table`` decodes."""
         if height < self.first_height:
             self.require_executed(height)  # This raises unless the block is permanent.
         for _, chunk in table.scan(self._store, encode_height(height), encode_height(height + 1)):
             yield chunk
 
-    def transaction_with_event(self, height: int, event: Event) -> Digest | None:
-        """Return the id of the first transaction of a block that produced an event, if any did."""
-        encoded_event = encode(event)
-        for chunk in self._receipt_chunks(_RAW_RECEIPTS, height):
-            # Searching the bytes is much faster than decoding, but a hash could also contain them.
-            candidates = (raw for raw in chunk.receipts if encoded_event in bytes(raw))
-            for receipt in map(_decode_receipt, candidates):
-                if event in receipt.events:
-                    return receipt.transaction_id
-        return None
-
-    def history(
-        self, topic: Topic, after: Location | None, limit: int, *, newest_first: bool
-    ) -> HistoryPage:
-        """Return one page of the transactions that involve a topic.
-
-        Args:
-            topic: The account, holding, object or event type.
-            after: The ``next_cursor`` of the previous page, or None for the first page.
-            limit: Maximum number of transactions on the page.
-            newest_first: Whether to go backward through the chain.
-
-        Returns:
-            The locations of the transactions, and the cursor for the next page.
-        """
-        found = self.locations(topic, after, newest_first=newest_first)
-        locations = list(islice(found, limit))
-        has_more = bool(locations) and next(found, None) is not None
-        return HistoryPage(locations=locations, next_cursor=locations[-1] if has_more else None)
+    def load_topic_index(self) -> TopicIndex:
+        """Return the topic index. The first call rebuilds its in-memory part from recent blocks."""
+        if self._topic_index is None:
+            head = self.head().height
+            first = first_height_in_memory(head)
+            index = TopicIndex(self._store, first)
+            for height, block in enumerate(self.blocks(first, head), first):
+                index.add(Height(height), block.transactions, self.receipts(height))
+            self._topic_index = index
+        return self._topic_index
 
     def schedules(self, above: int) -> Iterator[tuple[Height, tuple[Validator, ...]]]:
         """Iterate over the validator sets scheduled at a ``height > above``, oldest first.
@@ -526,128 +395,6 @@ class ChainStore:
         for _, votes in EVIDENCE.scan(self._store):
             yield Evidence(*votes)
 
-    # --- Writing ----------------------------------------------------------------------------------
-
-    def add_genesis(self, batch: Batch, header: Header, outcome: BlockOutcome) -> None:
-        """Add the genesis block to the first batch of a new database.
-
-        Args:
-            batch: The batch to add to.
-            header: Header of the genesis block.
-            outcome: The genesis state.
-        """
-        digest = block_hash(self._chain_id, header)
-        block = Block(header, parent_certificate=b"", transactions=[], next_validators=())
-        self.add_block(batch, digest, block)
-        self._put_executed(batch, digest, header, outcome)
-
-    def add_block(self, batch: Batch, digest: Digest, block: Block) -> None:
-        """Add a complete block, unless it is already stored. This does not change the head.
-
-        Args:
-            batch: The batch to add to.
-            digest: The block's hash.
-            block: A block that this node votes for or has executed.
-        """
-        if self._store.get(BLOCK_HEIGHT_PREFIX + digest) is not None:
-            return
-        put_block(batch, digest, block)
-        self._block_hashes_by_height.setdefault(block.header.height, set()).add(digest)
-
-    def add_finalized(
-        self,
-        batch: Batch,
-        digest: Digest,
-        block: Block,
-        outcome: BlockOutcome,
-        certificate: Certificate | None,
-    ) -> None:
-        """Add an executed block with all its results, and make it the head.
-
-        Args:
-            batch: The batch to add to. Writing it moves the head atomically.
-            digest: The block's hash.
-            block: The next finalized block. The batch of its parent must have been written.
-            outcome: The result of executing the block.
-            certificate: The block's own finalization, or None if it was finalized only through a
-                descendant.
-        """
-        height = block.header.height
-        height_key = encode_height(height)
-        self.add_block(batch, digest, block)
-        self._delete_abandoned_blocks(batch, height - 1)
-        if certificate is not None:
-            CERTIFICATES.put(batch, height_key, certificate)
-        put_receipts(batch, height, outcome.receipts, outcome.balances)
-        put_chunk_digests(batch, height, outcome.wire_hashes, outcome.receipt_leaves)
-        put = batch.put
-        # ENCODED_INDEXES holds the encodings of 0, 1, 2, ... for the largest possible block.
-        for receipt, index in zip(outcome.receipts, ENCODED_INDEXES, strict=False):
-            put(TRANSACTION_PREFIX + receipt.transaction_id, height_key + index)
-        if height >= self.first_height:  # A snapshot also has earlier boundary blocks.
-            topics = self._load_topic_index()
-            topics.add(height, block.transactions, outcome.receipts)
-            topics.flush(batch, height)
-        self._put_executed(batch, digest, block.header, outcome)
-
-    def add_evidence(self, batch: Batch, evidence: Evidence) -> None:
-        """Add verified evidence, replacing earlier evidence against the same voter in that epoch.
-
-        One proof per epoch is sufficient, and the limit keeps a faulty validator from filling the
-        disks of the other nodes.
-        """
-        vote = evidence.first
-        key = encode_height(vote.epoch) + vote.voter.to_bytes(2, "big")
-        EVIDENCE.put(batch, key, evidence)
-
-    def _load_topic_index(self) -> TopicIndex:
-        """Return the topic index. The first call rebuilds its in-memory part from recent blocks."""
-        if self._topic_index is None:
-            head = self.head().height
-            first = first_height_in_memory(head)
-            index = TopicIndex(self._store, first)
-            for height, block in enumerate(self.blocks(first, head), first):
-                index.add(Height(height), block.transactions, self.receipts(height))
-            self._topic_index = index
-        return self._topic_index
-
-    def _put_executed(
-        self, batch: Batch, digest: Digest, header: Header, outcome: BlockOutcome
-    ) -> None:
-        put_state(batch, self._store, outcome)
-        if outcome.schedule is not None:
-            height, members = outcome.schedule
-            SCHEDULES.put(batch, encode_height(height), members)
-        executed = ExecutedBlock(
-            block_hash=digest,
-            header=header,
-            state_root=outcome.state_root,
-            history_root=outcome.history_root,
-            receipts_root=outcome.receipts_root,
-        )
-        EXECUTED.put(batch, encode_height(header.height), executed)
-        batch.put(HEAD_KEY, encode_height(header.height))
-        self._last_added_height = header.height
-
-    def _delete_abandoned_blocks(self, batch: Batch, height: int) -> None:
-        """Delete all blocks at an executed height, except the one that was finalized.
-
-        The deletion lags by one block: adding block H + 1 deletes the abandoned blocks at height H.
-        It cannot happen with block H, because the batch that stores a competing block at height H
-        may then still be waiting to be written. That batch is on disk before H + 1 is executed.
-        """
-        stored = self._block_hashes_by_height.get(height, set())
-        if len(stored) > 1:
-            finalized = self.require_executed(height).block_hash
-            for digest in sorted(stored - {finalized}):
-                block_key = encode_height(height) + digest
-                for chunk_key, _ in self._body_chunks(block_key):
-                    batch.delete(BODIES.prefix + chunk_key)
-                batch.delete(BLOCKS.prefix + block_key)
-                batch.delete(BLOCK_HEIGHT_PREFIX + digest)
-        for pruned_height in [other for other in self._block_hashes_by_height if other <= height]:
-            del self._block_hashes_by_height[pruned_height]
-
     def _read_block(self, height: Height, digest: Digest) -> Block | None:
         """Return a block with its transactions, or None if any part of it is missing."""
         block_key = encode_height(height) + digest
@@ -664,66 +411,68 @@ class ChainStore:
     def _body_chunks(self, block_key: bytes) -> Iterator[tuple[bytes, list[bytes]]]:
         return BODIES.scan(self._store, block_key, block_key + encode_chunk(BLOCK_TRANSACTIONS_MAX))
 
-    def _require_chunk(self, block: ExecutedBlock, index: int) -> tuple[list[bytes], _RawChunk]:
-        """Return the transactions and the results of the chunk that includes a transaction."""
-        self.require_retained(block.height)
-        height_key = encode_height(block.height)
-        chunk_key = encode_chunk(index)
-        wires = BODIES.get(self._store, height_key + block.block_hash + chunk_key)
-        results = _RAW_RECEIPTS.get(self._store, height_key + chunk_key)
-        if wires is None or results is None:
-            self.require_retained(block.height)
-            raise self._corrupt(f"transaction {index} of height {block.height}", "it is missing")
-        return wires, results
+    # --- The retained history ---------------------------------------------------------------------
+
+    @property
+    def first_time_ms(self) -> TimeMs:
+        """The time of the block at the first retained height."""
+        if self._cached_first is None or self._cached_first.height != self.first_height:
+            self._cached_first = self.require_executed(self.first_height)
+        return self._cached_first.header.time_ms
+
+    def require_retained(self, height: int) -> None:
+        """Raise HistoryPruned unless this node has all executed blocks from a height onwards."""
+        if height < self.first_height:
+            raise HistoryPruned(self.first_height, self.first_time_ms)
+
+    def may_have_pruned(self, until_ms: int) -> bool:
+        """Return whether a transaction with this expiry time could be in a pruned block."""
+        earliest_block_ms = until_ms - VALIDITY_WINDOW_MS_MAX
+        return self.first_height > 0 and earliest_block_ms <= self.first_time_ms
+
+    def first_required_height(self, height: Height, retention_ms: int = 0) -> Height:
+        """Return the first height that a node must retain if its head is at ``height``.
+
+        A starting node reads the blocks whose nonces may still be in use, and the blocks that the
+        topic index holds in memory. The next block may refer to the roots of any height from the
+        head's ``executed_height`` on.
+
+        Args:
+            height: The height of a retained block.
+            retention_ms: Blocks up to this much older than that block are required too.
+
+        Returns:
+            A multiple of ``SPAN_HEIGHTS``. It is below :attr:`first_height` if required blocks may
+            be missing.
+        """
+        header = self.require_executed(height).header
+        cutoff_ms = min(nonce_window_start_ms(header.time_ms), header.time_ms - retention_ms)
+
+        def block_time_ms(other: int) -> int:
+            return self.require_executed(other).header.time_ms
+
+        inside = bisect_left(range(height), cutoff_ms, lo=self.first_height, key=block_time_ms)
+        # One block from before the cutoff is required too. It shows that no later one is missing.
+        lowest = min(max(inside - 1, 0), first_height_in_memory(height), header.executed_height)
+        return Height(lowest - lowest % SPAN_HEIGHTS)
+
+    def start_history_at(self, batch: Batch, height: Height) -> None:
+        """Prepare a new database for a snapshot, which lacks the pruned blocks below a height."""
+        self.set_first_height(batch, height)
+        batch.put(DELETED_HEIGHT_KEY, encode_height(height))
+        self._topic_index = TopicIndex(self._store, height)
+
+    def set_first_height(self, batch: Batch, height: Height) -> None:
+        """Raise the first retained height. Reads respect it at once, before the batch is written.
+
+        The order matters because another thread writes the batches: a block must count as absent
+        before that thread can delete any part of it.
+        """
+        self.first_height = height
+        batch.put(FIRST_HEIGHT_KEY, encode_height(height))
 
     def _corrupt(self, location: str, reason: str) -> StoreCorrupt:
         return StoreCorrupt(self._store.path, location, reason)
-
-
-class StateStore:
-    """Reads the ledger state as of the head, for :mod:`ledger.state`.
-
-    Only the records are stored, not the hashes of the state tree. The node rebuilds the tree at
-    startup and compares its root with the head's state root, which also verifies the records. The
-    first start after a restore reuses the restore's tree instead (``storage.saved_tree``).
-    """
-
-    def __init__(self, store: KeyValueStore) -> None:
-        self._store = store
-        self._cursor = store.cursor()
-
-    def refresh(self) -> None:
-        """Make the blocks that were written so far visible to ``get`` and ``predecessor``.
-
-        Both methods share a cursor, because creating one costs more than a lookup.
-        """
-        self._cursor = self._store.cursor()
-
-    def get(self, key: bytes) -> StateRecord | None:
-        """Return the record with a key, or None if the key does not exist."""
-        data = self._cursor.get(STATE.prefix + key)
-        return None if data is None else STATE.decode(self._store, key, data)
-
-    def predecessor(self, key: bytes) -> tuple[bytes, StateRecord]:
-        """Return the last existing key that sorts at or before ``key``, and its record.
-
-        Raises:
-            StoreCorrupt: There is no such key, although the sentinel record with the empty key must
-                always exist.
-        """
-        full_key, data = self._cursor.at_or_before(STATE.prefix + key)
-        if not full_key.startswith(STATE.prefix):
-            raise StoreCorrupt(self._store.path, "the state", "the sentinel record is missing")
-        found_key = full_key.removeprefix(STATE.prefix)
-        return found_key, STATE.decode(self._store, found_key, data)
-
-    def records(self) -> Iterator[tuple[bytes, StateRecord]]:
-        """Iterate over all records in ascending order of keys."""
-        return STATE.scan(self._store)
-
-    def history_page(self, key: bytes) -> bytes | None:
-        """Return a page of the history tree, or None if the page does not exist."""
-        return self._store.get(HISTORY_PAGE_PREFIX + key)
 
 
 def put_block(batch: Batch, digest: Digest, block: Block) -> None:
@@ -774,27 +523,6 @@ def put_chunk_digests(
     if wire_hashes:
         digests = ChunkDigests(page_digests(wire_hashes), page_digests(receipt_leaves))
         CHUNK_DIGESTS.put(batch, encode_height(height), digests)
-
-
-def put_state(batch: Batch, store: KeyValueStore, outcome: BlockOutcome) -> None:
-    """Write into a batch how a block changes the state, history tree, relations and totals.
-
-    Args:
-        batch: The batch to add to.
-        store: The store, which must hold the results of the block's parent.
-        outcome: The result of executing the block.
-    """
-    put = batch.put
-    prefix = STATE.prefix
-    for key, record in outcome.state_writes:
-        put(prefix + key, encode(record))
-    for key, page in outcome.history_writes:
-        put(HISTORY_PAGE_PREFIX + key, page)
-    put_relations(batch, outcome)
-    if outcome.height == 0:
-        add_to_totals(batch, store, totals_in_records(outcome.state_writes), height=None)
-    else:
-        add_to_totals(batch, store, changes_in_receipts(outcome.receipts), outcome.height)
 
 
 def is_permanent(header: Header) -> bool:

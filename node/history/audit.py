@@ -55,7 +55,7 @@ from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, StrictDecoder, enc
 from node.errors import NodeError
 from node.home.directory import DATA, read_genesis
 from node.sync.fetches import BadResponse, decode_and_match
-from storage.chain import ChainStore, StateStore, put_chunk_digests, put_receipts, put_state
+from storage.chain import ChainStore, put_chunk_digests, put_receipts
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, KeyValueStore, MemoryBatch, MemoryStore, prefix_end
 from storage.leveldb import LevelDBStore
 from storage.schema import (
@@ -69,6 +69,7 @@ from storage.schema import (
     encode_height,
 )
 from storage.signer import read_identity
+from storage.state import StateStore, put_state
 
 _decode_certificate = StrictDecoder(Certificate, PARENT_CERTIFICATE_BYTES_MAX).decode
 

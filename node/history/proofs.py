@@ -22,9 +22,9 @@ from consensus.messages import Certificate
 from ledger.block import Header
 from ledger.crypto import tag
 from ledger.errors import InvariantViolation
-from ledger.state import State, StateProof
+from ledger.state import StateProof
 from ledger.values import DIGEST_BYTES, ZERO_DIGEST, Digest, Epoch, Height, encode
-from storage.chain import ChainStore
+from node.home.directory import Database
 from storage.schema import ExecutedBlock
 
 PROOF_VERSION: Final = 1
@@ -63,9 +63,10 @@ class _CertifiedHeader(NamedTuple):
 class Prover:
     """Builds proof files from the stored chain and the current state."""
 
-    def __init__(self, chain: ChainStore, state: State) -> None:
-        self._chain = chain
-        self._state = state
+    def __init__(self, database: Database) -> None:
+        self._chain = database.chain
+        self._queries = database.queries
+        self._state = database.state
         self._set_changes: list[msgspec.Raw] = []
         """A cache of the encoded validator set changes, by epoch. The changes are final, so the
         cache never goes stale. It is no larger than one proof file."""
@@ -91,8 +92,8 @@ class Prover:
         if certified is None:
             return None
         executed = self._chain.require_executed(height)
-        final = self._chain.transaction(executed, location.index)
-        paths = self._chain.merkle_paths(executed, location.index)
+        final = self._queries.transaction(executed, location.index)
+        paths = self._queries.merkle_paths(executed, location.index)
         claim = [
             TRANSACTION_CLAIM,
             final.wire,

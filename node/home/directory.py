@@ -40,14 +40,16 @@ from node.home.config import NodeConfig
 from node.home.files import replace_file
 from node.home.keyfiles import read_key, read_passphrase_file
 from p2p.identity import Identity
-from storage.chain import ChainStore, StateStore
+from storage.chain import ChainStore
 from storage.errors import replacement_advice
 from storage.files import path_exists
 from storage.kv import Batch, KeyValueStore
 from storage.leveldb import LevelDBStore
 from storage.nonces import FinalNonces
+from storage.queries import ChainQueries
 from storage.saved_tree import take_tree
 from storage.signer import create_database, open_database, read_identity
+from storage.state import StateStore
 from storage.votes import VoteStore
 
 VALIDATOR_KEY: Final = "keys/validator.pem"
@@ -157,6 +159,7 @@ class Database:
         self.store = store
         self.chain_id = chain_id
         self.chain = ChainStore(store, chain_id)
+        self.queries = ChainQueries(store, self.chain)
         self.votes = VoteStore(store, self.chain)
         self.state_store = StateStore(store)
         head = self.chain.head()

@@ -28,7 +28,7 @@ from node.http.routing import (
     ResponseModel,
 )
 from node.node import Node
-from storage.chain import HistoryPage
+from storage.queries import HistoryPage
 from storage.schema import Location, Topic
 
 YEAR_2000_MS: Final = 946_684_800_000
@@ -298,7 +298,7 @@ def history_in_period(
     elif after is None and heights.start > 0:
         after = Location(Height(heights.start - 1), index=BLOCK_TRANSACTIONS_MAX - 1)
     # Reading one extra location shows whether another page follows.
-    found = node.chain.history(topic, after, page.limit + 1, newest_first=page.newest_first)
+    found = node.queries.history(topic, after, page.limit + 1, newest_first=page.newest_first)
     locations = [item for item in found.locations if heights.start <= item.height < heights.stop]
     has_more = len(locations) > page.limit
     del locations[page.limit :]

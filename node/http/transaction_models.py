@@ -136,7 +136,7 @@ def find_outcome(node: Node, transaction_id: Digest) -> Outcome:
     """Look up the status of a transaction, without reading or decoding the transaction itself."""
     location = node.chain.locate_transaction(transaction_id)
     if location is not None:
-        receipt = node.chain.receipt(location.height, location.index)
+        receipt = node.queries.receipt(location.height, location.index)
         if receipt is None:
             raise InvariantViolation("chain_index", f"block {location.height} has no receipts")
         return Outcome(**_final_outcome_fields(receipt, location))
@@ -210,7 +210,7 @@ def final_transactions(node: Node, height: Height, indices: Sequence[int]) -> It
     """
     block = node.chain.require_executed(height)
     for index in indices:
-        wire, receipt, _balances = node.chain.transaction(block, index)
+        wire, receipt, _balances = node.queries.transaction(block, index)
         # The public keys in the operations were validated before the block became final.
         decoded = decode_transaction(node.chain_id, wire, validate_keys=False)
         yield Transaction(

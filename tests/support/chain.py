@@ -123,6 +123,7 @@ class Chain:
         """Reload from the store, as a restarted node does. Raises if the roots do not match."""
         self.records = Database(self.store, self.chain_id)
         self.chain = self.records.chain
+        self.queries = self.records.queries
         self.state = self.records.state
 
     # --- queries ----------------------------------------------------------------------------------

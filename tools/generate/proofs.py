@@ -29,7 +29,7 @@ def document() -> dict[str, Any]:
     """Return proofs of a transaction, a present key and an absent key on a new chain."""
     chain = Chain(make_network())
     chain.run_set_changes()
-    prover = Prover(chain.chain, chain.state)
+    prover = Prover(chain.records)
     found = [prover.snapshot_key(key) for key in (Parameters.key(), ABSENT)]
     chain.blocks(5)
     identifier = chain.ids[-1]

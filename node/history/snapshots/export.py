@@ -18,9 +18,11 @@ from ledger.values import Epoch, Height, encode
 from node.core.shared import Core
 from node.history.proofs import Prover
 from node.history.snapshots.format import FRAME_RECORDS_MAX, SNAPSHOT_TAG, SnapshotBlock, frame
-from storage.chain import ChainStore, StateStore
+from storage.chain import ChainStore
 from storage.kv import prefix_end
+from storage.queries import ChainQueries
 from storage.schema import STATE
+from storage.state import StateStore
 
 RECORDS_FRAME_BYTES: Final = 64 * 1024
 """Size at which a frame of state records ends. Reading such a frame takes about half a
@@ -52,6 +54,7 @@ class Export:
         the latest height if the blocks since then have not changed the state."""
         self._store = core.database.store.frozen()
         self._chain = ChainStore(self._store, core.chain_id)
+        self._queries = ChainQueries(self._store, self._chain)
         self._first_height = self._chain.first_required_height(self.height)
         """The height from which the snapshot contains every block."""
         current_epoch = core.state.validators.epoch
@@ -93,7 +96,7 @@ class Export:
         self._store.close()
 
     def _block_frame(self, height: Height) -> bytes:
-        receipts, balances = self._chain.encoded_results(height)
+        receipts, balances = self._queries.encoded_results(height)
         read_page = StateStore(self._store).history_page
         entry = SnapshotBlock(
             block=encode(self._chain.block(height)),

@@ -67,7 +67,7 @@ async def find_anchor(node: Node, address: Address, reference: Reference) -> Anc
     transaction = None
     if height is not None:
         event = Anchored(account=address, reference=reference, document=record.document)
-        transaction = node.chain.transaction_with_event(height, event)
+        transaction = node.queries.transaction_with_event(height, event)
     return AnchorDetail(
         account=address,
         reference=reference,

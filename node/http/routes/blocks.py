@@ -295,7 +295,7 @@ async def block_ids(
     executed = _require_executed(node, block)
     height = executed.height
     time_ms = executed.header.time_ms
-    receipts = node.chain.receipt_summaries(height)
+    receipts = node.queries.receipt_summaries(height)
     ids = tuple(receipt.transaction_id for receipt in receipts)
     failed = [(index, item.code) for index, item in enumerate(receipts) if item.code != OK_CODE]
     if request.headers.get("Accept") == MSGPACK_TYPE:

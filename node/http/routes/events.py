@@ -294,7 +294,7 @@ def _skip_to_next_match(node: Node, after: Position, topics: list[Topic]) -> Pos
         # only from the end of a transaction.
         return after
     next_matches = (
-        next(node.chain.locations(topic, last_read, newest_first=False), None) for topic in topics
+        next(node.queries.locations(topic, last_read, newest_first=False), None) for topic in topics
     )
     match = min(filter(None, next_matches), default=None)
     if match is None or match.height > node.progress.height:

@@ -211,8 +211,8 @@ def _summarize(node: Node, statement: _Statement) -> StatementSummary:
     if asset is not None and not ends_before_genesis:
         # The opening balance is the balance after the preceding block. No block precedes the
         # genesis, so a period that starts at height 0 opens with the balance in the genesis.
-        opening = Amount(node.chain.balance_at(address, asset, max(heights.start - 1, 0)))
-        closing = Amount(node.chain.balance_at(address, asset, heights.stop - 1))
+        opening = Amount(node.queries.balance_at(address, asset, max(heights.start - 1, 0)))
+        closing = Amount(node.queries.balance_at(address, asset, heights.stop - 1))
     return StatementSummary(
         from_height=heights.start,
         to_height=heights.stop - 1,
@@ -262,7 +262,7 @@ def _transaction_lines(
     If ``after_line`` is not None, only the lines that follow that line number are yielded.
     """
     block = node.chain.require_executed(location.height)
-    wire, receipt, balances = node.chain.transaction(block, location.index)
+    wire, receipt, balances = node.queries.transaction(block, location.index)
     all_movements = movements(receipt.events)
     numbers = range(len(all_movements))
     if page.newest_first:

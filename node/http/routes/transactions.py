@@ -142,7 +142,7 @@ def _final_detail(node: Node, transaction_id: Digest, location: Location) -> Tra
         times.finalized_ms = block_times.finalized_ms
         times.executed_ms = block_times.executed_ms
     block = node.chain.require_executed(location.height)
-    wire = node.chain.transaction(block, location.index).wire
+    wire = node.queries.transaction(block, location.index).wire
     return TransactionDetail(**asdict(item), times=times, wire=wire)
 
 
@@ -198,7 +198,7 @@ async def read_history(node: Node, topics: Sequence[Topic], page: PageRequest) -
     found: set[Location] = set()
     for topic in topics:
         # Reading one extra location shows whether another page follows.
-        matches = node.chain.history(topic, after, page.limit + 1, newest_first=page.newest_first)
+        matches = node.queries.history(topic, after, page.limit + 1, newest_first=page.newest_first)
         found.update(matches.locations)
     locations = sorted(found, reverse=page.newest_first)
     items: list[Transaction] = []

@@ -19,9 +19,9 @@ from ledger.transaction import DecodedTransaction
 from ledger.values import Height, encode
 from mbi.check_proof import ProofRejected
 from node.home.directory import Database
-from storage.chain import StateStore
 from storage.leveldb import LevelDBStore
 from storage.schema import STATE
+from storage.state import StateStore
 from tests.support.chain import Chain, proven_value
 from tests.support.genesis import MYR, address
 from tests.support.operations import pay, register

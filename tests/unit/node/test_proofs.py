@@ -37,7 +37,7 @@ def check(
 
 def test_every_transaction_of_every_epoch_can_be_proved(chain: Chain) -> None:
     chain.run_set_changes()
-    prover = Prover(chain.chain, chain.state)
+    prover = Prover(chain.records)
     epochs = set()
     for identifier in chain.ids:
         for newest in (False, True):
@@ -52,7 +52,7 @@ def test_every_transaction_of_every_epoch_can_be_proved(chain: Chain) -> None:
 def test_a_proof_up_to_the_newest_header_includes_every_checkpoint(chain: Chain) -> None:
     """This also holds for a prover that was first used before the set changed."""
     chain.blocks(6)
-    prover = Prover(chain.chain, chain.state)
+    prover = Prover(chain.records)
     assert check(chain, prover.key_proof(prover.snapshot_key(KEYS[0])))["set_changes"] == 0
     chain.run_set_changes()
     proof = prover.transaction_proof(chain.ids[0], newest=True)
@@ -77,7 +77,7 @@ def test_a_key_can_be_proved_once_a_later_header_covers_its_snapshot(
 ) -> None:
     chain.run_set_changes()
     chain.add_anchor_block()
-    prover = Prover(chain.chain, chain.state)
+    prover = Prover(chain.records)
     record, height = chain.state.record(key), chain.state.height
     found = prover.snapshot_key(key)
     assert prover.key_proof(found) is None
@@ -89,16 +89,16 @@ def test_a_key_can_be_proved_once_a_later_header_covers_its_snapshot(
 
 def test_a_key_snapshot_can_be_proved_after_a_set_change(chain: Chain) -> None:
     chain.blocks(3)
-    found = Prover(chain.chain, chain.state).snapshot_key(ValidatorsRecord.key())
+    found = Prover(chain.records).snapshot_key(ValidatorsRecord.key())
     chain.run_set_changes()
-    proven = check(chain, Prover(chain.chain, chain.state).key_proof(found))
+    proven = check(chain, Prover(chain.records).key_proof(found))
     assert (proven["height"], proven["set_changes"]) == (0, 3)
 
 
 def test_the_newest_transaction_is_not_provable_yet(chain: Chain) -> None:
     chain.blocks(3)
     chain.add_anchor_block()
-    prover = Prover(chain.chain, chain.state)
+    prover = Prover(chain.records)
     assert prover.transaction_proof(chain.ids[0]) is None
     chain.blocks(1)
     assert prover.transaction_proof(chain.ids[0]) is None
@@ -109,7 +109,7 @@ def test_the_newest_transaction_is_not_provable_yet(chain: Chain) -> None:
 
 def test_a_missing_closing_certificate_is_an_invariant_violation(chain: Chain) -> None:
     chain.run_set_changes()
-    prover = Prover(chain.chain, chain.state)
+    prover = Prover(chain.records)
     with write_batch(chain.store) as batch:
         batch.delete(CERTIFICATES.prefix + encode_height(chain.base.height))
     with pytest.raises(InvariantViolation, match="closing_certificates"):
@@ -121,7 +121,7 @@ def test_a_snapshot_taken_while_the_seal_block_is_written_needs_no_further_block
     chain = Chain(make_network(), lag=0)
     chain.add_anchor_block()
     seal = chain.apply(chain.next_block())
-    prover = Prover(chain.chain, chain.state)
+    prover = Prover(chain.records)
     found = prover.snapshot_key(KEYS[0])
     assert (chain.state.height, chain.chain.head().height) == (2, 1)
     assert prover.key_proof(found) is None
@@ -132,7 +132,7 @@ def test_a_snapshot_taken_while_the_seal_block_is_written_needs_no_further_block
 def test_an_unchanged_state_can_be_proved_at_once() -> None:
     """An idle network produces no further block, so the proof uses the last certified height."""
     chain = Chain(make_network(), lag=0)
-    prover = Prover(chain.chain, chain.state)
+    prover = Prover(chain.records)
     assert prover.snapshot_key(KEYS[0]).height == 0
     for _, block, outcome, _ in Chain(make_network(), lag=0).run_set_changes().steps[1:]:
         chain.add(block)

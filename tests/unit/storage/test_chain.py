@@ -15,10 +15,11 @@ from ledger.merkle import dense_path
 from ledger.validators import NULL_VALUE, RoundNumber, Vote, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, View
 from node.home.directory import Database
-from storage.chain import ChainStore, Evidence, ReceiptSummary, StateStore
+from storage.chain import ChainStore, Evidence
 from storage.errors import StoreCorrupt, WriteError
 from storage.kv import KeyValueStore, MemoryStore
 from storage.leveldb import LevelDBStore
+from storage.queries import ChainQueries, ReceiptSummary
 from storage.schema import (
     ACCOUNT_TOPIC_PREFIX,
     BLOCK_HEIGHT_PREFIX,
@@ -32,6 +33,7 @@ from storage.schema import (
     Topic,
     encode_height,
 )
+from storage.state import StateStore
 from tests.support.chain import Chain, write_batch
 from tests.support.genesis import MYR, THB, address, make_network
 from tests.unit.storage.builders import (
@@ -47,7 +49,8 @@ from tests.unit.storage.builders import (
 def assert_consistent(store: KeyValueStore, world: BusyChain) -> int:
     """Assert that the store has all data up to its head and none above. Return that height."""
     # Opening the database checks the state against the head's roots.
-    chain_store = Database(store, world.chain_id).chain
+    database = Database(store, world.chain_id)
+    chain_store, queries = database.chain, database.queries
     head = chain_store.head().height
     for digest, block, outcome, certificate in world.steps[: head + 1]:
         height = outcome.height
@@ -62,25 +65,25 @@ def assert_consistent(store: KeyValueStore, world: BusyChain) -> int:
             certificate,
         )
         assert chain_store.receipts(height) == receipts
-        assert chain_store.receipt_summaries(height) == [
+        assert queries.receipt_summaries(height) == [
             ReceiptSummary(receipt.transaction_id, receipt.status, receipt.code)
             for receipt in receipts
         ]
         for index, receipt in enumerate(receipts):
             assert chain_store.locate_transaction(receipt.transaction_id) == Location(height, index)
-            assert chain_store.receipt(height, index) == receipt
+            assert queries.receipt(height, index) == receipt
     for later in (head + 1, 2**64 - 1, 2**64, 10**30):
         assert (chain_store.executed(later), chain_store.block(Height(later))) == (None, None)
         assert chain_store.certificate(later) is None
         assert chain_store.first_certified_at_or_after(later) is None
         assert chain_store.receipts(later) == []
-        assert (chain_store.receipt_summaries(later), chain_store.receipt(later, 0)) == ([], None)
+        assert (queries.receipt_summaries(later), queries.receipt(later, 0)) == ([], None)
     for step in world.steps[head + 1 :]:
         assert all(
             chain_store.locate_transaction(r.transaction_id) is None for r in step.outcome.receipts
         )
     history = [location for location in world.locations(TOPICS[0]) if location.height <= head]
-    assert all_pages(chain_store, TOPICS[0], 1000) == history
+    assert all_pages(queries, TOPICS[0], 1000) == history
     return head
 
 
@@ -92,7 +95,7 @@ def test_all_data_of_stored_blocks_is_found_after_a_restart() -> None:
     newest = chain_store.executed_blocks(0, 20, reverse=True)
     assert [executed.height for executed in newest] == list(range(20, -1, -1))
     assert chain_store.block(ZERO_DIGEST) is None
-    assert chain_store.receipt(1, -1) is chain_store.receipt(1, 4096) is None
+    assert world.queries.receipt(1, -1) is world.queries.receipt(1, 4096) is None
 
 
 @pytest.mark.parametrize("count", [1, 2, CHUNK_TRANSACTIONS, 2 * CHUNK_TRANSACTIONS + 1])
@@ -109,8 +112,8 @@ def test_a_transaction_and_its_paths_are_read_from_its_own_chunk(count: int) -> 
     last = count - 1
     outcome = step.outcome
     expected = (step.block.transactions[last], outcome.receipts[last], outcome.balances[last])
-    assert world.chain.transaction(world.chain.head(), last) == expected
-    paths = world.chain.merkle_paths(world.chain.head(), last)
+    assert world.queries.transaction(world.chain.head(), last) == expected
+    paths = world.queries.merkle_paths(world.chain.head(), last)
     assert paths.transaction == dense_path(outcome.wire_hashes, last)
     assert paths.receipt == dense_path(outcome.receipt_leaves, last)
 
@@ -124,7 +127,7 @@ def test_a_past_balance_is_exact_at_every_height() -> None:
         world.save(world.extend())
     world.restart()
     for height, balances in enumerate(expected):
-        assert [world.chain.balance_at(*holding, height) for holding in holdings] == balances
+        assert [world.queries.balance_at(*holding, height) for holding in holdings] == balances
 
 
 def test_the_nearest_finalization_at_or_after_a_height_is_found() -> None:
@@ -244,12 +247,12 @@ TOPICS = [
 
 
 def all_pages(
-    chain_store: ChainStore, topic: Topic, limit: int, *, newest_first: bool = False
+    queries: ChainQueries, topic: Topic, limit: int, *, newest_first: bool = False
 ) -> list[Location]:
     found: list[Location] = []
     cursor = None
     while True:
-        page = chain_store.history(topic, cursor, limit, newest_first=newest_first)
+        page = queries.history(topic, cursor, limit, newest_first=newest_first)
         assert len(page.locations) <= limit
         found += page.locations
         cursor = page.next_cursor
@@ -262,11 +265,11 @@ def all_pages(
 )
 def test_histories_are_complete_and_in_order(length: int) -> None:
     world = BusyChain(length)
-    restarted = ChainStore(world.store, world.chain_id)
+    restarted = Database(world.store, world.chain_id).queries
     for topic in TOPICS:
         expected = world.locations(topic)
         for limit in (1, 7, 1000):
-            assert all_pages(world.chain, topic, limit) == expected
+            assert all_pages(world.queries, topic, limit) == expected
             assert all_pages(restarted, topic, limit, newest_first=True) == expected[::-1]
 
 
@@ -279,7 +282,7 @@ def test_histories_survive_restarts_between_blocks(every: int) -> None:
             world.restart()
         world.save(world.extend(1))
     for topic in TOPICS:
-        assert all_pages(world.chain, topic, 10) == world.locations(topic)
+        assert all_pages(world.queries, topic, 10) == world.locations(topic)
 
 
 @pytest.mark.parametrize("topics_max", [1, 6])
@@ -297,8 +300,8 @@ def test_blocks_after_a_full_span_are_indexed_on_disk(
     for topic in TOPICS:
         expected = world.locations(topic)
         for limit in (1, 7):
-            assert all_pages(world.chain, topic, limit) == expected
-            assert all_pages(world.chain, topic, limit, newest_first=True) == expected[::-1]
+            assert all_pages(world.queries, topic, limit) == expected
+            assert all_pages(world.queries, topic, limit, newest_first=True) == expected[::-1]
 
 
 def test_history_excludes_a_block_until_its_batch_is_written() -> None:
@@ -308,8 +311,8 @@ def test_history_excludes_a_block_until_its_batch_is_written() -> None:
     with write_batch(world.store) as batch:
         world.chain.add_finalized(batch, *step)
         assert world.chain.head().height == 3
-        assert all_pages(world.chain, TOPICS[1], 10) == before
-    assert all_pages(world.chain, TOPICS[1], 10) == world.locations(TOPICS[1])
+        assert all_pages(world.queries, TOPICS[1], 10) == before
+    assert all_pages(world.queries, TOPICS[1], 10) == world.locations(TOPICS[1])
 
 
 def test_a_span_is_on_disk_by_the_end_of_the_next_span() -> None:

@@ -16,8 +16,8 @@ from ledger.records import Account
 from ledger.state import State, StateRecord
 from ledger.values import ADDRESS_BYTES, ZERO_DIGEST
 from node.process.tuning import tune_process
-from storage.chain import StateStore
 from storage.kv import MemoryStore
+from storage.state import StateStore
 from tools.measure.aged_chain.measurements import MIB, Row
 
 VALUE: Final = bytes(60)

@@ -39,7 +39,6 @@ from ledger.validators import VALIDATORS_MAX, Chamber, Validator, ValidatorSet
 from ledger.values import MEMO_BYTES_MAX, Digest
 from storage.kv import KeyValueStore
 from storage.leveldb import LevelDBStore
-from storage.schema import Topic
 from tests.support.chain import Chain, Step
 from tests.support.genesis import (
     LAND,
@@ -137,9 +136,7 @@ class Bench:
         chain = self.chain
         block = chain.next_block(wires)
         chain.restart()
-        chain.chain.history(
-            Topic.type("transferred"), None, 1, newest_first=True
-        )  # Load the index.
+        chain.chain.load_topic_index()
         gc.collect()
         started_s = time.process_time()
         transactions = chain.decoded(wires)

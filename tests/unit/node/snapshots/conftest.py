@@ -103,7 +103,7 @@ def export(database: Database) -> list[bytes]:
     """Return the parts of a snapshot of a database."""
     core = core_of(database)
     assert can_export(core)
-    with closing(Export(core, Prover(core.chain, core.state))) as snapshot:
+    with closing(Export(core, Prover(core.database))) as snapshot:
         proof = snapshot.proof()
         assert proof is not None
         assert snapshot.has_required_blocks

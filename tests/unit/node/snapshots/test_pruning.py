@@ -18,7 +18,6 @@ from node.history.audit import Mismatch, audit_home
 from node.home.config import NodeConfig, StorageConfig, load_config
 from node.home.directory import DATA, Database, OpenHome
 from storage import index, pruning
-from storage.chain import StateStore, put_state
 from storage.errors import HistoryPruned
 from storage.kv import Batch, KeyValueStore, MemoryStore, prefix_end
 from storage.leveldb import LevelDBStore
@@ -34,6 +33,7 @@ from storage.schema import (
     decode_height,
     encode_height,
 )
+from storage.state import StateStore, put_state
 from tests.support.chain import Chain, write_batch
 from tests.support.genesis import make_genesis
 from tests.support.node import make_homes

@@ -37,11 +37,12 @@ from node.home.directory import (
     init_home,
 )
 from node.home.keyfiles import write_key
-from storage.chain import ChainStore, StateStore
+from storage.chain import ChainStore
 from storage.errors import OpenError
 from storage.schema import VOTES
 from storage.signer import open_database
 from storage.staging import staging_directory
+from storage.state import StateStore
 from tests.cluster.programs import MBI
 from tests.support.chain import Chain, write_batch
 from tests.support.genesis import validator
@@ -102,7 +103,7 @@ def test_a_snapshot_is_not_affected_by_later_blocks_and_has_no_votes() -> None:
     with write_batch(chain.store) as batch:
         VOTES.put(batch, bytes(17), vote)
     root = chain.state.root
-    with closing(Export(core_of(chain.records), Prover(chain.chain, chain.state))) as snapshot:
+    with closing(Export(core_of(chain.records), Prover(chain.records))) as snapshot:
         assert snapshot.proof() is None  # No header certifies the payment yet.
         for _ in range(3):
             chain.block(chain.wire("alice", pay("carol", 1)))
@@ -118,7 +119,7 @@ def test_a_snapshot_during_a_set_change_is_neither_taken_nor_accepted() -> None:
     chain.schedule_set_change(validator("gov-8"))
     core = core_of(chain.records)
     assert not can_export(core)
-    with closing(Export(core, Prover(chain.chain, chain.state))) as snapshot:
+    with closing(Export(core, Prover(chain.records))) as snapshot:
         chain.advance_to_next_epoch()
         data = b"".join(snapshot.parts(snapshot.proof() or b""))
     with pytest.raises(InvalidSnapshot, match="validators or parameters was pending"):
@@ -224,7 +225,7 @@ def test_a_snapshot_without_the_whole_nonce_window_is_rejected(
 
 
 def test_a_proof_of_anything_else_does_not_start_a_snapshot(archive: Chain) -> None:
-    prover = Prover(archive.chain, archive.state)
+    prover = Prover(archive.records)
     for proof in (
         prover.transaction_proof(archive.ids[0]),
         prover.key_proof(prover.snapshot_key(b"\x01")),
