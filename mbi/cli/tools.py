@@ -1,4 +1,4 @@
-"""Utility commands: ``mbi wait``, ``mbi doctor``, ``mbi version`` and ``mbi completions``."""
+"""Utility commands: ``mbi status``, ``wait``, ``doctor``, ``version`` and ``completions``."""
 
 from __future__ import annotations
 
@@ -22,6 +22,27 @@ POLL_INTERVAL_S: Final = 0.2
 """Interval at which ``mbi wait`` polls the node, which may not be listening yet."""
 DISK_FREE_BYTES_MIN: Final = 1024**3
 """Free disk space that ``mbi doctor`` expects. A busy local network writes about 100 MB an hour."""
+
+
+@click.command(cls=MbiCommand)
+def status(session: Session) -> None:
+    r"""Show the height, role and readiness of a running node.
+
+    \b
+    Example:
+      mbi status --node http://127.0.0.1:26111
+    """
+    from ledger.values import time_text
+
+    client = session.client()
+    document = client.get("/v1/status")
+    session.output.document(document)
+    # The fields that end in "_ms" are timestamps. Show them as dates, without that suffix.
+    fields = {
+        name.removesuffix("_ms"): time_text(value) if name.endswith("_ms") and value else value
+        for name, value in document.items()
+    }
+    session.output.fields(fields, title=f"Node {client.url}")
 
 
 @click.command(cls=MbiCommand)

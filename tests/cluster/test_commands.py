@@ -33,7 +33,7 @@ def test_process_exits_with_the_code_of_the_command(cluster: Cluster) -> None:
         (f"{pay} 99999999999999", 1),
         ("block show --nonsense", 2),
         ("keys new alice --unencrypted --key-dir /dev/null/keys", 2),
-        ("node status --node http://127.0.0.1:1", 3),
+        ("status --node http://127.0.0.1:1", 3),
     ):
         done = run(*MBI, "--node", cluster.nodes[0].entry.http, *line.split())
         assert done.returncode == code, line

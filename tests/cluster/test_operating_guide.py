@@ -59,7 +59,7 @@ def test_members_found_a_network_and_change_it_without_pasting_a_key(
     assert len({Path(member, "genesis.json").read_bytes() for member in FOUNDERS}) == 1
     for member in FOUNDERS:
         consortium.query(member, "wait --ready")
-    assert consortium.query("ministry", "node status")["dev"] is False
+    assert consortium.query("ministry", "status")["dev"] is False
     assert all(finding["ok"] for finding in peer_findings("bank-one/node").values())
 
     payee = consortium.query("bank-two", "organisation show bank-two")["admin"]
@@ -85,7 +85,7 @@ def test_members_found_a_network_and_change_it_without_pasting_a_key(
     consortium.stop("bank-two")
     consortium.run("bank-two", "mbi node start --home node")
     consortium.query("bank-two", "wait --ready")
-    assert consortium.query("bank-two", "node status")["role"] == "validator"
+    assert consortium.query("bank-two", "status")["role"] == "validator"
 
     consortium.stop("bank-three")
     consortium.follow("Revoking a stolen node key")
@@ -122,5 +122,5 @@ def restore_a_validator_twice(consortium: Consortium) -> None:
         consortium.stop("bank-two")
         consortium.follow(heading)
         consortium.query("bank-two", "wait --ready")
-        assert consortium.query("bank-two", "node status")["role"] == "validator"
+        assert consortium.query("bank-two", "status")["role"] == "validator"
     consortium.follow("Pruning")

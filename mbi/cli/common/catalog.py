@@ -51,9 +51,7 @@ COMMANDS: Final = {
     "localnet": CommandEntry(
         "mbi.cli.localnet", "Create and run a local network in the background."
     ),
-    "status": CommandEntry(
-        "mbi.cli.operator.node", "Show the height, role and readiness of a node."
-    ),
+    "status": CommandEntry("mbi.cli.tools", "Show the height, role and readiness of a node."),
     "node": CommandEntry("mbi.cli.operator.node", "Run and inspect a single node."),
     "pod": CommandEntry("mbi.pods.command", "Prepare and stop nodes on Kubernetes."),
     "member": CommandEntry(

@@ -172,27 +172,6 @@ def peers(
     session.output.table(["name", "address", "node_id"], (list(item.values()) for item in entries))
 
 
-@node.command()
-def status(session: Session) -> None:
-    r"""Show the height, role and readiness of a running node.
-
-    \b
-    Example:
-      mbi status --node http://127.0.0.1:26111
-    """
-    from ledger.values import time_text
-
-    client = session.client()
-    document = client.get("/v1/status")
-    session.output.document(document)
-    # The fields that end in "_ms" are timestamps. Show them as dates, without that suffix.
-    fields = {
-        name.removesuffix("_ms"): time_text(value) if name.endswith("_ms") and value else value
-        for name, value in document.items()
-    }
-    session.output.fields(fields, title=f"Node {client.url}")
-
-
 @node.command("id")
 @home_option
 def node_id(session: Session, home: Path) -> None:

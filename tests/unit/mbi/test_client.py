@@ -21,7 +21,7 @@ from tests.unit.mbi.fake_node import (
     problem,
 )
 
-STATUS = "node status"
+STATUS = "status"
 SEND = "tx send --from alice --to alice --asset issuer/MYR --amount 1"
 AUTHORISE = "tx op authorise_holder --from alice --holder alice --is-authorised yes"
 RETRY_IS_SAFE = "sending the same bytes again is safe"
@@ -82,10 +82,10 @@ def test_silent_or_absent_node_is_unreachable(listens: bool, message: str) -> No
 @pytest.mark.parametrize(
     "command",
     [
-        "node status --node URL",
-        "node status --json --node URL:x",
-        "node status URL",
-        "node status --node URL --node URL",
+        "status --node URL",
+        "status --json --node URL:x",
+        "status URL",
+        "status --node URL --node URL",
         "wait --timeout 0.01 --node URL",
         "doctor --node URL",
         "audit verify URL",
