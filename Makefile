@@ -60,7 +60,7 @@ FIND_PYTHON = found=; build="not an optimized build"; \
 
 # The Rust extension is optional. Without it, verifying a signature takes about twice as long.
 BUILD_NATIVE = if ! cargo --version >/dev/null 2>&1; then \
-		echo "setup: Rust is not installed, so the optional batch verification of signatures is off (see mbi doctor)"; \
+		echo "setup: Rust is not installed, so the optional batch verification of signatures is off (see mbi version --help)"; \
 	elif echo "setup: building the optional Rust extension (about 30 seconds, first time only)"; \
 		cargo build --quiet --release --locked --manifest-path native/Cargo.toml --target-dir $(VENV)/native; then \
 		install $(VENV)/native/release/libmbi_signatures.so \

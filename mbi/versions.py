@@ -1,4 +1,4 @@
-"""Versions of the installed packages, for `mbi version`, `mbi doctor` and benchmark results."""
+"""Versions of the installed packages, for `mbi version` and benchmark results."""
 
 from __future__ import annotations
 

@@ -146,7 +146,7 @@ async def dial(owner: ChannelOwner, peer: Peer, identity: Identity) -> Channel:
         )
         raise ChannelError("identity_mismatch", detail) from error
     except OSError as error:
-        detail = describe_dial_error(error, peer.config.host, address)
+        detail = _describe_dial_error(error, peer.config.host, address)
         raise ChannelError("dial_failed", detail) from error
     return channel
 
@@ -193,7 +193,7 @@ async def _connect_tcp(peer: Peer, timeout_s: float) -> socket.socket:
         slow_lookup_timer.cancel()
 
 
-def describe_dial_error(error: OSError, host: str, address: str) -> str:
+def _describe_dial_error(error: OSError, host: str, address: str) -> str:
     """Explain a failed connection attempt to an operator."""
     match error:
         case socket.gaierror():

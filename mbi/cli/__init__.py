@@ -51,7 +51,6 @@ def cli() -> None:
     Getting started:
       mbi dev                     start a local network and show how to use it
       mbi bench run               find the maximum throughput
-      mbi doctor                  check this machine for problems
 
     \b
     Exit codes:

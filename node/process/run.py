@@ -86,7 +86,7 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
     if not IS_NATIVE:
         log.warning(
             "signatures_one_by_one",
-            extra={"advice": "the native verifier is twice as fast; run `mbi doctor` for details"},
+            extra={"advice": "the native verifier is twice as fast; see `mbi version --help`"},
         )
     require_not_halted(home)
     open_home = OpenHome(home, config)

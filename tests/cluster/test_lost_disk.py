@@ -308,7 +308,6 @@ def test_validator_restored_from_a_full_backup_halts(cluster: Cluster, tmp_path:
     damaged.start()
     assert damaged.wait_exit() == 2
     assert damaged.log().splitlines()[-1].startswith("halted: ")
-    assert "this node has halted" in mbi(f"doctor --home {damaged.home}", None).out
     damaged.rejoin()
     cluster.start([stopped])
     damaged.wait_ready()

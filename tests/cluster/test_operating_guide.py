@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,6 +9,9 @@ from typing import Any, Final
 
 import pytest
 
+from mbi.cli.operator.homes import own_node_url
+from mbi.sdk.client import Client
+from node.home.config import load_config
 from tests.cluster.consortium import Consortium
 from tests.cluster.waiting import wait_until
 from tests.unit.mbi.commands import mbi, mbi_json
@@ -44,9 +46,10 @@ def approve_and_wait(consortium: Consortium, epoch: int) -> dict[str, Any]:
     return {item["name"]: item for item in consortium.query("ministry", "validators")["validators"]}
 
 
-def peer_findings(home: str) -> dict[str, Any]:
-    checks = json.loads(mbi(f"doctor --home {home} --json", None).out)["checks"]
-    return {check["name"]: check for check in checks if check["name"].startswith("peer ")}
+def peer_ids(consortium: Consortium, member: str) -> set[str]:
+    config = load_config(consortium.directory / member / "node", {})
+    with Client(own_node_url(config)) as client:
+        return {peer["node_id"] for peer in client.get("/v1/peers")["items"]}
 
 
 def test_members_found_a_network_and_change_it_without_pasting_a_key(
@@ -60,7 +63,9 @@ def test_members_found_a_network_and_change_it_without_pasting_a_key(
     for member in FOUNDERS:
         consortium.query(member, "wait --ready")
     assert consortium.query("ministry", "status")["dev"] is False
-    assert all(finding["ok"] for finding in peer_findings("bank-one/node").values())
+    wait_until(
+        "all peers connect", lambda: consortium.query("bank-one", "status")["missing_peers"] == []
+    )
 
     payee = consortium.query("bank-two", "organisation show bank-two")["admin"]
     consortium.placeholders["PAYEE"] = payee
@@ -95,9 +100,7 @@ def test_members_found_a_network_and_change_it_without_pasting_a_key(
     assert stolen_id == joined["bank-three-1"]["node_key"]
 
     def stolen_key_is_rejected() -> bool:
-        findings = peer_findings("bank-three/node.revoked")
-        values = [findings[f"peer {member}-1"]["value"] for member in FOUNDERS]
-        return all("does not accept this node" in value for value in values)
+        return all(stolen_id not in peer_ids(consortium, member) for member in FOUNDERS)
 
     wait_until("no founder accepts the stolen key", stolen_key_is_rejected)
 

@@ -48,8 +48,7 @@ def test_clock_set_back_is_reported_by_api_commands_and_log(
     expected = "ahead of this machine's clock"
     detail = wait_until("the clock check fails", lambda: node.why_not_ready("clock"))
     assert expected in detail
-    for command in ("status", "doctor"):
-        assert expected in mbi(f"{command} --node {node.entry.http}", None).out
+    assert expected in mbi(f"status --node {node.entry.http}").out
     wait_until("a warning is logged", lambda: expected in node.log())
 
 

@@ -12,6 +12,7 @@ import pytest
 from tests.cluster.clock import FAULT_INJECTION_PATH
 from tests.cluster.cluster import Cluster, free_port
 from tests.cluster.waiting import wait_until
+from tests.unit.mbi.commands import mbi
 
 
 @pytest.fixture
@@ -23,7 +24,7 @@ def stopped_cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def test_each_unreachable_peer_has_a_reason(stopped_cluster: Cluster, tmp_path: Path) -> None:
-    """The reason appears in ``/v1/peers`` and exactly once in the log."""
+    """The reason appears in ``/v1/peers``, in ``mbi status``, and exactly once in the log."""
     node = stopped_cluster.node("obs-1")
     reachable = stopped_cluster.node("gov-1")
     other = Cluster.build(tmp_path / "other", validators=1, observers=0)
@@ -51,6 +52,8 @@ def test_each_unreachable_peer_has_a_reason(stopped_cluster: Cluster, tmp_path: 
             return {log.count(reason) for reason in reasons.values()}
 
         assert wait_until("all reasons are reported and logged", times_logged) == {1}
+        shown = mbi(f"status --node {node.entry.http}").out
+        assert f"Peer gov-2 is not connected: {node.peers()['gov-2']['reason']}" in shown
 
 
 def test_hanging_dns_lookup_does_not_block_shutdown(stopped_cluster: Cluster) -> None:

@@ -75,9 +75,6 @@ COMMANDS: Final = {
         "mbi.cli.operator.audit", "Verify the chain and proofs without trusting a node."
     ),
     "wait": CommandEntry("mbi.cli.tools", "Wait until a node is ready or reaches a block height."),
-    "doctor": CommandEntry(
-        "mbi.cli.tools", "Check this machine, or one node, for common problems."
-    ),
     "version": CommandEntry("mbi.cli.tools", "Print the versions of mbi and its dependencies."),
     "completions": CommandEntry("mbi.cli.tools", "Print a shell completion script."),
 }

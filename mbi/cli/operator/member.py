@@ -62,7 +62,6 @@ from node.home.members import (
     MemberNode,
     MemberOrganisation,
     MemberValidator,
-    member_paths,
     parse_member,
     read_member,
 )
@@ -337,7 +336,6 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
     )
     member_data = replace(before, validators=validators)
     replace_file(file, member_data.encode())
-    _update_member_file_in_home(home, member_data, node_key)
     _print_member(session, file, member_data)
     session.output.note(f"back up {next_path}, and then run: {_propose_command(file)}")
 
@@ -505,22 +503,6 @@ def _listen_host(public_host: str) -> str:
 
 
 # --- Rotating a key -------------------------------------------------------------------------------
-
-
-def _update_member_file_in_home(home: Path, member_data: Member, node_key: str) -> None:
-    """Update a validator's entry in the copy of the member file that is in the validator's home.
-
-    ``mbi doctor`` compares the home's keys with that copy. Without the update, it would report a
-    mismatch once the old key is retired. A copy in a read-only directory is left as it is.
-    """
-    entry = next(
-        validator for validator in member_data.validators if validator.node_key == node_key
-    )
-    for path in member_paths(home):
-        stored = read_member(path)
-        validators = tuple(entry if old.node_key == node_key else old for old in stored.validators)
-        if validators != stored.validators and os.access(path.parent, os.W_OK):
-            replace_file(path, replace(stored, validators=validators).encode())
 
 
 def _require_key_in_use(

@@ -47,6 +47,7 @@ class FakeNode:
         self.documents: dict[str, Any] = {
             "/readyz": {"ready": True},
             "/v1/status": self.status,
+            "/v1/peers": {"items": []},
             "/v1/assets/issuer/MYR": {"asset": {"id": "issuer/MYR", "decimals": 2}},
             SUBMIT: {"id": ID, "status": "pending"},
             f"{SUBMIT}/{ID}": {"id": ID, "status": "pending"},

@@ -87,7 +87,6 @@ def test_silent_or_absent_node_is_unreachable(listens: bool, message: str) -> No
         "status URL",
         "status --node URL --node URL",
         "wait --timeout 0.01 --node URL",
-        "doctor --node URL",
         "audit verify URL",
     ],
 )

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import json
-import socket
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -32,11 +29,6 @@ def replace_in(file: str, old: str, new: str) -> None:
     text = Path(file).read_text()
     assert old in text
     Path(file).write_text(text.replace(old, new))
-
-
-def findings(home: str) -> dict[str, Any]:
-    checks = json.loads(mbi(f"doctor --home {home} --json", 1).out)["checks"]
-    return {check["name"]: check["value"] for check in checks if not check["ok"]}
 
 
 def test_genesis_does_not_depend_on_order_time_zone_or_addresses() -> None:
@@ -119,38 +111,3 @@ def test_peers_come_from_the_member_files_and_change_only_after_confirmation() -
         config.write(f'[[p2p.peers]]\nname = "x"\nnode_id = "{peer["node_id"]}"\n')
     assert "also in p2p.peers" in mbi("node peers --home b --remove aa --yes").err
     assert not Path("b/members/aa.toml").exists()
-
-
-def test_doctor_finds_a_foreign_validator_key_but_accepts_a_rotated_one() -> None:
-    mbi(f"{GENESIS} a.toml b.toml --out g.json --yes")
-    mbi("node init --home b --genesis g.json b.toml")
-    mbi("member rotate b.toml --home b")
-    Path("b/keys/validator-next.pem").replace("b/keys/validator.pem")
-    assert "key pair" not in findings("b")
-    for name in ("validator.pem", "passphrase"):
-        Path("a/keys", name).replace(Path("b/keys", name))
-    assert "only one of the two keys of bb-1" in findings("b")["key pair"]
-
-
-def test_doctor_reports_each_problem_of_a_home_with_a_remedy() -> None:
-    # The keys may be new, or may come from the backup of a validator that has voted.
-    advice = findings("b")["database"]
-    assert all(f"mbi node {command}" in advice for command in ("init", "rejoin", "restore"))
-    mbi(f"{GENESIS} a.toml b.toml --out g.json --yes")
-    mbi("node init --home b --genesis g.json a.toml b.toml")
-    Path("b/keys/validator.pem").chmod(0o644)
-    Path("b/members/aa.toml").chmod(0o666)
-    Path("b/data.restoring").mkdir()
-    replace_in("b/config.toml", "# retention_s = 604800", "retention_s = 3600")
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        replace_in("b/config.toml", "port = 9\n", f"port = {taken.getsockname()[1]}\n")
-        found = findings("b")
-    assert "chmod 600" in found["validator key"]
-    assert "chmod o-w" in found["permissions"]
-    assert "data.restoring is an unfinished database" in found["restore"]
-    assert "must be at least 86400" in found["settings"]
-    assert "change p2p.port" in found["p2p port"]
-    assert "[::1]:9" in found["peer aa-1"]
-    assert not found.keys() & {"database", "genesis", "configuration", "node key"}
-    replace_in("b/config.toml", "[log]", "[lug]")
-    assert "`lug`" in findings("b")["configuration"]
