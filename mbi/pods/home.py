@@ -33,7 +33,7 @@ from node.home.directory import NODE_KEY, read_node_key
 from node.home.files import replace_file
 from node.home.keyfiles import encode_key, replace_private_file
 from node.home.members import MEMBERS, read_members
-from node.home.settings import parse_settings
+from node.home.settings import format_toml, parse_settings
 
 P2P_PORT: Final = 26100
 HTTP_PORT: Final = 26101
@@ -225,11 +225,10 @@ class Pod:
         if (home / PASSPHRASE_FILE).exists():
             sections.setdefault("keys", {})["passphrase_file"] = PASSPHRASE_FILE
 
-        config = parse_settings(sections, NodeConfig, "the chart's value `config`")
-        lines = ["# This file is written again whenever the pod is created."]
-        for section, table in msgspec.to_builtins(config).items():
-            lines += ["", f"[{section}]", *_toml_entries(table)]
-        return "\n".join(lines) + "\n"
+        parse_settings(sections, NodeConfig, "the chart's value `config`")
+        return "# This file is written again whenever the pod is created.\n\n" + format_toml(
+            sections
+        )
 
 
 def read_seed(path: Path) -> KeySource:
@@ -245,17 +244,3 @@ def read_seed(path: Path) -> KeySource:
 
 def _observer_label(index: int) -> str:
     return f"node/observer-{index}"
-
-
-def _toml_entries(table: dict[str, Any]) -> list[str]:
-    return [f"{key} = {_toml_value(value)}" for key, value in table.items() if value is not None]
-
-
-def _toml_value(value: object) -> str:
-    if isinstance(value, dict):
-        quoted = {_toml_value(key): item for key, item in value.items()}
-        return "{" + ", ".join(_toml_entries(quoted)) + "}"
-    if isinstance(value, list | tuple):
-        return "[" + ", ".join(map(_toml_value, value)) + "]"
-    # The JSON encoding of a number or a string is also valid TOML.
-    return json.dumps(value, ensure_ascii=False)

@@ -12,7 +12,6 @@ They raise ``LedgerError`` if a value is invalid.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -30,7 +29,7 @@ from ledger.validators import Validator
 from ledger.values import Digest, PublicKey, format_address, validate_organisation_id
 from node.errors import ConfigError
 from node.home.config import PEERS_MAX, Name, NodeConfig, PeerEntry, Section
-from node.home.settings import parse_settings, read_toml
+from node.home.settings import format_toml, parse_settings, read_toml
 from p2p.addresses import split_host_port
 
 MEMBERS: Final = "members"
@@ -147,13 +146,9 @@ class Member(Section, frozen=True):
 
     def encode(self) -> bytes:
         """Return the content of the file."""
-        tables = [
-            _HEADER,
-            _toml_table("[organisation]", self.organisation),
-            *(_toml_table("[[validators]]", validator) for validator in self.validators),
-            *(_toml_table("[[observers]]", observer) for observer in self.observers),
-        ]
-        return ("\n\n".join(tables) + "\n").encode()
+        # Omitting an empty list of nodes lets the user append a table such as `[[observers]]`.
+        sections = {name: value for name, value in msgspec.to_builtins(self).items() if value}
+        return f"{_HEADER}\n\n{format_toml(sections)}".encode()
 
     def digest(self) -> Digest:
         """Return a hash of the content, which does not depend on comments or white space."""
@@ -242,13 +237,3 @@ def validate_distinct(members_by_source: dict[str, Member]) -> None:
                     "organisations, node names and keys must all be different"
                 )
             first_used_in[description] = source
-
-
-def _toml_table(header: str, table: Section) -> str:
-    # The values are numbers, strings, or lists of strings. Their JSON encoding is also valid TOML.
-    lines = [
-        f"{key} = {json.dumps(value, ensure_ascii=False)}"
-        for key, value in msgspec.structs.asdict(table).items()
-        if value is not None
-    ]
-    return "\n".join([header, *lines])

@@ -1,4 +1,4 @@
-"""Reads settings from TOML files, for nodes and for the ``mbi`` command.
+"""Reads and writes TOML files with settings, for nodes and for the ``mbi`` command.
 
 Every command imports this module, so the module must not import anything that is slow to load.
 """
@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
+import tomli_w
 
 from node.errors import ConfigError
 
@@ -28,6 +29,19 @@ def read_toml(path: Path) -> dict[str, Any]:
         raise ConfigError(f"{path}: file not found; is this the home of a node?") from error
     except (ValueError, RecursionError) as error:
         raise ConfigError(f"{path}: not valid TOML: {error}") from error
+
+
+def format_toml(document: dict[str, Any]) -> str:
+    """Return a document as TOML text. Settings that are None are omitted, as TOML has no null."""
+    return tomli_w.dumps(_without_nulls(document))
+
+
+def _without_nulls(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _without_nulls(item) for key, item in value.items() if item is not None}
+    if isinstance(value, list | tuple):
+        return [_without_nulls(item) for item in value]
+    return value
 
 
 def parse_settings(document: dict[str, Any], kind: type[T], source: str) -> T:

@@ -33,7 +33,7 @@ def replace_in(file: str, old: str, new: str) -> None:
 
 def test_genesis_does_not_depend_on_order_time_zone_or_addresses() -> None:
     first = mbi(f"{GENESIS} a.toml b.toml --yes").out
-    replace_in("a.toml", '["e_money", "land"]', '["land", "e_money", "land"]')
+    replace_in("a.toml", '"e_money",', '"land", "e_money",')
     replace_in("b.toml", "b:9", "elsewhere:10")
     start = "--start 2026-01-01T08:00+08:00"
     assert mbi(f"genesis new --network N {start} b.toml a.toml --yes").out == first
@@ -66,7 +66,7 @@ def test_genesis_shows_every_claim_and_is_written_only_after_confirmation() -> N
         ('admin_key = "', 'admin_key = "x', "organisation.admin_key"),
         ("[[val", "[[vol", "unknown field"),
         ('"commercial"', '"royal"', "organisation.kind"),
-        ('["e_money"]', '["enforcement"]', "enforcement is a power"),
+        ('"e_money"', '"enforcement"', "enforcement is a power"),
         ('"bb-1"', r'"bb\u007f"', "only printable characters"),
         ("b:9", "::1:9", "must look like host:port"),
     ],
