@@ -31,6 +31,14 @@ def is_voting_allowed(node: Node) -> bool:
     return not node.consensus()["quarantined"]
 
 
+def wait_all_voting(witness: Node) -> None:
+    """Wait for the health reports of the validators that an earlier test has restarted."""
+    wait_until(
+        "every validator counts as voting",
+        lambda: all(item["voting"] for item in witness.api.get("/v1/validators")["items"]),
+    )
+
+
 def test_wiped_validator_syncs_from_genesis_and_votes_again(cluster: Cluster) -> None:
     """Under load, the node cannot start until ``mbi node rejoin`` has been run."""
     witness = cluster.validators[0]
@@ -96,6 +104,7 @@ def test_rejoin_without_a_quorum_warns_and_can_be_undone(cluster: Cluster) -> No
     node, stopped, witness, stopped_later = cluster.validators
     data, old, new = (node.home / name for name in ("data", "data.old", "data.new"))
     cluster.finalize_one(node)
+    wait_all_voting(witness)
     for killed in (node, stopped):
         killed.kill()
     witness.wait_for("/v1/consensus", state="no_quorum")
@@ -129,6 +138,7 @@ def test_old_database_cannot_vote_after_the_new_one_has_voted(
     data, old, new = (node.home / name for name in ("data", "data.old", "data.new"))
     url = witness.entry.http
     cluster.finalize_one(node)
+    wait_all_voting(witness)
     node.kill()
     data.rename(old)
     result = mbi_json(f"node {command.format(url=url)} --home {node.home} --node {url}")
