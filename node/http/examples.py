@@ -15,10 +15,10 @@ from typing import Any, Final
 
 RESOURCES: Final = {
     "Transactions": ("transactions", "mempool"),
-    "Accounts": ("accounts", "holdings"),
+    "Accounts": ("accounts",),
     "Assets and titles": ("assets", "registers"),
     "Events and history": ("events", "history", "search"),
-    "Settlements and orders": ("settlements", "orders", "lone_orders"),
+    "Settlements and orders": ("settlements", "orders"),
     "Documents": ("anchors", "attestations"),
     "Organisations": ("organisations", "licences"),
     "Blocks and state": ("blocks", "state", "genesis"),

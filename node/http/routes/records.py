@@ -1,8 +1,4 @@
-"""Routes that return the records of the state.
-
-Every record type in ``ledger.registry.COLLECTIONS`` gets a list route automatically, such as
-``/v1/licences``. This module also has the routes for single organisations and licences.
-"""
+"""Routes that list the records of the state, and the route for a single organisation."""
 
 from __future__ import annotations
 
@@ -10,10 +6,11 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
+from ledger.instruments.anchors import Anchor
+from ledger.instruments.attestations import Attestation
 from ledger.instruments.organisations import Licence
-from ledger.records import Account, Asset, AssetClass, EpochRecord, Organisation, Record
-from ledger.registry import COLLECTIONS
-from node.http.docstrings import class_description
+from ledger.instruments.settlements import Settlement
+from ledger.records import Account, Asset, AssetClass, Organisation, Record
 from node.http.problems import NotFound
 from node.http.routing import KeyedRecord, Page, PageRequest, get
 from node.node import Node
@@ -62,28 +59,40 @@ def page_of_records(
     return Page(items, keys[-1].removeprefix(prefix) if has_more else None)
 
 
-def _register_list_route(name: str, record_type: type[Record]) -> None:
-    """Register ``GET /v1/NAME``, with the name, docstring and return type that OpenAPI needs."""
-
-    async def list_records(node: Node, page: PageRequest) -> Any:
-        return read_records(node, record_type, page)
-
-    item_type: Any = record_type
-    if record_type.key_only_fields:
-        item_type = KeyedRecord[item_type]
-    list_records.__name__ = name
-    list_records.__doc__ = (
-        f"List all `{record_type.__name__}` records.\n\n{class_description(record_type)}"
-    )
-    list_records.__annotations__["return"] = Page[item_type]
-    get(f"/v1/{name}")(list_records)
+@get("/v1/accounts")
+async def accounts(node: Node, page: PageRequest) -> Page[Account]:
+    """List all accounts."""
+    return read_records(node, Account, page)
 
 
-for _name, _record_type in COLLECTIONS.items():
-    # Epochs have their own route in blocks.py, which adds the block that opened each epoch.
-    # Assets have theirs in asset_list.py.
-    if _record_type not in (EpochRecord, Asset):
-        _register_list_route(_name, _record_type)
+@get("/v1/organisations")
+async def organisations(node: Node, page: PageRequest) -> Page[Organisation]:
+    """List the member organisations."""
+    return read_records(node, Organisation, page)
+
+
+@get("/v1/licences")
+async def licences(node: Node, page: PageRequest) -> Page[Licence]:
+    """List all licences, including those that have expired or been revoked."""
+    return read_records(node, Licence, page)
+
+
+@get("/v1/settlements")
+async def settlements(node: Node, page: PageRequest) -> Page[KeyedRecord[Settlement]]:
+    """List all settlements and court orders."""
+    return read_records(node, Settlement, page)
+
+
+@get("/v1/anchors")
+async def anchors(node: Node, page: PageRequest) -> Page[KeyedRecord[Anchor]]:
+    """List all anchors, which are the document hashes that accounts have recorded."""
+    return read_records(node, Anchor, page)
+
+
+@get("/v1/attestations")
+async def attestations(node: Node, page: PageRequest) -> Page[KeyedRecord[Attestation]]:
+    """List the attestations of all documents."""
+    return read_records(node, Attestation, page)
 
 
 @get("/v1/organisations/{id}")
