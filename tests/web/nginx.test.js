@@ -66,7 +66,8 @@ for (const [place, url] of Object.entries(PROXIES)) {
     const query = `min_height=${headers["mbi-height"]}`;
     const location = new URL(headers.location, `${url}/v1/transactions`);
     assert.equal((await call(`${location}?${query}`)).body.id, body.id);
-    const anchor = await call(`${url}/v1/anchors/${alice}/${encodeURIComponent(key)}?${query}`);
+    const reference = encodeURIComponent(key);
+    const anchor = await call(`${url}/v1/anchors/${alice}?reference=${reference}&${query}`);
     assert.equal(anchor.body.transaction, body.id);
     assert.equal((await call(`${url}/v1/assets/issuer%2FMYR`, { method: "HEAD" })).status, 200);
   });

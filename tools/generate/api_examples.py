@@ -89,11 +89,7 @@ def _make_history(devnet: Devnet) -> dict[str, Any]:
         "block": payment.height,
         "code": "expired",
         "document": DOCUMENT_HASH,
-        "holder": "issuer",
-        "licence_class": "e_money",
         "kind": "asset",
-        "name": "gov-1",
-        "reference": INVOICE,
         "register": "gov-2/LAND",
         # The meaning of {id} depends on the first segment of the path.
         "assets": MYR,

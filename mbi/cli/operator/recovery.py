@@ -115,7 +115,7 @@ def _ask_for_validators(
                 raise UsageError(
                     f"the node at {client.url} is behind, and may know only an old set"
                 )
-            items = client.get("/v1/validators")["items"]
+            items = client.get("/v1/consensus")["validators"]
             validators = ValidatorSet(map(_read_validator, items))
             return validators, {_read_validator(item).node_key for item in items if item["voting"]}
         except (KeyError, TypeError, InvalidValueError) as error:

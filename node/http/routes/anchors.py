@@ -1,4 +1,4 @@
-"""Routes that look up an anchor and the transaction that recorded it.
+"""The route that looks up an anchor and the transaction that recorded it.
 
 An *anchor* is a hash that an account has recorded under a *reference*, which is a name that the
 account chooses and can use only once. An idempotency key is stored as the reference of an anchor.
@@ -76,20 +76,6 @@ async def find_anchor(node: Node, address: Address, reference: Reference) -> Anc
         transaction=transaction,
         height=None if transaction is None else height,
     )
-
-
-@get("/v1/anchors/{address}/{reference:.+}")
-async def anchor(node: Node, address: Address, reference: Reference) -> AnchorDetail:
-    """Get the anchor that an account recorded under a reference.
-
-    Some proxies rewrite a path that contains `..` or `//`, even if it is percent-encoded. A program
-    that handles arbitrary references should therefore use `/v1/anchors/{address}?reference=`.
-
-    Args:
-        address: The account that recorded the anchor.
-        reference: The reference that the account chose, percent-encoded.
-    """
-    return await find_anchor(node, address, reference)
 
 
 def _height_at(node: Node, time_ms: TimeMs) -> Height | None:

@@ -27,7 +27,7 @@ from ledger.transaction import OK_CODE
 from ledger.validators import Chamber, Validator, members_of
 from ledger.values import DIGEST_BYTES, Digest, Height, TimeMs, encode
 from node.http.periods import not_in_history
-from node.http.problems import InvalidParameter, NotFound
+from node.http.problems import InvalidParameter
 from node.http.routes.records import read_records
 from node.http.routing import (
     MSGPACK_TYPE,
@@ -229,18 +229,6 @@ async def block(node: Node, block: BlockReference, request: web.Request) -> Bloc
         receipts_root=executed.receipts_root,
         certificate=_find_certificate(node, height),
     )
-
-
-@get("/v1/blocks/{block}/certificate")
-async def block_certificate(node: Node, block: BlockReference) -> Certificate:
-    """Get the signatures that prove that a block is final."""
-    height = _require_executed(node, block).height
-    if height == 0:
-        raise NotFound("the genesis block has no certificate")
-    certificate = _find_certificate(node, height)
-    if certificate is None:
-        raise NotFound(f"no certificate covers block {height} yet; retry after the next block")
-    return certificate
 
 
 @get("/v1/blocks/{block}/transactions")

@@ -12,7 +12,6 @@ from ledger.validators import Chamber, Validator, Vote
 from ledger.values import PublicKey
 from node.health.readiness import Health, State
 from node.health.voters import Voters
-from node.http.problems import NotFound
 from node.http.routing import ResponseModel, get
 from node.http.transaction_models import organisation_name
 from node.node import Node
@@ -159,25 +158,6 @@ async def consensus(node: Node) -> Consensus:
         validators=_validator_statuses(node, health),
         changes=node.state.validators.changes,
     )
-
-
-@get("/v1/validators")
-async def validators(node: Node) -> dict[str, tuple[ValidatorStatus, ...]]:
-    """List the current validators."""
-    return {"items": _validator_statuses(node, node.readiness.assess())}
-
-
-@get("/v1/validators/{name}")
-async def validator(node: Node, name: str) -> ValidatorStatus:
-    """Get one of the current validators.
-
-    Args:
-        name: The validator's name, such as `gov-1`.
-    """
-    for status in _validator_statuses(node, node.readiness.assess()):
-        if status.name == name:
-            return status
-    raise NotFound(f"no current validator is named {name}; /v1/validators lists them")
 
 
 @get("/v1/parameters")

@@ -10,7 +10,7 @@ from ledger.instruments.anchors import Anchor
 from ledger.instruments.attestations import Attestation
 from ledger.instruments.organisations import Licence
 from ledger.instruments.settlements import Settlement
-from ledger.records import Account, Asset, AssetClass, Organisation, Record
+from ledger.records import Account, Asset, Organisation, Record
 from node.http.problems import NotFound
 from node.http.routing import KeyedRecord, Page, PageRequest, get
 from node.node import Node
@@ -105,34 +105,4 @@ async def organisation(node: Node, id: str) -> Organisation:
     record = node.state.organisation(id)
     if record is None:
         raise NotFound(f"there is no organisation with the id {id}")
-    return record
-
-
-@get("/v1/organisations/{id}/accounts")
-async def organisation_accounts(node: Node, id: str, page: PageRequest) -> Page[Account]:
-    """List the accounts that an organisation sponsors.
-
-    The route filters the list of all accounts, so a page can be short or empty even though more
-    pages follow. Continue until `next_cursor` is null.
-
-    Args:
-        id: The organisation id.
-    """
-    await organisation(node, id)  # Raises NotFound, so that a misspelled id is not an empty list.
-    accounts = read_records(node, Account, page)
-    sponsored = [account for account in accounts.items if account.organisation == id]
-    return Page(sponsored, accounts.last_position)
-
-
-@get("/v1/licences/{holder}/{licence_class}")
-async def licence(node: Node, holder: str, licence_class: AssetClass) -> Licence:
-    """Get an organisation's licence of one class, even if it has expired or been revoked.
-
-    Args:
-        holder: The id of the organisation that holds the licence.
-        licence_class: The class of the licence.
-    """
-    record = node.state.record(Licence.key(holder, licence_class))
-    if not isinstance(record, Licence):
-        raise NotFound(f"{holder} has no licence of class {licence_class.name.lower()}")
     return record

@@ -184,7 +184,7 @@ def test_a_validator_that_halts(cluster: Cluster, prometheus: Prometheus, tmp_pa
 def test_a_validator_that_signs_twice(cluster: Cluster, prometheus: Prometheus) -> None:
     """A thief of the validator's keys signs two blocks of one view, and sends both votes."""
     witness, culprit, *_ = cluster.nodes
-    index = witness.api.get(f"/v1/validators/{culprit.name}")["index"]
+    index = witness.validator_status(culprit.name)["index"]
     key = SigningKey(read_key(culprit.home / "keys" / "validator.pem", None))
     epoch = Epoch(0)
     view = View(1000)

@@ -42,12 +42,12 @@ def test_a_home_without_keys_gets_a_warning(home: Path) -> None:
     ("path", "document"),
     [
         ("/v1/status", 7),
-        ("/v1/validators", {}),
-        ("/v1/validators", {"items": []}),
-        ("/v1/validators", {"items": [7]}),
-        ("/v1/validators", {"items": [{"name": "gov-1", "voting": True}]}),
-        ("/v1/validators", {"items": [ITEM]}),
-        ("/v1/validators", {"items": [ITEM | {"voting": True, "node_key": []}]}),
+        ("/v1/consensus", {}),
+        ("/v1/consensus", {"validators": []}),
+        ("/v1/consensus", {"validators": [7]}),
+        ("/v1/consensus", {"validators": [{"name": "gov-1", "voting": True}]}),
+        ("/v1/consensus", {"validators": [ITEM]}),
+        ("/v1/consensus", {"validators": [ITEM | {"voting": True, "node_key": []}]}),
     ],
 )
 def test_an_invalid_response_counts_as_no_response(

@@ -72,8 +72,6 @@ def test_idempotency_key_pays_once_and_leads_to_the_payment(served: Served, key:
     assert (anchor["transaction"], anchor["height"]) == (first["id"], first["height"])
     record = idempotency_record(key, [operation_from_json(transfer(served))], "rent")
     assert anchor["document"] == record.document.hex()
-    for encoded in (key, quote(key, safe="")):
-        assert served.api.get(f"/v1/anchors/{alice}/{encoded}") == anchor
 
 
 def test_anchor_of_a_pruned_block_has_no_transaction(
@@ -83,7 +81,7 @@ def test_anchor_of_a_pruned_block_has_no_transaction(
     height = served.submit(wire)["height"]
     served.pay(1)
     monkeypatch.setattr(served.node.chain, "first_height", height + 1)
-    anchor = served.api.get(f"/v1/anchors/{served.bob}/old")
+    anchor = served.api.get(f"/v1/anchors/{served.bob}?reference=old")
     assert (anchor["transaction"], anchor["height"]) == (None, None)
 
 

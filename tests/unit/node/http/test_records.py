@@ -124,14 +124,6 @@ def test_titles_are_shown_with_the_current_settings_of_their_register(served: Se
     assert title in all_items(served, "/v1/assets?")
 
 
-def test_organisation_lists_the_accounts_that_it_sponsors(served: Served) -> None:
-    sponsored = [
-        entry for entry in all_items(served, "/v1/accounts?") if entry["organisation"] == "issuer"
-    ]
-    assert len(sponsored) > 2
-    assert all_items(served, "/v1/organisations/issuer/accounts?") == sponsored
-
-
 def test_search_finds_objects_by_a_prefix_of_their_id_or_name(served: Served) -> None:
     queries_by_page = {
         f"/tx/{served.payment}": [served.payment, served.payment[:7]],

@@ -39,7 +39,6 @@ STREAM_PATH: Final = "/v1/events"
 NOT_FOUND_PATHS: Final = (
     "/v1/settlements/{id}",
     "/v1/anchors/{address}",
-    "/v1/anchors/{address}/{reference}",
 )
 """Routes that return 404 here, because the example ids name no settlement and no anchor."""
 
@@ -54,12 +53,10 @@ def assert_matches_schema(schema: Any, value: Any) -> None:
 
 def example_url(served: Served, path: str) -> str:
     """Fill the parameters of a path with the ids of objects that exist."""
-    parameters = {"block": "1", "address": served.bob, "kind": "asset", "name": "gov-1"}
-    parameters |= {"code": "expired", "key": "05", "id": "issuer", "reference": "none"}
+    parameters = {"block": "1", "address": served.bob, "kind": "asset"}
+    parameters |= {"code": "expired", "key": "05", "id": "issuer"}
     parameters["document"] = served.payment
     parameters["register"] = "gov-2/LAND"
-    if "/licences/" in path:
-        parameters = served.api.get("/v1/licences")["items"][0]
     if "/assets/" in path or "/history/" in path:
         parameters["id"] = "issuer%2FMYR"
     if "/transactions/" in path or "/settlements/" in path:
@@ -180,7 +177,6 @@ def test_pagination_returns_every_item_exactly_once(served: Served, path: str) -
         ("/v1/history/event/transfered", "invalid_parameter", "transferred"),
         ("/v1/history/asset/MYR", "invalid_parameter", "asset id"),
         ("/v1/history/settlement/AB", "invalid_parameter", "lower-case hex"),
-        ("/v1/organisations/nobody/accounts", "not_found", "no organisation"),
         ("/v1/blocks?limit=1e3", "invalid_parameter", "decimal"),
         ("/v1/blocks?order=up", "invalid_parameter", "desc or asc"),
         ("/v1/blocks?cursor=AAAA", "invalid_cursor", "next_cursor"),
@@ -192,10 +188,7 @@ def test_pagination_returns_every_item_exactly_once(served: Served, path: str) -
         ("/v1/accounts/mbi1alice", "invalid_parameter", "address"),
         ("/v1/transactions/" + "A" * 64, "invalid_parameter", "lower-case hex"),
         (f"/v1/transactions/{64 * 'a'}/proof?until=last", "invalid_parameter", "first or latest"),
-        ("/v1/licences/issuer/fishing", "invalid_parameter", "deposit"),
-        ("/v1/licences/nobody/deposit", "not_found", "no licence of class deposit"),
         ("/v1/blocks/999999", "not_found", "latest block has height"),
-        ("/v1/blocks/0/certificate", "not_found", "genesis block has no certificate"),
         ("/v1/nothing", "not_found", "/openapi.json"),
         ("/explorer/%2e%2e/server.py", "not_found", "no file"),
         ("/explorer/%00.js", "not_found", "no file"),
@@ -211,12 +204,6 @@ def test_invalid_request_returns_a_helpful_problem_document(
     assert expected_detail in problem["detail"]
     assert response.content_type == "application/problem+json"
     assert_matches_schema(DOCUMENT["components"]["schemas"]["ProblemDocument"], problem)
-
-
-def test_certificate_and_validators_have_their_own_routes(served: Served) -> None:
-    get = served.api.get
-    assert get("/v1/blocks/1/certificate") == get("/v1/blocks/1")["certificate"]
-    assert [item["name"] for item in get("/v1/validators")["items"]] == ["gov-1"]
 
 
 def test_cursor_from_another_list_is_rejected(served: Served) -> None:
@@ -271,12 +258,7 @@ def test_listed_records_include_the_fields_from_their_keys(served: Served) -> No
     anchors = served.api.items("/v1/anchors", "asc")
     anchor = next(item for item in anchors if item["reference"] == "INV/1")
     assert anchored.items() <= anchor.items()
-    assert anchor.items() <= served.api.get(f"/v1/anchors/{alice}/INV/1").items()
-    for licence in served.api.get("/v1/licences")["items"]:
-        assert (
-            served.api.get(f"/v1/licences/{licence['holder']}/{licence['licence_class']}")
-            == licence
-        )
+    assert anchor.items() <= served.api.get(f"/v1/anchors/{alice}?reference=INV/1").items()
     listed = served.api.get("/v1/settlements")["items"][0]
     assert served.api.get(f"/v1/settlements/{listed['id']}")["settlement"] == listed
 

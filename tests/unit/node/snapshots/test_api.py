@@ -95,7 +95,6 @@ def all_items(api: Api, path: str) -> list[Any]:
     "path",
     [
         "/v1/blocks/{height}",
-        "/v1/blocks/{height}/certificate",
         "/v1/blocks/{height}/ids",
         "/v1/blocks/{height}/transactions",
         "/v1/accounts/{alice}/balances?height={height}",
