@@ -12,10 +12,11 @@ A node uses the implementation in ``storage.leveldb``. This module also has one 
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right, insort
-from itertools import islice, takewhile
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
+
+from sortedcontainers import SortedDict
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,9 +26,6 @@ LOWEST_KEY: Final = b"\x00"
 
 HIGHEST_KEY: Final = b"\xff"
 """A key that sorts after every key of ``storage.schema``. Only the store may use it."""
-
-_SEGMENT_KEYS_MAX: Final = 1024
-"""Number of keys at which a segment of :class:`_SortedKeys` is split."""
 
 
 class Batch(Protocol):
@@ -130,56 +128,13 @@ class MemoryBatch:
         self.changes[key] = None
 
 
-class _SortedKeys:
-    """Keys in ascending order, split into short lists (*segments*) so that insertion is cheap."""
-
-    def __init__(self) -> None:
-        self._segments: list[list[bytes]] = [[]]
-        self._lower_bounds = [b""]
-        """For each segment, the lowest key that belongs in it."""
-
-    def add(self, key: bytes) -> None:
-        """Insert a key that is not present."""
-        number = self._segment_of(key)
-        segment = self._segments[number]
-        insort(segment, key)
-        if len(segment) >= _SEGMENT_KEYS_MAX:
-            middle = len(segment) // 2
-            self._lower_bounds.insert(number + 1, segment[middle])
-            self._segments.insert(number + 1, segment[middle:])
-            del segment[middle:]
-
-    def remove(self, key: bytes) -> None:
-        """Remove a key that is present."""
-        segment = self._segments[self._segment_of(key)]
-        del segment[bisect_left(segment, key)]
-
-    def ascending(self, start: bytes) -> Iterator[bytes]:
-        """Iterate upwards over the keys that are at or above ``start``."""
-        for number in range(self._segment_of(start), len(self._segments)):
-            segment = self._segments[number]
-            for index in range(bisect_left(segment, start), len(segment)):
-                yield segment[index]
-
-    def descending(self, stop: bytes) -> Iterator[bytes]:
-        """Iterate downwards over the keys that are below ``stop``."""
-        for number in range(self._segment_of(stop), -1, -1):
-            segment = self._segments[number]
-            for index in reversed(range(bisect_left(segment, stop))):
-                yield segment[index]
-
-    def _segment_of(self, key: bytes) -> int:
-        return bisect_right(self._lower_bounds, key) - 1
-
-
 class MemoryStore(KeyValueStore):
     """An in-memory store, used to replay the chain during an audit and in tests."""
 
     path = Path("memory")
 
     def __init__(self) -> None:
-        self._values: dict[bytes, bytes] = {}
-        self._keys = _SortedKeys()
+        self._values: SortedDict[bytes, bytes] = SortedDict()
 
     def get(self, key: bytes, /) -> bytes | None:
         """Return the value of a key, or None if the key does not exist."""
@@ -193,13 +148,10 @@ class MemoryStore(KeyValueStore):
         """Apply a batch."""
         assert isinstance(batch, MemoryBatch)
         for key, value in batch.changes.items():
-            if value is not None:
-                if key not in self._values:
-                    self._keys.add(key)
+            if value is None:
+                self._values.pop(key, None)
+            else:
                 self._values[key] = value
-            elif key in self._values:
-                self._keys.remove(key)
-                del self._values[key]
 
     def iterate(
         self, start: bytes, stop: bytes, *, reverse: bool = False, limit: int | None = None
@@ -212,10 +164,7 @@ class MemoryStore(KeyValueStore):
             reverse: Whether to iterate in descending order of keys.
             limit: Maximum number of entries, or None for all of them.
         """
-        if reverse:
-            keys = takewhile(lambda key: key >= start, self._keys.descending(stop))
-        else:
-            keys = takewhile(lambda key: key < stop, self._keys.ascending(start))
+        keys = self._values.irange(start, stop, inclusive=(True, False), reverse=reverse)
         # The entries are copied at once, so that later writes do not affect the iterator.
         return iter([(key, self._values[key]) for key in islice(keys, limit)])
 
@@ -225,17 +174,14 @@ class MemoryStore(KeyValueStore):
 
     def at_or_before(self, key: bytes, /) -> tuple[bytes, bytes]:
         """Return the entry with the greatest key <= ``key``. At worst, that is ``LOWEST_KEY``."""
-        # Appending a zero byte gives the next possible key, so the bound includes `key`.
-        for found in self._keys.descending(key + b"\0"):
+        for found in self._values.irange(maximum=key, reverse=True):
             return found, self._values[found]
         return LOWEST_KEY, b""
 
     def frozen(self) -> MemoryStore:
         """Return a copy of the store."""
         copy = MemoryStore()
-        batch = copy.batch()
-        batch.changes.update(self._values)
-        copy.write(batch)
+        copy._values.update(self._values)
         return copy
 
     def disk_bytes(self, start: bytes, stop: bytes) -> int:

@@ -4,15 +4,11 @@ from __future__ import annotations
 
 from random import Random
 
-import pytest
-
-from storage import kv
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, MemoryStore
 from tests.support.chain import write_batch
 
 
-def test_iteration_agrees_with_a_sorted_dictionary(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kv, "_SEGMENT_KEYS_MAX", 4)
+def test_iteration_agrees_with_a_sorted_dictionary() -> None:
     random = Random(1)
     keys = [b"k%d" % number for number in range(60)]
     store = MemoryStore()
