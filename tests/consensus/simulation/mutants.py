@@ -70,13 +70,13 @@ def persist_without(**overrides: Any) -> Replacement:
     return Outbox, "take", take_modified
 
 
-restore = Engine.restore
+restore = Engine._restore
 
 
 def restore_without_count(self: Engine, restored: Restored) -> None:
     """After a restart, the node resends its own votes but does not count them."""
     restore(self, restored)
-    kept = [each for each in self.queue if each.func != self.count_vote]
+    kept = [each for each in self.queue if each.func != self._count_vote]
     self.queue.clear()
     self.queue.extend(kept)
 
@@ -118,7 +118,7 @@ def only_parent(*arguments: Any) -> list[View]:
     return [view for view in missing_ancestry(*arguments) if view == arguments[1]]
 
 
-on_certificate = Engine.on_certificate
+on_certificate = Engine._on_certificate
 
 
 def ignore_notarization_after_nullify(
@@ -248,12 +248,12 @@ MUTANTS: Final = (
     Mutant("own proposals not persisted", persist_without(proposal=None), "I4"),
     Mutant(
         "own votes not tallied after restart",
-        (Engine, "restore", restore_without_count),
+        (Engine, "_restore", restore_without_count),
         scenario=scenarios.test_nodes_that_crash_after_syncing_nullify_votes_leave_the_view_on_restart,
     ),
     Mutant(
         "no quarantine after loss of the disk",
-        (Engine, "restore", restore_without_quarantine),
+        (Engine, "_restore", restore_without_quarantine),
         "I3 H",
         100,
         lambda options: options.disk_loss != "",
@@ -325,10 +325,10 @@ MUTANTS: Final = (
         applies_to=lambda options: has_actor("false server", options) and is_cheap(options),
     ),
     Mutant("timeouts penalized", (Fetch, "on_response", penalize_timeouts), "I9"),
-    Mutant("no retransmission", (Engine, "retry", do_nothing), "LIVE"),
+    Mutant("no retransmission", (Engine, "_retry", do_nothing), "LIVE"),
     Mutant(
         "no relay",
-        (Engine, "relay", do_nothing),
+        (Engine, "_relay", do_nothing),
         scenario=scenarios.test_certificate_that_one_node_formed_reaches_the_others_before_any_retry,
     ),
     Mutant(
@@ -348,7 +348,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "nullifier ignores notarization",
-        (Engine, "on_certificate", ignore_notarization_after_nullify),
+        (Engine, "_on_certificate", ignore_notarization_after_nullify),
         "LIVE",
         200,
     ),
@@ -378,7 +378,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "votes of the old epoch counted in the new one",
-        (Engine, "is_current_epoch", lambda *_: True),
+        (Engine, "_is_current_epoch", lambda *_: True),
         "I1 I2 I3 I9 H CRASH",
         80,
         changes_sets,

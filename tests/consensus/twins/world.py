@@ -148,7 +148,7 @@ Delivery = tuple[Instance, Input]
 class Twin(engine_module.Engine):
     """An engine that keeps voting when a certificate contains the other twin's vote."""
 
-    def contains_unknown_own_vote(self, certificate: Certificate) -> bool:
+    def _contains_unknown_own_vote(self, certificate: Certificate) -> bool:
         return False
 
 
