@@ -15,7 +15,12 @@ from node.http import request_body, routing
 from node.http.routing import ROUTES
 from tests.cluster.api import Api
 from tests.unit.node.http.conftest import JSON, Served
-from tests.unit.node.http.limited import ATTACKER, limited_server, read_response, request_bytes
+from tests.unit.node.http.limits.limited import (
+    ATTACKER,
+    limited_server,
+    read_response,
+    request_bytes,
+)
 from tests.unit.waiting import DEADLINE_S
 
 SHOP: Final = "https://shop.example"

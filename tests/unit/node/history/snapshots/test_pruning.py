@@ -39,7 +39,7 @@ from tests.support.genesis import make_genesis
 from tests.support.node import make_homes
 from tests.support.operations import pay
 from tests.unit.mbi.commands import mbi
-from tests.unit.node.snapshots.conftest import BLOCK_INTERVAL_MS, contents, prune
+from tests.unit.node.history.snapshots.conftest import BLOCK_INTERVAL_MS, contents, prune
 
 
 def test_only_the_genesis_and_the_boundary_blocks_remain(archive: Chain, pruned: Database) -> None:

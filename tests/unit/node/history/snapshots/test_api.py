@@ -28,8 +28,8 @@ from tests.support.genesis import MYR, address
 from tests.support.node import in_a_thread, make_observer
 from tests.support.operations import pay
 from tests.unit.mbi.commands import mbi, mbi_json
-from tests.unit.node.http.limited import read_until_closed
-from tests.unit.node.snapshots.conftest import OLD_KEY
+from tests.unit.node.history.snapshots.conftest import OLD_KEY
+from tests.unit.node.http.limits.limited import read_until_closed
 from tests.unit.waiting import DEADLINE_S, NEVER_S, wait_until
 
 FIRST_HEIGHT: Final = 64

@@ -19,7 +19,12 @@ from node.admission.queue import SubmitResult
 from node.http import server
 from tests.cluster.cluster import free_port
 from tests.unit.node.http.conftest import Served
-from tests.unit.node.http.limited import ATTACKER, limited_server, read_response, read_until_closed
+from tests.unit.node.http.limits.limited import (
+    ATTACKER,
+    limited_server,
+    read_response,
+    read_until_closed,
+)
 from tests.unit.waiting import NEVER_S, wait_until
 
 GET = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n"

@@ -17,7 +17,7 @@ from node.http.limits.connection import HttpConnection
 from node.http.routes import events, simulation
 from tests.support.wallet import operation
 from tests.unit.node.http.conftest import Served
-from tests.unit.node.http.limited import (
+from tests.unit.node.http.limits.limited import (
     ATTACKER,
     HONEST,
     PROXY,

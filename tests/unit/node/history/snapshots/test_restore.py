@@ -48,7 +48,7 @@ from tests.support.chain import Chain, write_batch
 from tests.support.genesis import validator
 from tests.support.operations import pay
 from tests.unit.mbi.commands import mbi, mbi_json
-from tests.unit.node.snapshots.conftest import (
+from tests.unit.node.history.snapshots.conftest import (
     contents,
     core_of,
     export,

@@ -24,7 +24,7 @@ from storage.errors import OpenError
 from storage.signer import open_database
 from tests.support.chain import Chain, write_batch
 from tests.unit.mbi.commands import mbi
-from tests.unit.node.snapshots.conftest import export
+from tests.unit.node.history.snapshots.conftest import export
 from tests.unit.storage.builders import make_round, no_block
 
 OLD: Final = "data.old"

@@ -13,7 +13,7 @@ from node.http.routes import attestations
 from tests.support.wallet import operation
 from tests.unit.mbi.commands import mbi_error, mbi_json
 from tests.unit.node.http.conftest import Served
-from tests.unit.node.http.test_records import all_items
+from tests.unit.node.http.routes.test_records import all_items
 
 HOUR_MS = 3_600_000
 
