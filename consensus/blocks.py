@@ -81,12 +81,12 @@ class BlockTree:
     Args:
         final: The header of the highest finalized block.
         final_hash: The hash of that block.
-        final_view: The view in which that block was certified, or 0 for the base block.
+        final_block_view: The view in which that block was certified, or 0 for the base block.
         base_hash: The hash of the epoch's base block.
     """
 
     def __init__(
-        self, final: Header, final_hash: Digest, final_view: View, base_hash: Digest
+        self, final: Header, final_hash: Digest, final_block_view: View, base_hash: Digest
     ) -> None:
         self._base_hash: Final = base_hash
         # The base block is a boundary block too, but it closed the previous epoch.
@@ -95,15 +95,15 @@ class BlockTree:
         self.final = final
         """The header of the highest finalized block."""
         self.final_hash = final_hash
-        self.final_view = final_view
+        self.final_block_view = final_block_view
         """The view in which the highest finalized block was certified, or 0 for the base block."""
         self._final_seen_ms: int | None = None
         """The ``seen_ms`` of the highest finalized block, or None if it predates this tree."""
         self._blocks: dict[Digest, KnownBlock] = {}
-        self._final_hash_by_view: dict[View, Digest] = {final_view: final_hash}
+        self._final_hash_by_view: dict[View, Digest] = {final_block_view: final_hash}
         """The hashes of the recently finalized blocks, by view. It includes every finalized block
         whose view is at least ``_lowest_final_view``."""
-        self._lowest_final_view = final_view
+        self._lowest_final_view = final_block_view
 
     def __len__(self) -> int:
         return len(self._blocks)
@@ -207,9 +207,9 @@ class BlockTree:
             self._final_seen_ms = block.seen_ms
         self.final = headers[-1]
         self.final_hash = path[-1]
-        self.final_view = self.final.view if view is None else view
+        self.final_block_view = self.final.view if view is None else view
         self.is_closed = is_boundary(self.final) and self.final_hash != self._base_hash
-        self._final_hash_by_view[self.final_view] = self.final_hash
+        self._final_hash_by_view[self.final_block_view] = self.final_hash
 
         self._blocks = {
             block_hash: block
@@ -239,7 +239,7 @@ class BlockTree:
     def contradicts_final_chain(self, certificate: Certificate) -> bool:
         """Return whether a certificate finalizes a block that is known not to be on the chain."""
         is_view_remembered = certificate.view >= self._lowest_final_view
-        is_view_decided = certificate.view <= self.final_view or self.is_closed
+        is_view_decided = certificate.view <= self.final_block_view or self.is_closed
         return (
             certificate.kind is VoteKind.FINALIZE
             and is_view_remembered

@@ -61,8 +61,8 @@ class Activity:
         """Whether the application has reported transactions (a) or a validator set change (b)."""
         self.abandoned_view = View(0)
         """The highest skipped (nullified) view whose proposal had transactions. Those transactions
-        count as waiting (a) while ``abandoned_view > final_view``, where ``final_view`` is the view
-        of the highest finalized block."""
+        count as waiting (a) while ``abandoned_view > final_block_view``, the view of the highest
+        finalized block."""
         self.unfinalized_since_ms: int | None = None
         """The monotonic time since which a notarized block has been waiting to become final (c), or
         None if there is no such block."""
@@ -97,15 +97,15 @@ class Activity:
         if not self.needs_seal:
             self.is_seal_due = False
 
-    def has_work(self, final_view: View) -> bool:
+    def has_work(self, final_block_view: View) -> bool:
         """Return whether transactions (a) or a validator set change (b) are waiting."""
-        return self.has_pending_work or self.abandoned_view > final_view
+        return self.has_pending_work or self.abandoned_view > final_block_view
 
-    def needs_block(self, final_view: View, now_ms: int, finality_timeout_ms: int) -> bool:
+    def needs_block(self, final_block_view: View, now_ms: int, finality_timeout_ms: int) -> bool:
         """Return whether the chain needs a block even if the leader has no transactions for it.
 
         Args:
-            final_view: The view of the highest finalized block.
+            final_block_view: The view of the highest finalized block.
             now_ms: The monotonic time.
             finality_timeout_ms: The time that a notarized block may take to become final (c).
         """
@@ -113,4 +113,4 @@ class Activity:
             self.unfinalized_since_ms is not None
             and now_ms - self.unfinalized_since_ms >= finality_timeout_ms
         )
-        return self.is_seal_due or self.abandoned_view > final_view or is_finality_overdue
+        return self.is_seal_due or self.abandoned_view > final_block_view or is_finality_overdue

@@ -54,7 +54,7 @@ class _PeerState:
     certificates of lower views."""
     notarized_view: View = NO_VIEW
     """The highest view whose notarization the peer is known to have."""
-    finalized_view: View = NO_VIEW
+    finalization_view: View = NO_VIEW
     """The highest view whose finalization the peer is known to have."""
     first_voting_view: View | None = NO_VIEW
     """The first view in which the peer claims that it may vote, or None if it cannot vote."""
@@ -173,7 +173,7 @@ class PeerBook:
         if state is None:
             return
         if certificate.kind is VoteKind.FINALIZE:
-            state.finalized_view = max(state.finalized_view, certificate.view)
+            state.finalization_view = max(state.finalization_view, certificate.view)
         elif certificate.kind is VoteKind.NOTARIZE:
             state.notarized_view = max(state.notarized_view, certificate.view)
 
@@ -185,7 +185,7 @@ class PeerBook:
         """
         state = self._peers[peer]
         # A peer that has voted in view v has left view v - 1, but may still be in view v.
-        completed_view = max(state.voted_view - 1, state.finalized_view)
+        completed_view = max(state.voted_view - 1, state.finalization_view)
         if certificate.kind is VoteKind.NOTARIZE:
             completed_view = max(completed_view, state.notarized_view)
         return certificate.view > completed_view

@@ -217,7 +217,7 @@ def missing_ancestry(
     view: View,
     parent_view: View,
     parent_hash: Digest,
-    final_view: View,
+    final_block_view: View,
     final_hash: Digest,
     rounds: Rounds,
 ) -> list[View]:
@@ -227,7 +227,7 @@ def missing_ancestry(
         view: The view of the proposal.
         parent_view: The view in which the proposal claims that its parent was certified.
         parent_hash: The hash of the parent, or of the block itself in a repeated proposal (EP3).
-        final_view: The view of the highest finalized block.
+        final_block_view: The view of the highest finalized block.
         final_hash: The hash of the highest finalized block.
         rounds: The certificates that this node has.
 
@@ -239,12 +239,13 @@ def missing_ancestry(
     Raises:
         InvalidHeader: A rule is broken, and no further certificate could change that.
     """
-    if not final_view <= parent_view < view:
+    if not final_block_view <= parent_view < view:
         raise InvalidHeader(
-            f"A1: expected a parent view from {final_view} to {view - 1}, received {parent_view}"
+            f"A1: expected a parent view from {final_block_view} to {view - 1}, "
+            f"received {parent_view}"
         )
 
-    if parent_view == final_view:
+    if parent_view == final_block_view:
         certified_hash: Digest | None = final_hash
     else:
         certificate = rounds[parent_view].block_certificate

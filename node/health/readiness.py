@@ -273,7 +273,7 @@ class Readiness:
         the current view.
         """
         voted = mask_of(index for indexes in status.votes.values() for index in indexes)
-        has_failed_views = status.view > status.finalized_view + 1
+        has_failed_views = status.view > status.final_block_view + 1
         others_are_working = has_failed_views or self._engine.config.validators.is_blocking(voted)
         return len(self._core.mempool) > 0 or (status.active and others_are_working)
 
@@ -329,14 +329,14 @@ class Readiness:
         * This node's own executed or finalized height.
         * The highest claim of any peer, capped by what verified certificates allow. A certificate
           names a view (one leader's turn), not a height, and each view adds at most one block.
-          The cap is therefore ``finalized_height + (certified_view - finalized_view)``.
+          The cap is therefore ``finalized_height + (decided_view - final_block_view)``.
         * The highest height that at least ``faulty_max + 1`` validators claim to have reached,
           because one of them must be honest. This helps a node that is in an earlier epoch and so
           cannot verify the latest certificates.
         """
         validators = self._engine.config.validators
         claims = {peer.peer_id: peer.height or 0 for peer in self._network.peers()}
-        height_cap = status.finalized_height + status.certified_view - status.finalized_view
+        height_cap = status.finalized_height + status.decided_view - status.final_block_view
         capped_claim = min(height_cap, max(claims.values(), default=0))
 
         validator_claims = [claims.get(PeerId(member.node_key), 0) for member in validators]

@@ -197,7 +197,7 @@ def _describe_node(world: World, index: int) -> str:
     status = process.replica.status()
     return (
         f"{index} in view {status.view}, final {status.finalized_height} of view"
-        f" {status.finalized_view}, certified {status.certified_view}, executed"
+        f" {status.final_block_view}, certified {status.decided_view}, executed"
         f" {status.executed_height} (active: {status.active}, quarantined: {status.quarantined})"
     )
 

@@ -206,7 +206,7 @@ def test_a_restart_finalizes_the_stored_blocks_above_the_head(net: Net) -> None:
     )
     node = DrivenReplica(net, 0, restored=restored)
     assert node.finalized(node.history) == [blocks[1].hash, blocks[2].hash]
-    assert node.replica.status().finalized_view == 3
+    assert node.replica.status().final_block_view == 3
 
 
 def test_after_a_restart_nothing_at_or_below_the_head_is_signed(net: Net) -> None:

@@ -237,8 +237,8 @@ class AnyInput(RuleBasedStateMachine):
     @invariant()
     def the_status_is_consistent(self) -> None:
         status = self.node.replica.status()
-        assert status.finalized_view <= status.certified_view
-        assert status.view > status.certified_view or status.halted is not None
+        assert status.final_block_view <= status.decided_view
+        assert status.view > status.decided_view or status.halted is not None
 
 
 TestAnyInput = AnyInput.TestCase
