@@ -64,7 +64,7 @@ Modules
 * :mod:`~consensus.messages`: network messages and certificate verification.
 * :mod:`~consensus.guard`: the only code that signs votes.
 * :mod:`~consensus.rules`: leader rotation and the validity rules for headers.
-* :mod:`~consensus.rounds`: the proposal, votes and certificates of each view; vote counting.
+* :mod:`~consensus.views`: the proposal, votes and certificates of each view; vote counting.
 * :mod:`~consensus.blocks`: the tree of blocks that are not final yet.
 * :mod:`~consensus.catchup`: requests for missing certificates and blocks.
 * :mod:`~consensus.pacing`: the idle policy.

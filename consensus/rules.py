@@ -43,7 +43,7 @@ from typing import Final
 
 from consensus.errors import InvalidHeader
 from consensus.messages import SKIPS_MAX, Certificate, Proposal, certificate_hash
-from consensus.rounds import Rounds
+from consensus.views import ViewStates
 from ledger.block import BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX, HEADER_VERSION, Header
 from ledger.validators import Chamber, ValidatorSet, Value, VoteKind, members_of
 from ledger.values import ZERO_DIGEST, Digest, Epoch, View
@@ -219,7 +219,7 @@ def missing_ancestry(
     parent_hash: Digest,
     final_block_view: View,
     final_hash: Digest,
-    rounds: Rounds,
+    view_states: ViewStates,
 ) -> list[View]:
     """Apply the ancestry rules A1-A3 to a proposal, and list the certificates that are missing.
 
@@ -229,7 +229,7 @@ def missing_ancestry(
         parent_hash: The hash of the parent, or of the block itself in a repeated proposal (EP3).
         final_block_view: The view of the highest finalized block.
         final_hash: The hash of the highest finalized block.
-        rounds: The certificates that this node has.
+        view_states: The certificates that this node has.
 
     Returns:
         The views whose certificates are missing, in ascending order. The list is empty if the
@@ -248,7 +248,7 @@ def missing_ancestry(
     if parent_view == final_block_view:
         certified_hash: Digest | None = final_hash
     else:
-        certificate = rounds[parent_view].block_certificate
+        certificate = view_states[parent_view].block_certificate
         certified_hash = None if certificate is None else certificate.value.block_hash
     missing = []
     if certified_hash is None:
@@ -257,7 +257,9 @@ def missing_ancestry(
         raise InvalidHeader(f"A2: a block other than the parent is certified in view {parent_view}")
 
     skipped_views = range(parent_view + 1, view)
-    not_nullified = (View(skipped) for skipped in skipped_views if not rounds[skipped].is_nullified)
+    not_nullified = (
+        View(skipped) for skipped in skipped_views if not view_states[skipped].is_nullified
+    )
     missing.extend(islice(not_nullified, SKIPS_MAX))
     return missing
 

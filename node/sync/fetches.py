@@ -4,10 +4,9 @@ A fetch obtains the missing transactions of a proposal, one block, or the chain 
 It has no socket, clock or event loop. ``node.sync.fetcher`` sends its requests and passes the
 responses back, and the simulator does the same on virtual time.
 
-In this module, a *round* is one pass in which a fetch asks each connected peer in turn. It is
-unrelated to a consensus round. A *segment* is a run of consecutive blocks from one peer, and a
-*page* is the part of a segment that fits into one response. Fetched blocks go into the *pool*,
-which holds the blocks that are not executed yet.
+In one *pass*, a fetch asks each connected peer in turn. A *segment* is a run of consecutive blocks
+from one peer, and a *page* is the part of a segment that fits into one response. Fetched blocks go
+into the *pool*, which holds the blocks that are not executed yet.
 
 No response is trusted. The hashes of a block are recomputed, every signature is verified, and a
 chain segment is accepted only when a finalization certificate covers it. A peer that sends invalid
@@ -44,10 +43,10 @@ REQUEST_TIMEOUT_MS: Final = 2_000
 """Timeout of one request. The largest response arrives in this time at 5 Mbit/s."""
 STAGGER_MS: Final = 150
 """Time without a response after which the next peer is asked as well."""
-ROUNDS_MAX: Final = 5
+PASSES_MAX: Final = 5
 """Number of times that every peer is asked. Consensus starts a new fetch if it still needs one."""
-ROUND_PAUSE_MS: Final = 200
-"""Pause between two rounds."""
+PASS_PAUSE_MS: Final = 200
+"""Pause between two passes."""
 
 TRANSACTIONS_TIMEOUT_MS: Final = 2_500
 """Time limit for fetching a proposal's transactions, however many peers fail to respond. The limit
@@ -61,8 +60,8 @@ contain transactions (header validity rule V4 in section 8 of ``docs/protocol.md
 SEGMENT_TIMEOUT_MS: Final = 10_000
 """Time limit for all pages of one segment."""
 REJOIN_INTERVAL_MS: Final = 2_000
-"""Interval at which a running chain fetch adds all connected peers to its round again. A peer drops
-out of the round when one request to it fails, so a slow peer could otherwise end up as the only
+"""Interval at which a running chain fetch adds all connected peers to its pass again. A peer drops
+out of the pass when one request to it fails, so a slow peer could otherwise end up as the only
 source."""
 PREFERENCE_FACTOR: Final = 10
 """How strongly a chain fetch favours its *preferred* peers, which consensus named as likely to have
@@ -155,7 +154,7 @@ class Fetch(ABC):
         context: FetchContext,
         preferred_peers: Sequence[PeerId],
         now_ms: int,
-        rounds: int = ROUNDS_MAX,
+        passes: int = PASSES_MAX,
     ) -> None:
         """Start a fetch.
 
@@ -163,7 +162,7 @@ class Fetch(ABC):
             context: The node's shared state, block pool and peers.
             preferred_peers: The peers to ask first, because they probably have the data.
             now_ms: The current time.
-            rounds: How many times to ask every peer.
+            passes: How many times to ask every peer.
         """
         self.is_done = False
         """Whether the fetch has succeeded or given up."""
@@ -173,9 +172,9 @@ class Fetch(ABC):
         self._pool = context.pool
         self._peers = context.peers
         self._preferred_peers = preferred_peers
-        self._rounds_left = rounds
+        self._passes_left = passes
         self._peers_to_ask: deque[PeerId] = deque()
-        """The peers that have not been asked in this round."""
+        """The peers that have not been asked in this pass."""
         self._outstanding: set[PeerId] = set()
         """The peers whose response is awaited or being verified."""
 
@@ -199,7 +198,7 @@ class Fetch(ABC):
         if self.is_done or now_ms < self.wake_ms:
             return None
         if not self._peers_to_ask and not self._outstanding:
-            self._start_round()
+            self._start_pass()
         if not self._peers_to_ask:
             self._schedule_next(now_ms)
             return None
@@ -262,26 +261,26 @@ class Fetch(ABC):
         self._deliver(blocks)
 
     def _choose_peer(self, now_ms: int) -> PeerId:
-        """Return the peer to ask now, among those that are left in this round."""
+        """Return the peer to ask now, among those that are left in this pass."""
         return self._peers_to_ask[0]
 
-    def _start_round(self) -> None:
-        self._rounds_left -= 1
+    def _start_pass(self) -> None:
+        self._passes_left -= 1
         self._add_connected_peers()
 
     def _add_connected_peers(self) -> None:
-        """Make every connected peer part of the round, with the preferred peers first."""
+        """Make every connected peer part of the pass, with the preferred peers first."""
         connected = self._peers.connected()
         ordered = dict.fromkeys((*self._preferred_peers, *connected))
         self._peers_to_ask = deque(peer for peer in ordered if peer in connected)
 
     def _schedule_next(self, now_ms: int) -> None:
-        """Make the next request due now. At the end of a round, pause or give up instead."""
+        """Make the next request due now. At the end of a pass, pause or give up instead."""
         self.wake_ms = now_ms
         if self._peers_to_ask:
             return
-        if self._outstanding or self._rounds_left > 0:
-            self.wake_ms += ROUND_PAUSE_MS
+        if self._outstanding or self._passes_left > 0:
+            self.wake_ms += PASS_PAUSE_MS
         else:
             self.is_done = True
 
@@ -321,7 +320,7 @@ class TransactionFetch(Fetch):
             now_ms: The current time.
         """
         preferred_peers = () if request.source is None else (request.source,)
-        super().__init__(context, preferred_peers, now_ms, rounds=1)
+        super().__init__(context, preferred_peers, now_ms, passes=1)
         self.wires: Sequence[bytes] = ()
         """The result: all the missing transactions, or none if the fetch failed."""
         self._block_hash = request.block_hash
@@ -387,10 +386,10 @@ class ChainFetch(Fetch):
     The chain arrives in segments. A segment is a run of blocks from one peer, in one or more pages,
     that ends with a finalization certificate. The next segment is requested from the peer for which
     the fetch has waited the least in total, so fast peers supply most of the segments. A peer that
-    times out, sends invalid data or has no more blocks is dropped from the round.
+    times out, sends invalid data or has no more blocks is dropped from the pass.
 
     The request's ``target`` is a certificate which proves that more blocks exist. Without one, only
-    a peer's claim suggests that they do, and the fetch has a single round.
+    a peer's claim suggests that they do, and the fetch has a single pass.
     """
 
     stagger_ms = 60_000  # Longer than any segment takes, so only one peer is asked at a time.
@@ -403,8 +402,8 @@ class ChainFetch(Fetch):
             request: The first height to fetch and the peers to ask first.
             now_ms: The current time.
         """
-        rounds = 1 if request.target is None else ROUNDS_MAX
-        super().__init__(context, request.peers, now_ms, rounds)
+        passes = 1 if request.target is None else PASSES_MAX
+        super().__init__(context, request.peers, now_ms, passes)
         self._first_height = request.first
         """The height at which the current segment starts."""
         self._required_height = request.first - BACKLOG_BLOCKS_MAX
@@ -416,7 +415,7 @@ class ChainFetch(Fetch):
         self._asked_ms = now_ms
         """The time at which the latest request was sent."""
         self._rejoined_ms = now_ms
-        """The time at which all connected peers were last added to the round."""
+        """The time at which all connected peers were last added to the pass."""
         self._segment = _Segment(started_ms=now_ms)
         """The current segment. No certificate covers its blocks yet."""
         self._segment_end: tuple[Block, Certificate] | None = None
@@ -547,10 +546,10 @@ class ChainFetch(Fetch):
             self._required_height = last_block.header.height
         else:
             self._required_height = self._first_height - BACKLOG_BLOCKS_MAX
-        # After a successful segment, the fetch starts no further round: it ends once every peer has
+        # After a successful segment, the fetch starts no further pass: it ends once every peer has
         # dropped out. Consensus starts a new fetch if blocks are still missing.
-        self._rounds_left = 0
-        self._peers_to_ask.append(peer)  # This peer stays in the round.
+        self._passes_left = 0
+        self._peers_to_ask.append(peer)  # This peer stays in the pass.
         if now_ms >= self._rejoined_ms + REJOIN_INTERVAL_MS:
             self._rejoined_ms = now_ms
             self._add_connected_peers()

@@ -18,14 +18,14 @@ from unittest.mock import patch
 
 import msgspec
 
-from consensus import engine, rounds, rules
+from consensus import engine, rules, views
 from consensus.catchup import CatchUp
 from consensus.engine import Engine
 from consensus.epochs import Replica
 from consensus.guard import Guard, Quarantine
 from consensus.messages import Certificate, Proposal
 from consensus.ports import Effect, EpochOpened, Outbox, PeerId, Persist, Restored, Verdict
-from consensus.rounds import Tally
+from consensus.views import Tally
 from ledger.block import Block, Header, block_hash
 from ledger.validators import ValidatorSet, Value, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, StrictDecoder, View
@@ -284,7 +284,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "certificates unchecked",
-        (rounds, "verify_certificate", do_nothing),
+        (views, "verify_certificate", do_nothing),
         "I2 H CRASH",
         applies_to=has_liar,
     ),

@@ -12,7 +12,6 @@ from consensus.errors import InvalidHeader
 from consensus.idle import jittered
 from consensus.messages import Certificate, certificate_hash
 from consensus.ports import Verdict
-from consensus.rounds import Rounds
 from consensus.rules import (
     EXECUTION_LAG_MAX,
     EpochRules,
@@ -22,6 +21,7 @@ from consensus.rules import (
     validate_header,
     validate_parent_certificate,
 )
+from consensus.views import ViewStates
 from ledger.block import BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX, Header
 from ledger.validators import Chamber
 from ledger.values import Digest, Epoch, View
@@ -118,11 +118,13 @@ def test_the_header_must_commit_to_the_parent_certificate() -> None:
 def missing_views(
     view: int, parent_view: int, parent: Digest, *certificates: Certificate, final: int = 0
 ) -> list[View]:
-    rounds = Rounds()
+    view_states = ViewStates()
     for certificate in certificates:
-        rounds.add(certificate)
+        view_states.add(certificate)
     final_hash = NET.base.hash if final == 0 else CHAIN[final - 1].hash
-    return missing_ancestry(View(view), View(parent_view), parent, View(final), final_hash, rounds)
+    return missing_ancestry(
+        View(view), View(parent_view), parent, View(final), final_hash, view_states
+    )
 
 
 @pytest.mark.parametrize("parent_view", [3, 4, 1])

@@ -136,7 +136,7 @@ class Harness:
 @pytest.fixture
 def harness(monkeypatch: pytest.MonkeyPatch) -> Harness:
     """Return a harness whose source closed epoch 0 with block 4 and is at block 6."""
-    monkeypatch.setattr(fetches, "ROUND_PAUSE_MS", 0)
+    monkeypatch.setattr(fetches, "PASS_PAUSE_MS", 0)
     monkeypatch.setattr(fetcher, "GOSSIP_GRACE_S", 0.0)
     # The clock advances by 1 ms per reading, so a busy machine cannot make a peer look slow.
     monkeypatch.setattr(fetcher, "_monotonic_ms", count().__next__)
@@ -302,7 +302,7 @@ def test_a_slow_peer_gets_no_more_time_than_a_fast_one(harness: Harness) -> None
 
 
 def test_a_slow_peer_cannot_keep_the_fetch_to_itself(harness: Harness) -> None:
-    """The honest peer fails once, which leaves the slow peer alone in the round."""
+    """The honest peer fails once, which leaves the slow peer alone in the pass."""
     failures = [None]
     harness.peers[HONEST] = lambda request: failures.pop() if failures else harness.honest(request)
     harness.peers[LIAR] = harness.honest
@@ -311,7 +311,7 @@ def test_a_slow_peer_cannot_keep_the_fetch_to_itself(harness: Harness) -> None:
 
 
 def test_a_chain_fetch_ends_when_its_last_peer_has_disconnected(harness: Harness) -> None:
-    """The peer leaves while its segment is verified, just before the round is refilled."""
+    """The peer leaves while its segment is verified, just before the pass is refilled."""
     context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
     fetch = ChainFetch(context, FetchChain(Height(1), None, (HONEST,)), now_ms=0)
     request = fetch.next_request(0)
