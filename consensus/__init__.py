@@ -67,7 +67,7 @@ Modules
 * :mod:`~consensus.views`: the proposal, votes and certificates of each view; vote counting.
 * :mod:`~consensus.blocks`: the tree of blocks that are not final yet.
 * :mod:`~consensus.catchup`: requests for missing certificates and blocks.
-* :mod:`~consensus.pacing`: the idle policy.
+* :mod:`~consensus.idle`: the idle policy.
 * :mod:`~consensus.timeouts`: how long to wait for each leader.
 * :mod:`~consensus.peers`: the state of connected peers.
 

@@ -24,7 +24,7 @@ from consensus.messages import Certificate
 from ledger.validators import VoteKind
 from ledger.values import Epoch, View
 from node.admission.pipeline import Admission
-from node.blocks.block_size import Pacing
+from node.blocks.block_size import BlockSizer
 from node.blocks.builder import BlockBuilder
 from node.blocks.driver import Driver, PendingWrite
 from node.blocks.evidence import EvidencePool
@@ -69,7 +69,7 @@ class ConsensusRunner:
         peers: PeerManager,
         admission: Admission,
         builder: BlockBuilder,
-        pacing: Pacing,
+        block_sizer: BlockSizer,
         block_validator: BlockValidator,
         fetcher: Fetcher,
         evidence: EvidencePool,
@@ -86,7 +86,7 @@ class ConsensusRunner:
             peers: Penalizes the peers that the engine reports.
             admission: Tells whether transactions are still arriving for a proposal.
             builder: Decides when a proposal is due.
-            pacing: Observes the effects, to measure how long blocks take to become final.
+            block_sizer: Observes the effects, to measure how long blocks take to become final.
             block_validator: Validates proposed and fetched blocks.
             fetcher: Fetches the blocks that the engine lacks.
             evidence: Stores and relays conflicting votes.
@@ -100,7 +100,7 @@ class ConsensusRunner:
         self._peers = peers
         self._admission = admission
         self._builder = builder
-        self._pacing = pacing
+        self._block_sizer = block_sizer
         self._block_validator = block_validator
         self._fetcher = fetcher
         self._evidence = evidence
@@ -130,7 +130,7 @@ class ConsensusRunner:
             effects = self._driver.turn(_loop_time_ms())
             if not inbox:
                 self._input_posted.clear()
-            self._pacing.on_effects(effects, self._engine.view)
+            self._block_sizer.on_effects(effects, self._engine.view)
             await self.perform(effects)
             if inbox:
                 await asyncio.sleep(0)  # Let other tasks run before the next turn.

@@ -3,7 +3,7 @@
 The consensus engine agrees on block hashes only. This package supplies the block bodies.
 
 - ``pool`` holds the blocks that are not executed yet.
-- ``builder`` fills a new block from the mempool, and ``pacing`` chooses its size and timing.
+- ``builder`` fills a new block from the mempool, and ``block_size`` chooses its size and timing.
 - ``validation`` decides whether another leader's block may be voted for.
 - ``executor`` executes final blocks and writes them to disk.
 - ``driver`` runs the consensus engine and connects it to these modules.

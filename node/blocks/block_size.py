@@ -74,7 +74,7 @@ class _TrackedProposal(NamedTuple):
     is_own: bool
 
 
-class Pacing:
+class BlockSizer:
     """Adapts the block size and the batching delay to the measured speed of recent blocks."""
 
     def __init__(self, core: Core, pool: BlockPool, min_block_interval_ms: int) -> None:

@@ -9,7 +9,7 @@ from ledger.block import HEADER_VERSION, Header, block_hash, transactions_root
 from ledger.block_rules import AncestorNonces
 from ledger.transaction import DecodedTransaction
 from ledger.values import ZERO_DIGEST, Digest, Height, TimeMs, View, encode
-from node.blocks.block_size import Pacing
+from node.blocks.block_size import BlockSizer
 from node.blocks.pool import BlockPool, PoolBlock, assemble
 from node.core.shared import Core
 
@@ -17,17 +17,17 @@ from node.core.shared import Core
 class BlockBuilder:
     """Builds a block when this node leads a view."""
 
-    def __init__(self, core: Core, pool: BlockPool, pacing: Pacing) -> None:
+    def __init__(self, core: Core, pool: BlockPool, block_sizer: BlockSizer) -> None:
         """Create a builder.
 
         Args:
             core: The shared state of the node.
             pool: Holds the ancestors of new blocks, and receives the new blocks.
-            pacing: Limits the weight of a block.
+            block_sizer: Limits the weight of a block.
         """
         self._core = core
         self._pool = pool
-        self._pacing = pacing
+        self._block_sizer = block_sizer
 
     def build(self, request: RequestProposal) -> Built:
         """Build a block on the requested parent and add it to the pool.
@@ -112,16 +112,16 @@ class BlockBuilder:
         # selection makes it delay only the senders that caused it. A backlog of unexecuted blocks
         # would delay every new transaction, because blocks are executed in order.
         if self.is_execution_behind(parent):
-            return self._pacing.longest_delay_s()
+            return self._block_sizer.longest_delay_s()
         if self.would_be_full(parent):
             return 0.0
-        return self._pacing.delay_s(validator_count, admission_idle_s)
+        return self._block_sizer.delay_s(validator_count, admission_idle_s)
 
     def is_execution_behind(self, parent: Header) -> bool:
         """Return whether two or more unexecuted ancestors together exceed the target weight."""
         ancestors = self._unexecuted_ancestors(parent)
         weight = sum(block.weight for block in ancestors)
-        return len(ancestors) > 1 and weight > self._pacing.target_weight
+        return len(ancestors) > 1 and weight > self._block_sizer.target_weight
 
     def would_be_full(self, parent: Header) -> bool:
         """Return whether enough transactions are pending to fill a block on this parent."""
@@ -132,7 +132,7 @@ class BlockBuilder:
         weight = mempool.pending_weight - sum(block.weight for block in ancestors)
         count = len(mempool) - sum(len(block.transactions) for block in ancestors)
         count_max = self._core.state.parameters.block_transactions_max
-        return weight >= self._pacing.target_weight or count >= count_max
+        return weight >= self._block_sizer.target_weight or count >= count_max
 
     def _unexecuted_ancestors(self, parent: Header) -> list[PoolBlock]:
         return list(self._pool.ancestors(block_hash(self._core.chain_id, parent)))
@@ -171,7 +171,7 @@ class BlockBuilder:
         latest_expiry_ms = time_ms + parameters.validity_window_ms
         selected = self._core.mempool.select(
             parameters=parameters,
-            target_weight=self._pacing.target_weight,
+            target_weight=self._block_sizer.target_weight,
             excluded=[block.wire_hashes for block in ancestors],
             time_ms=time_ms,
         )

@@ -22,7 +22,7 @@ from ledger.errors import InvariantViolation
 from ledger.execution import BlockExecution, BlockOutcome
 from ledger.transaction import DecodedTransaction
 from ledger.validators import RoundNumber
-from node.blocks.block_size import Pacing
+from node.blocks.block_size import BlockSizer
 from node.blocks.pool import PoolBlock
 from node.core.clock import Stage
 from node.core.shared import Core
@@ -46,7 +46,7 @@ class Executor:
         self,
         core: Core,
         writer: Writer,
-        pacing: Pacing,
+        block_sizer: BlockSizer,
         on_executed: Callable[[PoolBlock, BlockOutcome, Certificate | None], None],
     ) -> None:
         """Create an executor. No block is executed until :meth:`run` is started.
@@ -54,12 +54,12 @@ class Executor:
         Args:
             core: The shared state of the node.
             writer: Writes each executed block to disk.
-            pacing: Receives the execution time of each block.
+            block_sizer: Receives the execution time of each block.
             on_executed: Called with a durable block, its outcome and its certificate.
         """
         self._core = core
         self._writer = writer
-        self._pacing = pacing
+        self._block_sizer = block_sizer
         self._on_executed = on_executed
         self.queue: deque[tuple[PoolBlock, Certificate | None]] = deque()
         """The final blocks that wait for execution, with their finalization certificates."""
@@ -90,7 +90,7 @@ class Executor:
         outcome = await self._execute(block)
         await self._writer.write(block_batch(self._core, block, outcome, certificate))
         elapsed_s = time.monotonic() - started_s
-        self._pacing.record_execution(block, elapsed_s, self._cpu_s() - started_cpu_s)
+        self._block_sizer.record_execution(block, elapsed_s, self._cpu_s() - started_cpu_s)
         with self._core.cpu_timers.measure("execute"):
             self._on_executed(block, outcome, certificate)
 

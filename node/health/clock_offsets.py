@@ -25,7 +25,7 @@ timestamp is further ahead of its own clock than this (rule V2 of the protocol).
 log = logging.getLogger("node")
 
 
-class ClockComparison:
+class ClockOffsetMonitor:
     """Evaluates the clock offsets that the network has measured."""
 
     def __init__(self, network: Network) -> None:

@@ -33,7 +33,7 @@ from ledger.values import Height
 from node.blocks.validation import TIME_AHEAD_MS_MAX
 from node.core.shared import Core
 from node.core.threads import Writer
-from node.health.clock_offsets import OFFSET_MS_MAX, ClockComparison
+from node.health.clock_offsets import OFFSET_MS_MAX, ClockOffsetMonitor
 from node.health.voters import Source, Voters, VoterTracker
 from node.home.directory import VALIDATOR_KEY
 from p2p.messages import REPORTED_NUMBER_MAX, HealthReport
@@ -148,7 +148,7 @@ class Readiness:
         network: Network,
         *,
         tracker: VoterTracker,
-        clocks: ClockComparison,
+        clock_offsets: ClockOffsetMonitor,
         writer: Writer,
     ) -> None:
         """Create the checks.
@@ -158,14 +158,14 @@ class Readiness:
             engine: Reports whether this node may vote.
             network: Reports the heights that the peers claim.
             tracker: Holds the peers' reports, knows which validators vote, and sends reports.
-            clocks: Compares the local clock with the clocks of the validators.
+            clock_offsets: Compares the local clock with the clocks of the validators.
             writer: Reports how long the current database write has taken.
         """
         self._core = core
         self._engine = engine
         self._network = network
         self._tracker = tracker
-        self._clocks = clocks
+        self._clock_offsets = clock_offsets
         self._writer = writer
         self._started_s = monotonic()
         self._last_idle_s = monotonic()
@@ -357,7 +357,7 @@ class Readiness:
         this node's clock, this node is 2 s behind the median. ``certain_ms`` is the part of a
         measured offset that network delay cannot explain.
         """
-        median_ms = self._clocks.own_offset_ms(self._engine.config.validators)
+        median_ms = self._clock_offsets.own_offset_ms(self._engine.config.validators)
         indirect_ms = [
             source.report.clock_offset_ms - source.peer.clock_offset.certain_ms
             for source in upstream

@@ -20,7 +20,7 @@ from ledger.execution import AdmissionRules, BlockExecution, BlockOutcome
 from ledger.transaction import DecodedTransaction
 from ledger.validators import ValidatorSet
 from ledger.values import Digest
-from node.blocks.block_size import Pacing
+from node.blocks.block_size import BlockSizer
 from node.blocks.builder import BlockBuilder
 from node.blocks.driver import Driver
 from node.blocks.pool import BlockPool, PoolBlock
@@ -129,7 +129,7 @@ class NodeComponents:
             core,
             self.pool,
             BlockBuilder(
-                core, self.pool, Pacing(core, self.pool, world.timing.min_block_interval_ms)
+                core, self.pool, BlockSizer(core, self.pool, world.timing.min_block_interval_ms)
             ),
             signer=home,
             timing=world.timing,

@@ -12,7 +12,7 @@ from consensus.ports import Broadcast, Effect, Finalize, RequestVerification, St
 from ledger.block import block_hash
 from ledger.values import ZERO_DIGEST, View
 from ledger.weight import BLOCK_WEIGHT_MAX
-from node.blocks import block_size as pacing
+from node.blocks import block_size
 from node.blocks.block_size import (
     EXECUTIONS_KEPT,
     FAST_BLOCK_S,
@@ -20,7 +20,7 @@ from node.blocks.block_size import (
     SLOW_EXECUTION_S,
     WEIGHT_INITIAL,
     WEIGHT_MIN,
-    Pacing,
+    BlockSizer,
 )
 from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BlockPool, assemble
@@ -35,22 +35,22 @@ NET = Net()
 
 
 class Leader:
-    """The pacing of a leader, with a manual clock."""
+    """The block sizer of a leader, with a manual clock."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now_s = 100.0
         self.view = 1
-        monkeypatch.setattr(pacing, "time", SimpleNamespace(monotonic=lambda: self.now_s))
+        monkeypatch.setattr(block_size, "time", SimpleNamespace(monotonic=lambda: self.now_s))
         self.core = make_core(Chain())
         self.pool = BlockPool(must_retain=lambda *_: False)
-        self.pacing = Pacing(self.core, self.pool, INTERVAL_MS)
+        self.block_sizer = BlockSizer(self.core, self.pool, INTERVAL_MS)
         self.block = assemble(ZERO_DIGEST, make_header(0), None, [])
         """The most recently proposed block."""
         self.validator_count = 4
         self.admission_idle_s = 0.0
 
     def delay_s(self) -> float:
-        return self.pacing.delay_s(self.validator_count, self.admission_idle_s)
+        return self.block_sizer.delay_s(self.validator_count, self.admission_idle_s)
 
     def run_view(
         self, seconds: float, weight: int, *, is_own: bool = True, fails: bool = False
@@ -63,17 +63,17 @@ class Leader:
         started: list[Effect] = [RequestVerification(ZERO_DIGEST, header, b"", None)]
         if is_own:
             started = [Broadcast(NET.proposal(NET.block(self.view), header=header))]
-        self.pacing.on_effects(started, View(self.view))
+        self.block_sizer.on_effects(started, View(self.view))
         self.now_s += seconds
         ended: list[Effect] = [Store((NET.nullification(self.view),))] if fails else []
         self.view += 1
-        self.pacing.on_effects(ended, View(self.view))
-        return self.pacing.target_weight
+        self.block_sizer.on_effects(ended, View(self.view))
+        return self.block_sizer.target_weight
 
     def batching_delay_s(self, execution_s: float) -> float:
         """Record this execution time for several blocks, and return the resulting delay."""
         for _ in range(EXECUTIONS_KEPT):
-            self.pacing.record_execution(self.block, execution_s, execution_s)
+            self.block_sizer.record_execution(self.block, execution_s, execution_s)
         self.run_view(0.0, 1)
         began_s = self.now_s
         while (wait_s := round(self.delay_s(), 3)) > 0:
@@ -92,7 +92,7 @@ def test_slow_blocks_shrink_the_size_limit_down_to_a_minimum(leader: Leader) -> 
 
 
 def test_fast_full_blocks_raise_the_size_limit_up_to_the_network_limit(leader: Leader) -> None:
-    sizes = [leader.pacing.target_weight]
+    sizes = [leader.block_sizer.target_weight]
     while sizes[-1] < BLOCK_WEIGHT_MAX:
         sizes.append(leader.run_view(FAST, sizes[-1]))
         assert sizes[-1] > sizes[-2]
@@ -103,7 +103,7 @@ def test_fast_small_blocks_do_not_raise_the_size_limit(leader: Leader) -> None:
     """A burst after hours of light traffic must not start with an untested block size."""
     for _ in range(1000):
         leader.run_view(FAST, WEIGHT_INITIAL // 2)
-    assert leader.pacing.target_weight == WEIGHT_INITIAL
+    assert leader.block_sizer.target_weight == WEIGHT_INITIAL
 
 
 def test_a_block_that_is_neither_fast_nor_slow_leaves_the_limit_unchanged(leader: Leader) -> None:
@@ -143,12 +143,14 @@ def test_the_batching_delay_ends_when_transactions_stop_arriving(leader: Leader)
 
 def test_a_view_is_timed_from_this_nodes_proposal(leader: Leader) -> None:
     net = Net()
-    leader.pacing.on_effects([], View(2))
+    leader.block_sizer.on_effects([], View(2))
     leader.now_s += 3600  # An idle view may stay open for a long time.
-    leader.pacing.on_effects([Broadcast(net.proposal(net.block(2)))], View(2))
+    leader.block_sizer.on_effects([Broadcast(net.proposal(net.block(2)))], View(2))
     leader.now_s += 0.25
-    leader.pacing.on_effects([], View(3))
-    leader.pacing.on_effects([Finalize((ZERO_DIGEST,), net.finalization(net.block(2)))], View(3))
+    leader.block_sizer.on_effects([], View(3))
+    leader.block_sizer.on_effects(
+        [Finalize((ZERO_DIGEST,), net.finalization(net.block(2)))], View(3)
+    )
     page = generate_latest(leader.core.metrics.registry)
     for stage in (b"notarization", b"finalization"):
         assert b'mbi_consensus_stage_seconds_sum{stage="%s"} 0.25' % stage in page
@@ -185,9 +187,9 @@ def test_only_a_large_own_block_that_executes_slowly_shrinks_the_limit(
     leader: Leader, weight: int, is_own: bool, expected: int
 ) -> None:
     leader.run_view((FAST_BLOCK_S + SLOW_BLOCK_S) / 2, weight, is_own=is_own)
-    leader.pacing.record_execution(leader.block, 2 * SLOW_EXECUTION_S, 2 * SLOW_EXECUTION_S)
-    assert leader.pacing.target_weight == pytest.approx(expected, abs=1)
-    limit = leader.pacing.target_weight
+    leader.block_sizer.record_execution(leader.block, 2 * SLOW_EXECUTION_S, 2 * SLOW_EXECUTION_S)
+    assert leader.block_sizer.target_weight == pytest.approx(expected, abs=1)
+    limit = leader.block_sizer.target_weight
     assert leader.run_view(FAST, limit) == limit, "the limit does not grow while execution is slow"
 
 
@@ -195,13 +197,13 @@ def test_execution_that_only_waits_for_a_busy_machine_does_not_limit_the_size(
     leader: Leader,
 ) -> None:
     leader.run_view((FAST_BLOCK_S + SLOW_BLOCK_S) / 2, WEIGHT_INITIAL)
-    leader.pacing.record_execution(leader.block, 5 * SLOW_EXECUTION_S, SLOW_EXECUTION_S / 5)
-    assert leader.pacing.target_weight == WEIGHT_INITIAL
+    leader.block_sizer.record_execution(leader.block, 5 * SLOW_EXECUTION_S, SLOW_EXECUTION_S / 5)
+    assert leader.block_sizer.target_weight == WEIGHT_INITIAL
     assert leader.run_view(FAST, WEIGHT_INITIAL) > WEIGHT_INITIAL
 
 
 def test_the_leader_waits_while_more_than_one_block_of_weight_is_unexecuted(leader: Leader) -> None:
-    builder = BlockBuilder(leader.core, leader.pool, leader.pacing)
+    builder = BlockBuilder(leader.core, leader.pool, leader.block_sizer)
     leader.run_view(0.0, WEIGHT_INITIAL)
     first = leader.block
     second_header = msgspec.structs.replace(make_header(2), parent_hash=first.block_hash)

@@ -17,7 +17,7 @@ from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.transaction import DecodedTransaction
 from ledger.validators import ValidatorSet, VoteKind
 from ledger.values import Digest, Height, TimeMs, View, encode
-from node.blocks.block_size import Pacing
+from node.blocks.block_size import BlockSizer
 from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BlockPool, PoolBlock, assemble
 from node.blocks.validation import BlockValidator, has_valid_payload, payload_matches_header
@@ -81,7 +81,7 @@ class Harness:
         self.core.progress = ManualProgress(self.chain.chain)
         self.core.now_ms = lambda: TimeMs(self.now_ms)
         self.pool = BlockPool(must_retain=lambda digest, _: digest in self.retained)
-        self.builder = BlockBuilder(self.core, self.pool, Pacing(self.core, self.pool, 0))
+        self.builder = BlockBuilder(self.core, self.pool, BlockSizer(self.core, self.pool, 0))
         self.validator = BlockValidator(self.core, self.pool, self._fetch_transactions)
 
     async def _fetch_transactions(
@@ -201,7 +201,7 @@ async def test_a_built_block_is_valid_on_another_node() -> None:
         follower_pool = BlockPool(must_retain=lambda *_: True)
         certificate = chain.certify(parent, VoteKind.NOTARIZE) if header.view > 1 else None
         request = RequestProposal(header.view, parent, certificate, header.proposer, True)
-        built = BlockBuilder(core, leader_pool, Pacing(core, leader_pool, 0)).build(request)
+        built = BlockBuilder(core, leader_pool, BlockSizer(core, leader_pool, 0)).build(request)
         assert built.header is not None
         proposal = RequestVerification(digest, built.header, built.payload, None, certificate)
         validator = BlockValidator(core, follower_pool, fetch_transactions=AsyncMock())

@@ -15,7 +15,7 @@ from ledger.execution import BlockExecution, BlockOutcome, execute_genesis
 from ledger.instruments.assets import Transfer
 from ledger.values import ZERO_DIGEST
 from node.blocks import executor as executor_module
-from node.blocks.block_size import Pacing
+from node.blocks.block_size import BlockSizer
 from node.blocks.executor import STEP_WEIGHT, Executor, block_batch
 from node.blocks.pool import BlockPool, PoolBlock, assemble
 from node.core.threads import Writer
@@ -34,8 +34,10 @@ class Harness:
         chain = Chain()
         self.core = make_core(chain)
         self.writer = Writer(chain.store, self.core.cpu_timers, self.core.metrics)
-        self.pacing = Pacing(self.core, BlockPool(lambda *_: False), min_block_interval_ms=0)
-        self.executor = Executor(self.core, self.writer, self.pacing, self._on_executed)
+        self.block_sizer = BlockSizer(
+            self.core, BlockPool(lambda *_: False), min_block_interval_ms=0
+        )
+        self.executor = Executor(self.core, self.writer, self.block_sizer, self._on_executed)
         self.reports: list[tuple[int, int, str]] = []
 
     def _on_executed(self, block: PoolBlock, outcome: BlockOutcome, _: Certificate | None) -> None:
@@ -82,8 +84,8 @@ async def test_an_idle_executor_does_not_keep_the_last_block(harness: Harness) -
     assert references_when_idle == references
 
 
-async def test_pacing_receives_the_execution_time_of_each_block(harness: Harness) -> None:
-    with patch.object(harness.pacing, "record_execution") as recorded:
+async def test_block_sizer_receives_the_execution_time_of_each_block(harness: Harness) -> None:
+    with patch.object(harness.block_sizer, "record_execution") as recorded:
         await harness.execute(2)
     first_s, second_s = (call.args[1] for call in recorded.call_args_list)
     assert first_s + second_s > harness.core.cpu_timers.seconds["tree"]

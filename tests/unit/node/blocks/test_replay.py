@@ -11,7 +11,7 @@ from consensus.ports import RequestProposal, RequestVerification, Verdict
 from ledger.block import Header, block_hash
 from ledger.transaction import DecodedTransaction
 from ledger.values import Digest, TimeMs, View
-from node.blocks.block_size import Pacing
+from node.blocks.block_size import BlockSizer
 from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BlockPool
 from node.blocks.validation import BlockValidator
@@ -31,7 +31,7 @@ class Validator:
         self.core = make_core(self.chain)
         self.core.now_ms = lambda: TimeMs(GENESIS_TIME_MS + 10_000)
         pool = BlockPool(must_retain=lambda *_: True)
-        self.builder = BlockBuilder(self.core, pool, Pacing(self.core, pool, 0))
+        self.builder = BlockBuilder(self.core, pool, BlockSizer(self.core, pool, 0))
         self._block_validator = BlockValidator(self.core, pool, self._fetch_transactions)
         self._body: Sequence[DecodedTransaction] = ()
 

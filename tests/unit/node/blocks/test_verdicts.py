@@ -13,7 +13,7 @@ from ledger.block import block_hash
 from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.transaction import DecodedTransaction
 from ledger.values import ZERO_DIGEST, Height, View
-from node.blocks.block_size import Pacing
+from node.blocks.block_size import BlockSizer
 from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BlockPool, assemble
 from node.blocks.validation import BlockValidator
@@ -49,7 +49,7 @@ class Voter:
         """Add transactions to the mempool, build a block, and return its payload."""
         for transaction in pending:
             self.core.mempool.add(transaction, "bank", self.now_ms)
-        builder = BlockBuilder(self.core, self.pool, Pacing(self.core, self.pool, 0))
+        builder = BlockBuilder(self.core, self.pool, BlockSizer(self.core, self.pool, 0))
         return builder.build(RequestProposal(View(1), self.chain.base, None, 0, True)).payload
 
 

@@ -105,7 +105,7 @@ def test_the_offset_of_a_peer_is_exported_and_logged_once_per_change(
     caplog.set_level(logging.INFO)
     for offset_ms in (0, 5000, 5000, 0, 0, -5000):
         report(node, OBSERVERS[:1], offset_ms=offset_ms)
-        node.clocks.log_changes()
+        node.clock_offsets.log_changes()
     assert caplog.messages == ["peer_clock_differs", "peer_clock_agrees", "peer_clock_differs"]
     metrics = NodeCollector(node, ConnectionTable(node.home.config.http, node.metrics)).collect()
     family = next(family for family in metrics if family.name == "mbi_p2p_clock_offset_seconds")
