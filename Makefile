@@ -19,15 +19,20 @@ JOBS ?= 2
 unexport PYTHONDONTWRITEBYTECODE
 
 BIN := $(VENV)/bin
-STAMP := $(VENV)/.setup-done
+# These files record what is installed: the node, the development tools, and the Rust extension.
+NODE_STAMP := $(VENV)/.node-done
+TOOLS_STAMP := $(VENV)/.tools-done
 NATIVE_STAMP := $(VENV)/.native-done
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
+INSTALL_LOCKED := $(PIP) install --no-compile --only-binary :all: --require-hashes --requirement
 CODE := ledger consensus storage p2p node mbi tests tools
 # The property-based tests are left to `make test`, because they are slow.
 UNIT_TESTS := tests/unit --ignore tests/unit/property
 
-# The tool that writes requirements.lock. It is installed into a temporary environment.
+# The tool that writes the lock files. It is installed into a temporary environment.
 LOCK_TOOL := uv==0.13.9
+LOCK_OPTIONS := --upgrade --universal --python-version 3.11 --generate-hashes \
+	--no-emit-index-url --no-emit-find-links --no-header --quiet
 
 # Interpreters in order of preference. The versions for which the official plyvel has wheels come first (ADR 0033).
 INTERPRETERS := $(or $(PYTHON),python3.12 python3.11 python3.14 python3.13 python3)
@@ -74,28 +79,33 @@ help: ## list the tasks
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 .PHONY: setup
-setup: $(NATIVE_STAMP) ## create the virtual environment and install all dependencies
+setup: $(TOOLS_STAMP) $(NATIVE_STAMP) ## create the virtual environment and install all dependencies
 
 # An existing environment is kept if its Python is supported. Otherwise it is created again.
-$(STAMP): requirements.lock pyproject.toml
+$(NODE_STAMP): requirements.lock pyproject.toml
 	@set -eu; \
 	if ! $(BIN)/python -c '$(IS_SUPPORTED)' >/dev/null 2>&1; then \
 		$(FIND_PYTHON); \
 		echo "setup: creating $(VENV) with $$("$$found" --version) ($$found, $$build)"; \
 		"$$found" -m venv --clear $(VENV); \
 	fi
-	@echo "setup: installing the locked dependencies (about 30 seconds, first time only)"
-	@$(PIP) install --no-compile --only-binary :all: --require-hashes --requirement requirements.lock
+	@echo "setup: installing the node and its locked dependencies (first time only)"
+	@$(INSTALL_LOCKED) requirements.lock
 	@$(PIP) install --no-deps --no-build-isolation --editable .
 	@touch $@
 
-$(NATIVE_STAMP): $(STAMP) native/Cargo.toml native/Cargo.lock native/src/lib.rs
+$(TOOLS_STAMP): $(NODE_STAMP) requirements-dev.lock
+	@echo "setup: installing the locked development tools (first time only)"
+	@$(INSTALL_LOCKED) requirements-dev.lock
+	@touch $@
+
+$(NATIVE_STAMP): $(NODE_STAMP) native/Cargo.toml native/Cargo.lock native/src/lib.rs
 	@$(BUILD_NATIVE)
 	@touch $@
 
-# This task does not build the Rust extension, so that the first start does not wait for a compiler.
+# This task needs neither the development tools nor the Rust extension, so the first start does not wait for them.
 .PHONY: dev
-dev: $(STAMP) ## run a temporary network of four validators and an observer until Ctrl-C
+dev: $(NODE_STAMP) ## run a temporary network of four validators and an observer until Ctrl-C
 	@$(BIN)/mbi dev $(ARGS)
 
 .PHONY: check
@@ -117,7 +127,7 @@ test: setup ## run all tests that need neither a browser nor containers
 	$(BIN)/pytest -n 2 --dist loadfile --no-loadscope-reorder $(ARGS)
 
 .PHONY: unit-test
-unit-test: $(STAMP) ## run only the unit tests
+unit-test: $(TOOLS_STAMP) ## run only the unit tests
 	$(BIN)/pytest -n 2 $(UNIT_TESTS) $(ARGS)
 
 .PHONY: cluster
@@ -139,14 +149,14 @@ deploy-test: setup ## run the slow Docker tests: Prometheus and load
 	$(BIN)/pytest -m "docker and slow" tests/deploy/docker $(ARGS)
 
 .PHONY: alert-test
-alert-test: $(STAMP) ## test the alert rules with promtool (may download Debian's Prometheus)
+alert-test: $(TOOLS_STAMP) ## test the alert rules with promtool (may download Debian's Prometheus)
 	tests/deploy/alerts/install $(VENV)/prometheus
 	$(VENV)/prometheus/promtool check config deploy/monitoring/prometheus.yml
 	$(VENV)/prometheus/promtool test rules tests/deploy/alerts/rules_test.yml
 
 # The tests mostly wait for the delays of the rules, so several networks run at once.
 .PHONY: alert-drill
-alert-drill: $(STAMP) ## produce the fault of each alert and watch a real Prometheus (about 11 minutes)
+alert-drill: $(TOOLS_STAMP) ## produce the fault of each alert and watch a real Prometheus (about 11 minutes)
 	tests/deploy/alerts/install $(VENV)/prometheus
 	PATH="$(abspath $(VENV))/prometheus:$$PATH" $(BIN)/pytest -n 4 --maxschedchunk 1 -rA -m prometheus tests/deploy/alerts $(ARGS)
 
@@ -176,7 +186,7 @@ mutation: setup ## check that unit tests notice broken rules; ARGS="assets signe
 	$(BIN)/python -m tools.mutation $(ARGS)
 
 .PHONY: bench
-bench: setup ## start a temporary network and find its capacity, in about a minute
+bench: $(NATIVE_STAMP) ## start a temporary network and find its capacity, in about a minute
 	$(BIN)/mbi bench run $(ARGS)
 
 .PHONY: pipeline
@@ -184,13 +194,13 @@ pipeline: setup ## measure the CPU time per transaction of the ledger and storag
 	$(BIN)/python -m tools.measure.pipeline $(ARGS)
 
 .PHONY: lock
-lock: ## resolve the dependencies again and rewrite requirements.lock
+lock: ## resolve the dependencies again and rewrite both lock files
 	@set -eu; $(FIND_PYTHON); \
 	scratch=$$(mktemp -d); trap 'rm -rf "$$scratch"' EXIT; \
 	"$$found" -m venv "$$scratch"; \
 	"$$scratch/bin/python" -m pip --disable-pip-version-check --quiet install $(LOCK_TOOL); \
-	"$$scratch/bin/uv" pip compile pyproject.toml --all-extras --upgrade --universal \
-		--python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links --no-header --quiet \
+	"$$scratch/bin/uv" pip compile pyproject.toml $(LOCK_OPTIONS) --all-extras --output-file requirements-dev.lock; \
+	"$$scratch/bin/uv" pip compile pyproject.toml $(LOCK_OPTIONS) --extra build --constraint requirements-dev.lock \
 		--output-file requirements.lock
 
 .PHONY: clean

@@ -24,8 +24,9 @@ DECLARED = [
         *(line for extra in PROJECT["optional-dependencies"].values() for line in extra),
     )
 ]
-LOCK = (ROOT / "requirements.lock").read_text()
-PINNED = dict(re.findall(r"^([a-z0-9-]+)==([^\s;]+)", LOCK, re.MULTILINE))
+PIN = re.compile(r"^([a-z0-9-]+)==([^\s;]+)", re.MULTILINE)
+LOCKS = {name: (ROOT / name).read_text() for name in ("requirements.lock", "requirements-dev.lock")}
+PINNED = dict(PIN.findall(LOCKS["requirements-dev.lock"]))
 
 VULNERABLE_VERSIONS = {"aiohttp": "3.14.3", "msgpack": "1.2.2", "PyNaCl": "1.6.1"}
 """The last version of each package that has a published vulnerability."""
@@ -84,15 +85,25 @@ def test_each_platform_gets_one_leveldb_binding_and_the_official_one_where_it_ha
     assert selected == [binding]
 
 
-def test_every_locked_package_has_hashes() -> None:
-    blocks = re.split(r"^(?=[a-z0-9-]+==)", LOCK, flags=re.MULTILINE)[1:]
-    assert len(blocks) == len(PINNED)
+def test_lock_of_the_node_has_the_tested_versions_and_no_development_tool() -> None:
+    pinned = dict(PIN.findall(LOCKS["requirements.lock"]))
+    needed = (*PROJECT["dependencies"], *PROJECT["optional-dependencies"]["build"])
+    declared = {canonicalize_name(requirement.name) for requirement in DECLARED}
+    assert pinned.items() <= PINNED.items()
+    assert declared & pinned.keys() == {canonicalize_name(Requirement(n).name) for n in needed}
+
+
+@pytest.mark.parametrize("name", LOCKS)
+def test_every_locked_package_has_hashes(name: str) -> None:
+    blocks = re.split(r"^(?=[a-z0-9-]+==)", LOCKS[name], flags=re.MULTILINE)[1:]
+    assert blocks
     assert [block for block in blocks if "--hash=sha256:" not in block] == []
 
 
-def test_lock_names_no_package_index() -> None:
+@pytest.mark.parametrize("name", LOCKS)
+def test_lock_names_no_package_index(name: str) -> None:
     """The user's pip configuration chooses the index, so the lock also works with a mirror."""
-    assert re.findall(r"https?:|index-url|find-links|trusted-host", LOCK) == []
+    assert re.findall(r"https?:|index-url|find-links|trusted-host", LOCKS[name]) == []
 
 
 def _heading_anchors(page: Path) -> list[str]:
