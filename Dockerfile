@@ -1,21 +1,27 @@
 # One image for validators, observers and the `mbi` command; see docker-compose.yml.
 #
 #   docker build -t mbi-node:0.1.0 .
+#   docker build -t mbi-node:0.1.0 --build-arg NATIVE=1 .    with the Rust extension, which verifies signatures faster
 #
 # For production, pin BASE to a digest (python:3.12-slim-bookworm@sha256:...).
 ARG BASE=python:3.12-slim-bookworm
 
-# The optional Rust extension halves the cost of signature verification. Debian's cargo-web package provides a recent Rust
-# toolchain. If the toolchain or the crates are unavailable, the build continues and the node verifies signatures one by one.
+# The optional Rust extension halves the cost of signature verification. Its toolchain takes 1.4 GB, so this stage only
+# creates an empty directory unless NATIVE is 1. The condition is inside the stage because Docker's classic builder also
+# runs stages that the image does not use. Debian's cargo-web package provides a recent Rust toolchain.
 FROM ${BASE} AS native
+ARG NATIVE=0
 WORKDIR /src
 COPY native ./
 RUN mkdir /native \
-    && { apt-get update -qq \
-        && apt-get install -y -qq --no-install-recommends ca-certificates cargo-web libc6-dev >/dev/null \
-        && cargo build --quiet --release --locked \
-        && cp target/release/libmbi_signatures.so /native/mbi_signatures.abi3.so; \
-    } || echo "native/ was not built: signatures will be verified one by one" >&2
+    && case "$NATIVE" in \
+        0) ;; \
+        1) apt-get update -qq \
+            && apt-get install -y -qq --no-install-recommends ca-certificates cargo-web libc6-dev >/dev/null \
+            && cargo build --quiet --release --locked \
+            && cp target/release/libmbi_signatures.so /native/mbi_signatures.abi3.so ;; \
+        *) echo "NATIVE is '$NATIVE'; set it to 1 to build the Rust extension, or to 0" >&2; exit 1 ;; \
+    esac
 
 FROM ${BASE} AS build
 

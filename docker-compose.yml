@@ -13,6 +13,7 @@
 #   MBI_HTTP_PORT, PROMETHEUS_PORT, GRAFANA_PORT    published ports
 #   MBI_IMAGE, PROMETHEUS_IMAGE, GRAFANA_IMAGE      image names
 #   BASE                                            base image of the build
+#   MBI_NATIVE                                      1 builds the Rust extension, which verifies signatures faster
 #   MBI_BUILD_NETWORK                               Docker network of the build
 #
 # Use it for development only. Here one service creates all keys, whereas in production each organisation creates its
@@ -79,6 +80,7 @@ services:
       network: ${MBI_BUILD_NETWORK:-default}
       args:
         BASE: ${BASE:-python:3.12-slim-bookworm}
+        NATIVE: ${MBI_NATIVE:-0}
     command: [localnet, init, /network, --containers, --validators, "4", --observers, "1"]
     # No node runs in this container, so the image's health check does not apply.
     healthcheck: {disable: true}
