@@ -1,9 +1,10 @@
 """Command line of the simulator: run many seeds, replay one seed, or test the mutants.
 
-    python -m tests.consensus.simulation --seeds 0..2000 --jobs 2    run seeds and print a JSON
-    summary python -m tests.consensus.simulation --seed 41 --trace           replay one seed and
-    print every event python -m tests.consensus.simulation --mutants --jobs 2          check that
-    every injected bug is detected
+Run ``python -m tests.consensus.simulation`` with these options::
+
+    --seeds 0..2000 --jobs 2    run seeds and print a JSON summary
+    --seed 41 --trace           replay one seed and print every event
+    --mutants --jobs 2          check that every injected bug is detected
 
 The exit code is 1 if a seed fails or a mutant is not detected.
 """
