@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import importlib
 import re
 import shlex
 from collections.abc import Iterator
+from operator import attrgetter
 from pathlib import Path
 
 import click
@@ -94,6 +96,16 @@ def test_files_and_decision_records_named_in_documents_and_code_exist() -> None:
         text = file.read_text()
         assert [name for name in path.findall(text) if not (ROOT / name).exists()] == [], file
         assert {int(number) for number in re.findall(r"\bADR (\d+)", text)} <= decisions, file
+
+
+def test_reading_list_names_definitions_that_are_in_their_files() -> None:
+    section = (DOCS / "architecture.md").read_text().partition("## The node in a day")[2]
+    rows = re.findall(r"\(\.\./(\S+\.py)\).*? \| (.*) \|", section.partition("\n## ")[0])
+    assert rows
+    for file, cell in rows:
+        module = importlib.import_module(file.removesuffix(".py").replace("/", "."))
+        for name in re.findall(r"`([\w.]+)`", cell):
+            assert attrgetter(name)(module).__module__ == module.__name__, name
 
 
 @pytest.mark.parametrize("page", PAGES, ids=_name)
