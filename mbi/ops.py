@@ -3,7 +3,7 @@
 Addresses are strings such as ``mbi1...``, and times are ``datetime`` objects with a time zone. The
 values are validated when a request is sent.
 
-This file is generated from the ledger's classes by ``python -m tools.generate.vectors``.
+This file is generated from the ledger's classes by ``python -m tools.generate``.
 """
 
 from __future__ import annotations

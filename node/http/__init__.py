@@ -8,7 +8,7 @@
    that ``problems`` defines. A route that streams its response starts it with ``start_stream``.
 3. ``routing`` parses the parameters, calls a function in ``routes``, and serializes its result.
 
-``openapi`` and ``wire_schema`` generate machine-readable descriptions from the same functions and
+``python -m tools.generate`` writes ``openapi.json`` and ``schema.json`` from the same functions and
 types. The docstrings of routes, response models and problems are therefore published: they are
 written for application developers.
 

@@ -35,14 +35,14 @@ YEAR_2000_MS: Final = 946_684_800_000
 """The start of the year 2000. A smaller number other than 0 is rejected as a time, because the
 client has almost certainly given seconds instead of milliseconds."""
 
-_TIME_FORMATS: Final = (
+TIME_FORMATS: Final = (
     "milliseconds since the Unix epoch, an ISO 8601 time with its offset such as "
     "2027-01-31T17:00:00Z, or a date in UTC such as 2027-01-31"
 )
 
 
 def _parse_time(text: str, *, time_of_day_ms: int) -> int:
-    """Parse one of the ``_TIME_FORMATS``. A date alone gets the given time of day."""
+    """Parse one of the ``TIME_FORMATS``. A date alone gets the given time of day."""
     if re.fullmatch("[0-9]{1,16}", text):
         if 0 < int(text) < YEAR_2000_MS:
             raise ValueError(f"{text} is before the year 2000; expected milliseconds, not seconds")
@@ -53,36 +53,17 @@ def _parse_time(text: str, *, time_of_day_ms: int) -> int:
     except ValueError:
         moment = None
     if moment is None or moment.tzinfo is None:
-        raise ValueError(f"expected {_TIME_FORMATS}; in a URL, write + as %2B")
+        raise ValueError(f"expected {TIME_FORMATS}; in a URL, write + as %2B")
     time_ms = (moment - UNIX_EPOCH) // timedelta(milliseconds=1)
     return time_ms + time_of_day_ms if is_date else time_ms
 
 
-StartTime = Annotated[
-    int,
-    Parser(
-        partial(_parse_time, time_of_day_ms=0),
-        f"The earliest block time to include: {_TIME_FORMATS}.",
-    ),
-]
+StartTime = Annotated[int, Parser(partial(_parse_time, time_of_day_ms=0))]
 # The end of a period is excluded. To include the whole day, a date stands for the next midnight.
-EndTime = Annotated[
-    int,
-    Parser(
-        partial(_parse_time, time_of_day_ms=DAY_MS),
-        f"The end of the period: {_TIME_FORMATS}. A time is excluded, and a date is included.",
-    ),
-]
+EndTime = Annotated[int, Parser(partial(_parse_time, time_of_day_ms=DAY_MS))]
 # A moment selects the last block at or before it. To include the whole day, a date stands for the
 # day's last millisecond.
-Moment = Annotated[
-    int,
-    Parser(
-        partial(_parse_time, time_of_day_ms=DAY_MS - 1),
-        f"Use the last block at or before this time, instead of `height`: {_TIME_FORMATS}. A date "
-        "means the end of that day.",
-    ),
-]
+Moment = Annotated[int, Parser(partial(_parse_time, time_of_day_ms=DAY_MS - 1))]
 
 
 class AsOf(ResponseModel):

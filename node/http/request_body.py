@@ -18,7 +18,7 @@ from node.http.problems import (
     InvalidBody,
     UnsupportedMediaType,
 )
-from node.http.routing import JSON_TYPE, MSGPACK_TYPE, RequestBody
+from node.http.routing import JSON_TYPE, MSGPACK_TYPE, BodyReader
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 BODY_TIMEOUT_S: Final = 15.0
@@ -88,8 +88,8 @@ async def read_json(request: web.Request) -> Any:
         raise InvalidBody(str(error)) from error
 
 
-def json_body(structure: type[Struct], example: Any) -> RequestBody:
-    """Declare a body that is the JSON form of a structure. The example is shown in OpenAPI."""
+def json_body(structure: type[Struct]) -> BodyReader:
+    """Return a reader for a body that is the JSON form of a structure."""
 
     async def read(request: web.Request) -> Struct:
         try:
@@ -97,4 +97,4 @@ def json_body(structure: type[Struct], example: Any) -> RequestBody:
         except LedgerError as error:
             raise InvalidBody(str(error)) from error
 
-    return RequestBody(read=read, json_type=structure, example=example)
+    return read

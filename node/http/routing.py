@@ -21,7 +21,7 @@ Every route under ``/v1/`` also accepts the parameter ``min_height``, which is h
 GET route also serves HEAD requests.
 
 The function reports an error by raising a ``node.http.problems.Problem``. Its signature and
-docstring also become its entry in the OpenAPI document (see ``node.http.openapi``).
+docstring also become its entry in the OpenAPI document (see ``tools.generate.openapi``).
 """
 
 from __future__ import annotations
@@ -34,7 +34,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from enum import EnumType
 from functools import cache, partial
 from hashlib import sha256
-from importlib import metadata
 from typing import (
     Annotated,
     Any,
@@ -72,7 +71,6 @@ from node.http.problems import (
 )
 from node.node import Node
 
-VERSION: Final = metadata.version("mbi-node")
 JSON_TYPE: Final = "application/json"
 MSGPACK_TYPE: Final = "application/msgpack"
 
@@ -81,6 +79,8 @@ NODE: Final = web.AppKey[Node]("node")
 
 T = TypeVar("T")
 RouteFunction = Callable[..., Awaitable[Any]]
+BodyReader = Callable[[web.Request], Awaitable[Any]]
+"""Returns the value for a route's ``body`` argument, or raises a Problem."""
 F = TypeVar("F", bound=RouteFunction)
 
 
@@ -187,8 +187,6 @@ class Parser(NamedTuple):
 
     parse: Callable[[str], Any]
     """Returns the value, or raises a LedgerError or ValueError that says what was expected."""
-    description: str = ""
-    """The parameter's description in OpenAPI, unless the route's docstring gives one."""
 
 
 def parser_for(annotation: Any) -> Parser:
@@ -202,7 +200,7 @@ def parser_for(annotation: Any) -> Parser:
         names = tuple(name.lower() for name in annotation.__members__)
         return Parser(lambda text: annotation[_parse_choice(names, text).upper()])
     if annotation is Address:
-        return Parser(parse_address, "An account address, `mbi1...`.")
+        return Parser(parse_address)
     if annotation is Digest:
         return Parser(lambda text: parse_hex(text, "a hash", DIGEST_BYTES))
     if annotation is str:
@@ -239,11 +237,6 @@ Seconds = Annotated[float, Parser(_parse_seconds)]
 HEIGHT_WAIT_S: Final = 5.0
 """Longest wait for a requested height. It stays below the usual client timeout of 10 s."""
 HEIGHT_HEADER: Final = "MBI-Height"
-MIN_HEIGHT_DESCRIPTION: Final = (
-    "Process the request only once this node has executed the block at this height. After "
-    f"{HEIGHT_WAIT_S:g} seconds, the request fails with `height_not_reached`. Pass the highest "
-    f"`{HEIGHT_HEADER}` header that you have received, so that no node shows you an earlier state."
-)
 
 
 async def wait_for_height(node: Node, height: Height) -> None:
@@ -281,21 +274,8 @@ cursor from another list. It does not prevent forgery, because any client can co
 POSITION_NUMBER_BYTES: Final = 8
 """Length of each integer in a position."""
 
-PAGE_PARAMETERS: Final = {
-    "limit": (
-        f"The maximum number of items on the page. The default is {PAGE_ITEMS}, and the largest "
-        f"allowed value is {PAGE_ITEMS_MAX}."
-    ),
-    "cursor": (
-        "The `next_cursor` of the previous page. All other parameters except `limit` and "
-        "`min_height` must be the same as for that page."
-    ),
-    "order": (
-        "`asc` or `desc`. By default, blocks and transactions are listed newest first, and other "
-        "records in ascending order."
-    ),
-}
-"""The query parameters of every paginated route, with their descriptions."""
+PAGE_PARAMETERS: Final = ("limit", "cursor", "order")
+"""The query parameters of every paginated route."""
 
 INVALID_CURSOR_DETAIL: Final = (
     "this cursor does not belong to this list; pass the next_cursor of the previous page, with the "
@@ -391,25 +371,11 @@ def _decode_cursor(request: web.Request, cursor: str) -> bytes:
 # --- Routes ---------------------------------------------------------------------------------------
 
 
-class RequestBody(NamedTuple):
-    """Declares how a POST route reads its request body."""
-
-    read: Callable[[web.Request], Awaitable[Any]]
-    """Returns the value for the route's ``body`` argument, or raises a Problem."""
-    json_type: Any
-    """The type of the body in its JSON form, for OpenAPI."""
-    example: Any
-    """An example of the JSON form, for OpenAPI."""
-    accepts_msgpack: bool = False
-
-
 class Parameter(NamedTuple):
     """A path or query parameter of a route."""
 
     argument: str
     """The name of the function argument that receives the value."""
-    annotation: Any
-    """The type of the value, without the ``| None`` of an optional parameter."""
     parser: Parser
     is_required: bool
 
@@ -422,9 +388,8 @@ class Route:
         path: str,
         function: RouteFunction,
         *,
-        body: RequestBody | None = None,
+        read_body: BodyReader | None = None,
         media_type: str = JSON_TYPE,
-        may_return_202: bool = False,
         summary_type: type[ResponseModel] | None = None,
     ) -> None:
         """Inspect the function's signature.
@@ -432,17 +397,15 @@ class Route:
         Args:
             path: The URL path, with parameters in braces.
             function: The route function. Its first argument is the node.
-            body: The format of the request body of a POST route, or None for a GET route.
+            read_body: Reads the request body of a POST route. It is None for a GET route.
             media_type: The media type of a successful response.
-            may_return_202: Whether the route can respond with status 202 as well as 200.
             summary_type: The type of ``Page.summary``, if the route's pages have one.
         """
-        self.method = "GET" if body is None else "POST"
+        self.method = "GET" if read_body is None else "POST"
         self.path = path
         self.function = function
-        self.body = body
+        self._read_body = read_body
         self.media_type = media_type
-        self.may_return_202 = may_return_202
         self.summary_type = summary_type
 
         hints = get_type_hints(function, include_extras=True)
@@ -454,7 +417,7 @@ class Route:
         _node, *arguments = inspect.signature(function).parameters.values()
         for argument in arguments:
             hint = hints[argument.name]
-            is_body = body is not None and argument.name == "body"
+            is_body = read_body is not None and argument.name == "body"
             if hint is PageRequest:
                 self._page_argument = argument.name
             elif hint is web.Request:
@@ -463,16 +426,12 @@ class Route:
                 (annotation,) = union_members(hint) or [hint]  # Reduce "X | None" to X.
                 self.parameters[argument.name.rstrip("_")] = Parameter(
                     argument=argument.name,
-                    annotation=annotation,
                     parser=parser_for(annotation),
                     is_required=argument.default is argument.empty,
                 )
         if path.startswith("/v1/"):
             self.parameters["min_height"] = Parameter(
-                argument="min_height",
-                annotation=Height,
-                parser=Parser(parser_for(Height).parse, MIN_HEIGHT_DESCRIPTION),
-                is_required=False,
+                argument="min_height", parser=parser_for(Height), is_required=False
             )
         has_required = any(parameter.is_required for parameter in self.parameters.values())
         self._needs_parameters = has_required or self.is_paginated or "{" in path
@@ -486,8 +445,8 @@ class Route:
     async def handle(self, node: Node, request: web.Request) -> web.StreamResponse:
         """Parse the request, call the route function, and serialize its result."""
         arguments = self._parse_parameters(request)
-        if self.body is not None:
-            arguments["body"] = await self.body.read(request)
+        if self._read_body is not None:
+            arguments["body"] = await self._read_body(request)
         elif request.body_exists:
             raise BadRequest("this route takes no request body; pass its parameters in the URL")
         if self._request_argument is not None:
@@ -588,17 +547,16 @@ def get(
     return register
 
 
-def post(path: str, body: RequestBody, *, may_return_202: bool = False) -> Callable[[F], F]:
+def post(path: str, read_body: BodyReader) -> Callable[[F], F]:
     """Return a decorator that registers a POST route.
 
     Args:
         path: An aiohttp path pattern.
-        body: Declares how to read the value for the function's ``body`` argument.
-        may_return_202: Whether OpenAPI should list status 202, for a result that is not yet final.
+        read_body: Reads the value for the function's ``body`` argument.
     """
 
     def register(function: F) -> F:
-        ROUTES.append(Route(path, function, body=body, may_return_202=may_return_202))
+        ROUTES.append(Route(path, function, read_body=read_body))
         return function
 
     return register

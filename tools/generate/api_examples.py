@@ -1,14 +1,13 @@
 """Records the example responses of the OpenAPI document from a temporary network.
 
-Run it as ``python -m tools.generate.api_examples``. It replaces only the examples that are
-missing or no longer match their schema. Delete an example to have it recorded again.
+``python -m tools.generate`` replaces only the examples that are missing or no longer match their
+schema. Delete an example from ``api_examples.json`` to have it recorded again.
 """
 
 from __future__ import annotations
 
 import json
 from datetime import timedelta
-from pathlib import Path
 from typing import Any, Final
 from urllib.request import urlopen
 
@@ -17,10 +16,8 @@ from jsonschema import Draft202012Validator
 import mbi
 from mbi import ops
 from mbi.testing import Devnet
-from node.http import examples, server  # noqa: F401 - importing the server registers the routes
-from node.http.openapi import openapi_document
+from tools.generate.openapi import EXAMPLES_PATH, REQUEST_EXAMPLES, Schema
 
-PATH: Final = Path(examples.__file__).with_suffix(".json")
 MYR: Final = "issuer/MYR"
 DOCUMENT_HASH: Final = "5e" * 32
 INVOICE: Final = "invoice-17"
@@ -31,10 +28,10 @@ MAP_ENTRIES_MAX: Final = {"operations": 1, "events": 1, "records": 1, "paths": 0
 """The entries to keep of the long maps. Code generators would follow a `$ref` in an example."""
 
 
-def routes_with_text() -> dict[str, tuple[str, dict[str, Any]]]:
+def routes_with_text(document: Schema) -> dict[str, tuple[str, dict[str, Any]]]:
     """Return the path and response content of each route that returns JSON or text, by its id."""
     routes = {}
-    for path, methods in openapi_document()["paths"].items():
+    for path, methods in document["paths"].items():
         for route in methods.values():
             ((media_type, content),) = route["responses"]["200"]["content"].items()
             if media_type == "application/json" or media_type.startswith("text/"):
@@ -42,11 +39,11 @@ def routes_with_text() -> dict[str, tuple[str, dict[str, Any]]]:
     return routes
 
 
-def example_errors(content: dict[str, Any]) -> list[str]:
+def example_errors(document: Schema, content: dict[str, Any]) -> list[str]:
     """Return the reasons why the example of a response is missing or does not match its schema."""
     if "example" not in content:
         return ["there is no example"]
-    schema = {**content.get("schema", {}), "components": openapi_document()["components"]}
+    schema = {**content.get("schema", {}), "components": document["components"]}
     errors = Draft202012Validator(schema).iter_errors(content["example"])
     return [error.message[:200] for error in errors]
 
@@ -137,23 +134,23 @@ def _record(devnet: Devnet, route_id: str, path: str, parameters: dict[str, Any]
         return "".join(response.readline().decode("utf-8-sig") for _ in range(TEXT_LINES_MAX))
 
 
-def main() -> None:
-    """Record the examples that are missing or outdated, and write the file."""
-    recorded = {}
-    with Devnet(validators=4) as devnet:
-        parameters = _make_history(devnet)
-        # The routes that change the chain come last, so that all others show the same history.
-        routes = routes_with_text()
-        for route_id in sorted(routes, key=lambda each: _request_body(devnet, each) is not None):
-            path, content = routes[route_id]
-            if example_errors(content):
+def record_examples(document: Schema) -> None:
+    """Record the examples that are missing or outdated in an OpenAPI document, and save all."""
+    routes = routes_with_text(document)
+    recorded = {
+        route_id: content["example"]
+        for route_id, (_, content) in routes.items()
+        if not example_errors(document, content)
+    }
+    outdated = [route_id for route_id in routes if route_id not in recorded]
+    if outdated:
+        with Devnet(validators=4) as devnet:
+            parameters = _make_history(devnet)
+            # The routes that change the chain come last, so that all others show the same history.
+            outdated.sort(key=lambda route_id: route_id in REQUEST_EXAMPLES)
+            for route_id in outdated:
+                path, _ = routes[route_id]
                 recorded[route_id] = _record(devnet, route_id, path, parameters)
-            else:
-                recorded[route_id] = content["example"]
     # One line per route keeps the file short, and lets changes to different routes be merged.
     lines = [f'"{route_id}": {json.dumps(recorded[route_id])}' for route_id in sorted(recorded)]
-    PATH.write_text("{\n" + ",\n".join(lines) + "\n}\n")
-
-
-if __name__ == "__main__":
-    main()
+    EXAMPLES_PATH.write_text("{\n" + ",\n".join(lines) + "\n}\n")

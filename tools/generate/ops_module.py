@@ -1,6 +1,6 @@
 """Generates ``mbi/ops.py``, the SDK's classes, from the operations of the ledger.
 
-``python -m tools.generate.vectors`` writes the file. It is committed, so that editors and type
+``python -m tools.generate`` writes the file. It is committed, so that editors and type
 checkers can read it.
 """
 
@@ -23,7 +23,7 @@ from ledger.json_codec import field_types, union_members
 from ledger.operation import Operation
 from ledger.registry import OPERATIONS
 from ledger.values import Address, Amount, TimeMs
-from node.http.docstrings import class_description, field_description
+from tools.generate.docstrings import class_description, field_description
 
 PATH: Final = Path(__file__).parents[2] / "mbi" / "ops.py"
 LINE_LENGTH: Final = 100
@@ -40,7 +40,7 @@ HEADER: Final = '''\
 Addresses are strings such as ``mbi1...``, and times are ``datetime`` objects with a time zone. The
 values are validated when a request is sent.
 
-This file is generated from the ledger's classes by ``python -m tools.generate.vectors``.
+This file is generated from the ledger's classes by ``python -m tools.generate``.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Generate the tables in ``docs/protocol.md`` from the ledger's classes.
 
-Each table lies between ``<!-- table NAME -->`` and ``<!-- end -->``. ``python -m
-tools.generate.vectors`` rewrites the tables, and a test checks that they are up to date.
+Each table lies between ``<!-- table NAME -->`` and ``<!-- end -->``. The command
+``python -m tools.generate`` rewrites the tables, and a test checks that they are up to date.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Regenerate the test vectors with ``python -m tools.generate.vectors``.
+"""Generates the test vectors.
 
 Other implementations test themselves against these JSON files, so any change to an encoded value is
-a change to the protocol. The command also updates the generated tables in ``docs/protocol.md``
-(``tools.generate.tables``).
+a change to the protocol.
 """
 
 from __future__ import annotations
@@ -78,11 +77,8 @@ from tests.support.genesis import (
     make_network,
     validator,
 )
-from tools.generate import ops_module
 from tools.generate.execution import execution
 from tools.generate.rejections import rejections
-from tools.generate.tables import with_tables
-from tools.generate.typescript import DECLARATIONS, declarations
 
 FOLDER = Path(__file__).parents[2] / "docs" / "vectors"
 PROTOCOL = FOLDER.parent.parent / "docs" / "protocol.md"
@@ -477,16 +473,3 @@ def document(name: str) -> bytes:
     """Return the content of one vector file as the current code generates it."""
     text = json.dumps(DOCUMENTS[name](), indent=1, ensure_ascii=False)
     return (text + "\n").encode()
-
-
-def main() -> None:
-    """Write all files."""
-    for name in DOCUMENTS:
-        (FOLDER / f"{name}.json").write_bytes(document(name))
-    PROTOCOL.write_text(with_tables(PROTOCOL.read_text()))
-    ops_module.PATH.write_text(ops_module.source())
-    DECLARATIONS.write_text(declarations())
-
-
-if __name__ == "__main__":
-    main()

@@ -6,12 +6,11 @@ of its fields, including the fields of nested structures such as an asset's poli
 
 from __future__ import annotations
 
-import ast
-import inspect
+import json
 import shlex
 from enum import IntEnum
 from functools import cache
-from itertools import pairwise
+from importlib.resources import files
 from typing import Any, Final, get_args, get_origin
 
 import click
@@ -20,7 +19,7 @@ from ledger.instruments.assets import SetAsset
 from ledger.json_codec import base_type, codec_for, field_types
 from ledger.operation import Operation
 from ledger.records import AssetPolicy
-from ledger.values import Address, Amount, Digest, PublicKey, TimeMs, Wire, name_of
+from ledger.values import Address, Amount, Digest, PublicKey, TimeMs, name_of
 from mbi.cli.common.units import TIME_FORMATS, is_structure
 from mbi.cli.tx.operation_options import THRESHOLD_FIELDS, OptionField, option_fields
 
@@ -158,7 +157,8 @@ def _example_value(operation_type: type[Operation], option: OptionField) -> str:
 
 def _describe_option(operation_type: type[Operation], option: OptionField) -> str:
     """Return an option's help text: the field's docstring, the accepted format and an example."""
-    meaning = _field_docstrings(option.owner)[option.field.name].replace("``", "`")
+    properties = _api_schemas()[option.owner.__name__]["properties"]
+    meaning = properties[option.field.name]["description"].replace("``", "`")
     # The docstrings describe the JSON form, so reword them for the command line. There, null is an
     # omitted option, true and false are yes and no, and amounts are decimals, not minor units.
     meaning = meaning.replace(", in minor units", "").replace("True to", "Yes to")
@@ -200,15 +200,10 @@ def _describe_format(annotation: Any) -> tuple[str, str]:
 
 
 @cache
-def _field_docstrings(structure: type[Wire]) -> dict[str, str]:
-    """Return the docstring of each field by name. Python keeps these only in the source code."""
-    docstrings = {}
-    for owner in (Operation, structure):  # The base class declares the common field `source`.
-        (class_node,) = ast.parse(inspect.getsource(owner)).body
-        assert isinstance(class_node, ast.ClassDef)
-        # A field's docstring is a string literal that directly follows the field's annotation.
-        for statement, following in pairwise(class_node.body):
-            match statement, following:
-                case ast.AnnAssign(target=ast.Name(id=name)), ast.Expr(ast.Constant(str(text))):
-                    docstrings[name] = " ".join(text.split())
-    return docstrings
+def _api_schemas() -> Any:
+    """Return the schemas of the OpenAPI document by class name.
+
+    They hold the docstrings of the fields, which Python does not keep at run time.
+    """
+    document = json.loads(files("node").joinpath("http/openapi.json").read_bytes())
+    return document["components"]["schemas"]

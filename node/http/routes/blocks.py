@@ -60,10 +60,7 @@ def _parse_block_reference(text: str) -> int | Digest | None:
     return parse_decimal(text, "a height")
 
 
-BlockReference = Annotated[
-    int | Digest | None,
-    Parser(_parse_block_reference, "A block height, a block hash, or `latest`."),
-]
+BlockReference = Annotated[int | Digest | None, Parser(_parse_block_reference)]
 
 
 class Block(ResponseModel):

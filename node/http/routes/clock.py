@@ -45,7 +45,7 @@ class ClockState(ResponseModel):
     """The time of the latest block. It is not before the requested time."""
 
 
-@post("/dev/clock", json_body(ClockRequest, example={"now_ms": 1_924_992_000_000}))
+@post("/dev/clock", json_body(ClockRequest))
 async def move_clock(node: Node, request: web.Request, body: ClockRequest) -> ClockState:
     """Move the clock of a local development network forward.
 

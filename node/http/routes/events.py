@@ -137,14 +137,7 @@ def _validate_topic(topic: str) -> None:
         raise ValueError(f"expected one of {', '.join(TOPIC_PATTERNS)}")
 
 
-Topics = Annotated[
-    frozenset[str],
-    Parser(
-        _parse_topics,
-        f"Up to {TOPICS_MAX} topics, separated by commas: {', '.join(TOPIC_PATTERNS)}. "
-        "The default is blocks.",
-    ),
-]
+Topics = Annotated[frozenset[str], Parser(_parse_topics)]
 
 
 @get("/v1/events", media_type="text/event-stream")

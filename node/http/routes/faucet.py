@@ -54,7 +54,7 @@ class FaucetPayment(ResponseModel):
     """The status of the faucet's transaction."""
 
 
-@post("/dev/faucet", json_body(FaucetRequest, example={"address": "mbi1...", "amount": "1000"}))
+@post("/dev/faucet", json_body(FaucetRequest))
 async def faucet(node: Node, request: web.Request, body: FaucetRequest) -> FaucetPayment:
     """Get test money on a development network.
 

@@ -75,14 +75,7 @@ class PreparedTransaction(ResponseModel):
     request has already succeeded. Otherwise the key was used for a different request."""
 
 
-_EXAMPLE: Final = {
-    "public_key": "d75a9801...",
-    "operations": [{"type": "transfer", "to": "mbi1...", "asset": "issuer/MYR", "amount": "500"}],
-    "idempotency_key": "invoice-17",
-}
-
-
-@post("/v1/transactions/prepare", json_body(PrepareRequest, _EXAMPLE))
+@post("/v1/transactions/prepare", json_body(PrepareRequest))
 async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTransaction:
     """Encode a transaction for signing.
 

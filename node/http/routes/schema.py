@@ -1,29 +1,37 @@
-"""Routes that describe the API itself: the OpenAPI document, the wire schema and error codes."""
+"""Routes that describe the API itself: the OpenAPI document, the wire schema and error codes.
+
+The first two are files in ``node/http``, which ``python -m tools.generate`` writes.
+"""
 
 from __future__ import annotations
 
+from importlib.resources import files
+
 from aiohttp import web
 
-from node.http.openapi import openapi_document
-from node.http.problems import NotFound, ProblemKind, problem_kinds
-from node.http.routing import JsonResponse, get
-from node.http.wire_schema import WireSchema, wire_schema
+from node.http.problems import COMMON_HEADERS, NotFound, ProblemKind, problem_kinds
+from node.http.routing import JSON_TYPE, get
 from node.node import Node
 
 
 @get("/openapi.json")
 async def openapi(node: Node) -> web.Response:
     """Get this OpenAPI document."""
-    return JsonResponse(openapi_document())
+    return _json_file("openapi.json")
 
 
 @get("/v1/schema")
-async def schema(node: Node) -> WireSchema:
+async def schema(node: Node) -> web.Response:
     """Get the binary encoding of all operations, events and state records.
 
     A client can use this schema to encode the operations of a transaction before signing it.
     """
-    return wire_schema()
+    return _json_file("schema.json")
+
+
+def _json_file(name: str) -> web.Response:
+    body = files("node.http").joinpath(name).read_bytes()
+    return web.Response(body=body, content_type=JSON_TYPE, headers=COMMON_HEADERS)
 
 
 @get("/v1/problems")

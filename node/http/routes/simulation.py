@@ -16,7 +16,7 @@ from ledger.transaction import OK_CODE, DecodedTransaction, decode_transaction
 from ledger.values import Height, encode, name_of
 from node.core.clock import now_ms
 from node.http.limits.connection import CONNECTION
-from node.http.routes.submission import TRANSACTION_BODY, pruned_problem
+from node.http.routes.submission import pruned_problem, read_transaction
 from node.http.routing import ResponseModel, post
 from node.http.transaction_models import failed_operation_index
 from node.node import Node
@@ -61,7 +61,7 @@ class Simulation(ResponseModel):
     """Every record that would change. The list is empty if the transaction would fail."""
 
 
-@post("/v1/transactions/simulate", TRANSACTION_BODY)
+@post("/v1/transactions/simulate", read_transaction)
 async def simulate_transaction(node: Node, request: web.Request, body: bytes) -> Simulation:
     """Simulate a transaction, without needing its signatures.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from importlib import metadata
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -18,8 +19,10 @@ from node.http.collector import render_metrics
 from node.http.limits.connection import CONNECTION_TABLE
 from node.http.middleware import start_stream
 from node.http.problems import COMMON_HEADERS, NotReady
-from node.http.routing import JSON_TYPE, VERSION, ResponseModel, get
+from node.http.routing import JSON_TYPE, ResponseModel, get
 from node.node import Node
+
+VERSION: Final = metadata.version("mbi-node")
 
 GENESIS_CHUNK_BYTES: Final = 64 * 1024
 """Amount of the genesis file that is read and sent at a time."""

@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from aiohttp import web
-from msgspec import Meta, Struct
+from msgspec import Meta
 
 from ledger.json_codec import hex_to_bytes
 from ledger.values import Digest
@@ -25,7 +25,6 @@ from node.http.request_body import read_body, read_json
 from node.http.routing import (
     MSGPACK_TYPE,
     JsonResponse,
-    RequestBody,
     Seconds,
     post,
     serializer_for,
@@ -46,20 +45,14 @@ PRUNED_DETAIL: Final = (
 # --- Request bodies -------------------------------------------------------------------------------
 
 
-class SignedTransaction(Struct):
-    """A signed transaction, wrapped in JSON."""
-
-    tx: bytes
-    """The encoded and signed transaction, in hex."""
-
-
 def _decode_json_transaction(item: object) -> bytes:
     """Return the bytes of ``"HEX"`` or ``{"tx": "HEX"}``, or empty bytes for any other value."""
     text = item.get("tx") if isinstance(item, dict) and len(item) == 1 else item
     return hex_to_bytes(text) or b""
 
 
-async def _read_transaction(request: web.Request) -> bytes:
+async def read_transaction(request: web.Request) -> bytes:
+    """Return the transaction in a request body, which is raw bytes or ``{"tx": "HEX"}``."""
     if request.content_type == MSGPACK_TYPE:
         return await read_body(request)
     wire = _decode_json_transaction(await read_json(request))
@@ -90,21 +83,10 @@ async def _read_batch(request: web.Request) -> list[bytes]:
     return [_decode_json_transaction(item) for item in items]
 
 
-TRANSACTION_BODY: Final = RequestBody(
-    read=_read_transaction,
-    json_type=SignedTransaction,
-    example={"tx": "9801c414..."},
-    accepts_msgpack=True,
-)
-_BATCH_BODY: Final = RequestBody(
-    read=_read_batch, json_type=list[bytes], example=["9801c414..."], accepts_msgpack=True
-)
-
-
 # --- Submitting -----------------------------------------------------------------------------------
 
 
-@post("/v1/transactions", TRANSACTION_BODY, may_return_202=True)
+@post("/v1/transactions", read_transaction)
 async def submit_transaction(
     node: Node,
     request: web.Request,
@@ -141,7 +123,7 @@ async def submit_transaction(
     return JsonResponse(serializer_for(Outcome)(outcome), status, Location=location)
 
 
-@post("/v1/transactions/batch", _BATCH_BODY)
+@post("/v1/transactions/batch", _read_batch)
 async def submit_batch(
     node: Node, request: web.Request, body: list[bytes]
 ) -> JsonResponse[dict[str, list[Outcome]]]:

@@ -34,9 +34,7 @@ def to_minor_units(amount: Any) -> str:
 
 
 def test_generated_operations_are_current() -> None:
-    assert ops_module.PATH.read_text() == ops_module.source(), (
-        "run: python -m tools.generate.vectors"
-    )
+    assert ops_module.PATH.read_text() == ops_module.source(), "run: python -m tools.generate"
 
 
 def sdk_value(value: Any, document: Any, annotation: str = "") -> Any:

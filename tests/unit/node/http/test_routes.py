@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from typing import Any, Final
@@ -14,8 +13,6 @@ from jsonschema import Draft202012Validator
 from ledger.genesis import parse_genesis
 from ledger.values import format_address
 from node.core.clock import now_ms
-from node.http import docstrings, openapi, wire_schema
-from node.http.examples import example_responses
 from node.http.problems import problem_kinds
 from node.http.routes.blocks import epochs
 from node.http.routing import PageRequest
@@ -24,9 +21,11 @@ from tests.support.genesis import make_network
 from tests.support.node import make_observer
 from tests.support.wallet import operation
 from tests.unit.node.http.conftest import Served
+from tools.generate.__main__ import OPENAPI_PATH
 from tools.generate.api_examples import example_errors, routes_with_text
+from tools.generate.openapi import EXAMPLES_PATH
 
-DOCUMENT: Final = openapi.openapi_document()
+DOCUMENT: Final = json.loads(OPENAPI_PATH.read_bytes())
 GET_ROUTES: Final = {
     path: methods["get"] for path, methods in DOCUMENT["paths"].items() if "get" in methods
 }
@@ -77,11 +76,13 @@ def test_response_matches_its_openapi_schema(served: Served, path: str) -> None:
 
 
 def test_every_example_response_matches_its_schema() -> None:
-    """Run ``python -m tools.generate.api_examples`` to update the examples."""
-    routes = routes_with_text()
-    errors = {route_id: example_errors(content) for route_id, (_, content) in routes.items()}
+    """Run ``python -m tools.generate`` to update the examples."""
+    routes = routes_with_text(DOCUMENT)
+    errors = {
+        route_id: example_errors(DOCUMENT, content) for route_id, (_, content) in routes.items()
+    }
     assert {route_id: found for route_id, found in errors.items() if found} == {}
-    assert example_responses().keys() == routes.keys()
+    assert json.loads(EXAMPLES_PATH.read_bytes()).keys() == routes.keys()
 
 
 def test_openapi_document_is_usable_by_code_generators() -> None:
@@ -108,18 +109,6 @@ def test_every_route_and_parameter_has_a_description() -> None:
                 item["name"] for item in route["parameters"] if "description" not in item
             ]
             assert undescribed == [], path
-
-
-@pytest.mark.parametrize("path", ["/openapi.json", "/v1/schema"])
-def test_building_a_schema_parses_each_source_file_once(served: Served, path: str) -> None:
-    """Parsing a file again for each of its classes would block consensus for seconds."""
-    for module in (docstrings, openapi, wire_schema):
-        for function in vars(module).values():
-            if hasattr(function, "cache_clear"):
-                function.cache_clear()
-    with patch("ast.parse", wraps=ast.parse) as parse:
-        served.api.get(path)
-    assert 0 < parse.call_count == len({call.args[0] for call in parse.call_args_list})
 
 
 def test_genesis_is_served_from_disk_without_serializing_it(served: Served) -> None:

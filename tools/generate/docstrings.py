@@ -52,8 +52,7 @@ def field_description(cls: type, field: str) -> str:
 def _field_docstrings(module: str) -> Mapping[tuple[str, str], str]:
     """Return the field docstrings of a module, by class name and field name.
 
-    Python discards these strings at run time, so the source has to be parsed. Parsing blocks the
-    event loop, which is why it is done only once per module.
+    Python discards these strings at run time, so the source has to be parsed.
     """
     docstrings = {}
     for definition in ast.parse(inspect.getsource(sys.modules[module])).body:

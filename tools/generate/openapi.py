@@ -6,11 +6,13 @@ structs has a discriminator, and every integer has a format. Descriptions come f
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator, Mapping
 from enum import IntEnum
-from functools import cache
-from typing import Annotated, Any, Final, Literal, NewType, get_args, get_origin
+from importlib import metadata
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal, NewType, get_args, get_origin, get_type_hints
 
 from aiohttp import web
 from msgspec import Struct
@@ -18,27 +20,36 @@ from msgspec.structs import fields
 
 from ledger.json_codec import field_types, union_members
 from ledger.records import Record
-from ledger.values import Address, Amount, Nonce, Wire, name_of
-from node.http.docstrings import class_description, field_description, route_documentation
-from node.http.examples import RESOURCES, example_responses, resource_of
+from ledger.values import Address, Amount, Height, Nonce, Wire, name_of
+from node.http import server  # noqa: F401 - importing the server registers the routes
+from node.http.periods import TIME_FORMATS, EndTime, Moment, StartTime
 from node.http.problems import ProblemDocument
+from node.http.routes.blocks import BlockReference
+from node.http.routes.events import TOPIC_PATTERNS, TOPICS_MAX, Topics
+from node.http.routes.schema import schema as schema_route
+from node.http.routes.submission import submit_transaction
 from node.http.routing import (
     HEIGHT_HEADER,
+    HEIGHT_WAIT_S,
     JSON_TYPE,
     MSGPACK_TYPE,
-    PAGE_PARAMETERS,
+    PAGE_ITEMS,
+    PAGE_ITEMS_MAX,
     ROUTES,
-    VERSION,
     JsonResponse,
     KeyedRecord,
     Page,
     Parser,
-    RequestBody,
     ResponseModel,
     Route,
 )
+from tools.generate.docstrings import class_description, field_description, route_documentation
+from tools.generate.wire_schema import WireSchema
 
 Schema = dict[str, Any]
+
+EXAMPLES_PATH: Final = Path(__file__).with_name("api_examples.json")
+"""The example responses by route function name, which ``tools.generate.api_examples`` records."""
 
 API_DESCRIPTION: Final = (
     "The HTTP API of an MBI node. Use it to submit signed transactions and to read the ledger.\n\n"
@@ -66,6 +77,76 @@ API_DESCRIPTION: Final = (
 EXPLORER_MEDIA_TYPES: Final = ("text/html", "text/javascript")
 """Routes with these media types serve the explorer, and are left out of the document."""
 
+RESOURCES: Final = {
+    "Transactions": ("transactions", "mempool"),
+    "Accounts": ("accounts",),
+    "Assets and titles": ("assets", "registers"),
+    "Events and history": ("events", "history", "search"),
+    "Settlements and orders": ("settlements", "orders"),
+    "Documents": ("anchors", "attestations"),
+    "Organisations": ("organisations", "licences"),
+    "Blocks and state": ("blocks", "state", "genesis"),
+    "Validators": ("consensus", "epochs", "parameters", "evidence"),
+    "Development networks": ("dev",),
+    "This API": ("openapi.json", "schema", "problems"),
+    "This node": (),
+}
+"""The groups of routes, in the order of the API reference. Each becomes a tag. A route belongs to
+the group that lists the first segment of its path after ``/v1``, or to ``_DEFAULT_RESOURCE``."""
+_DEFAULT_RESOURCE: Final = "This node"
+
+PAGE_PARAMETERS: Final = {
+    "limit": (
+        f"The maximum number of items on the page. The default is {PAGE_ITEMS}, and the largest "
+        f"allowed value is {PAGE_ITEMS_MAX}."
+    ),
+    "cursor": (
+        "The `next_cursor` of the previous page. All other parameters except `limit` and "
+        "`min_height` must be the same as for that page."
+    ),
+    "order": (
+        "`asc` or `desc`. By default, blocks and transactions are listed newest first, and other "
+        "records in ascending order."
+    ),
+}
+"""The query parameters of every paginated route, with their descriptions."""
+MIN_HEIGHT_DESCRIPTION: Final = (
+    "Process the request only once this node has executed the block at this height. After "
+    f"{HEIGHT_WAIT_S:g} seconds, the request fails with `height_not_reached`. Pass the highest "
+    f"`{HEIGHT_HEADER}` header that you have received, so that no node shows you an earlier state."
+)
+PARAMETER_DESCRIPTIONS: Final[dict[Any, str]] = {
+    Address: "An account address, `mbi1...`.",
+    BlockReference: "A block height, a block hash, or `latest`.",
+    StartTime: f"The earliest block time to include: {TIME_FORMATS}.",
+    EndTime: f"The end of the period: {TIME_FORMATS}. A time is excluded, and a date is included.",
+    Moment: (
+        f"Use the last block at or before this time, instead of `height`: {TIME_FORMATS}. A date "
+        "means the end of that day."
+    ),
+    Topics: (
+        f"Up to {TOPICS_MAX} topics, separated by commas: {', '.join(TOPIC_PATTERNS)}. "
+        "The default is blocks."
+    ),
+}
+"""The description of a parameter by its type, unless the route's docstring gives one."""
+
+REQUEST_EXAMPLES: Final = {
+    "submit_transaction": {"tx": "9801c414..."},
+    "submit_batch": ["9801c414..."],
+    "simulate_transaction": {"tx": "9801c414..."},
+    "prepare_transaction": {
+        "public_key": "d75a9801...",
+        "operations": [
+            {"type": "transfer", "to": "mbi1...", "asset": "issuer/MYR", "amount": "500"}
+        ],
+        "idempotency_key": "invoice-17",
+    },
+    "faucet": {"address": "mbi1...", "amount": "1000"},
+    "move_clock": {"now_ms": 1_924_992_000_000},
+}
+"""An example body for each POST route, by function name."""
+
 _DECIMAL_SCHEMA: Final = {"type": "string", "pattern": "^[0-9]+$"}
 _SCALAR_SCHEMAS: Final[dict[Any, Schema]] = {
     Address: {"type": "string", "pattern": "^mbi1[02-9ac-hj-np-z]+$"},
@@ -80,21 +161,30 @@ _SCALAR_SCHEMAS: Final[dict[Any, Schema]] = {
 }
 
 
-@cache
+class SignedTransaction(Struct):
+    """A signed transaction, wrapped in JSON."""
+
+    tx: bytes
+    """The encoded and signed transaction, in hex."""
+
+
 def openapi_document() -> Schema:
     """Return the OpenAPI document for all registered routes."""
     schemas = SchemaBuilder()
     paths: dict[str, Schema] = {}
-    for route in ROUTES:
+    examples = json.loads(EXAMPLES_PATH.read_bytes())
+    # The order of registration depends on the order of imports, which must not change the file.
+    for route in sorted(ROUTES, key=lambda route: (route.path, route.method)):
         if route.media_type in EXPLORER_MEDIA_TYPES:
             continue
         path = re.sub(r":[^}]*", "", route.path)  # Turns aiohttp's "{id:.+}" into "{id}".
-        paths.setdefault(path, {})[route.method.lower()] = _operation(route, schemas)
+        example = examples.get(route.function.__name__)
+        paths.setdefault(path, {})[route.method.lower()] = _operation(route, schemas, example)
     return {
         "openapi": "3.1.0",
         "info": {
             "title": "MBI node",
-            "version": VERSION,
+            "version": metadata.version("mbi-node"),
             "description": API_DESCRIPTION,
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
@@ -106,21 +196,28 @@ def openapi_document() -> Schema:
     }
 
 
-def _operation(route: Route, schemas: SchemaBuilder) -> Schema:
+def _resource_of(path: str) -> str:
+    """Return the name of the resource to which a route's path belongs."""
+    segment = path.removeprefix("/v1").split("/")[1]
+    matches = (name for name, segments in RESOURCES.items() if segment in segments)
+    return next(matches, _DEFAULT_RESOURCE)
+
+
+def _operation(route: Route, schemas: SchemaBuilder, example: Any) -> Schema:
     documentation = route_documentation(route.function)
     operation: Schema = {
         "operationId": route.function.__name__,
-        "tags": [resource_of(route.path)],
+        "tags": [_resource_of(route.path)],
         "summary": documentation.summary,
         **_description(documentation.description),
         "parameters": list(_parameters(route, documentation.arguments, schemas)),
-        "responses": _responses(route, schemas),
+        "responses": _responses(route, schemas, example),
     }
-    if route.body is not None:
+    if route.method == "POST":
         operation["requestBody"] = {
             **_description(documentation.arguments.get("body", "")),
             "required": True,
-            "content": _request_content(route.body, schemas),
+            "content": _request_content(route, schemas),
         }
     return operation
 
@@ -129,13 +226,20 @@ def _parameters(
     route: Route, descriptions: Mapping[str, str], schemas: SchemaBuilder
 ) -> Iterator[Schema]:
     path_parameters = re.findall(r"{(\w+)", route.path)
+    hints = {"min_height": Height, **get_type_hints(route.function, include_extras=True)}
+    descriptions = {"min_height": MIN_HEIGHT_DESCRIPTION, **descriptions}
     for name, parameter in route.parameters.items():
+        hint = hints[parameter.argument]
+        (annotation,) = union_members(hint) or [hint]  # Reduce "X | None" to X.
+        description = descriptions.get(
+            parameter.argument, PARAMETER_DESCRIPTIONS.get(annotation, "")
+        )
         yield {
             "name": name,
             "in": "path" if name in path_parameters else "query",
             "required": parameter.is_required,
-            "schema": schemas.schema_for(parameter.annotation),
-            **_description(descriptions.get(parameter.argument, parameter.parser.description)),
+            "schema": schemas.schema_for(annotation),
+            **_description(description),
         }
     if route.is_paginated:
         for name, description in PAGE_PARAMETERS.items():
@@ -143,18 +247,21 @@ def _parameters(
             yield {"name": name, "in": "query", "description": description, "schema": schema}
 
 
-def _request_content(body: RequestBody, schemas: SchemaBuilder) -> Schema:
-    content: Schema = {
-        JSON_TYPE: {"schema": schemas.schema_for(body.json_type), "example": body.example}
-    }
-    if body.accepts_msgpack:
+def _request_content(route: Route, schemas: SchemaBuilder) -> Schema:
+    body_type = get_type_hints(route.function)["body"]
+    json_type = SignedTransaction if body_type is bytes else body_type
+    example = REQUEST_EXAMPLES[route.function.__name__]
+    content: Schema = {JSON_TYPE: {"schema": schemas.schema_for(json_type), "example": example}}
+    if body_type in (bytes, list[bytes]):  # Encoded transactions need not be wrapped in JSON.
         content[MSGPACK_TYPE] = {"schema": {"type": "string", "format": "binary"}}
     return content
 
 
-def _responses(route: Route, schemas: SchemaBuilder) -> Schema:
-    is_untyped = route.return_type in (web.Response, web.StreamResponse)
-    media = {} if is_untyped else {"schema": schemas.schema_for(route.return_type)}
+def _responses(route: Route, schemas: SchemaBuilder, example: Any) -> Schema:
+    # The node serves the wire schema from a file, so its route does not know the type.
+    return_type = WireSchema if route.function is schema_route else route.return_type
+    is_untyped = return_type in (web.Response, web.StreamResponse)
+    media = {} if is_untyped else {"schema": schemas.schema_for(return_type)}
     if route.summary_type is not None:
         item_type = get_args(route.return_type)[0]  # The route returns a `Page[item_type]`.
         schemas.add_page_summary(item_type, route.summary_type)
@@ -164,7 +271,6 @@ def _responses(route: Route, schemas: SchemaBuilder) -> Schema:
         "schema": schemas.schema_for(int),
     }
     headers = {HEIGHT_HEADER: height_header}
-    example = example_responses().get(route.function.__name__)
     content_with_example = {
         route.media_type: media if example is None else {**media, "example": example}
     }
@@ -175,7 +281,7 @@ def _responses(route: Route, schemas: SchemaBuilder) -> Schema:
             "content": content_with_example,
         }
     }
-    if route.may_return_202:
+    if route.function is submit_transaction:
         responses["202"] = {
             "description": "The transaction was accepted, but it is not final yet.",
             "headers": headers,

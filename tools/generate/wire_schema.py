@@ -17,8 +17,8 @@ from msgspec.structs import fields
 from ledger.json_codec import SAFE_INTEGER_MAX, codec_for, field_types, union_members
 from ledger.registry import EVENT_NAMES, OPERATIONS, RECORDS
 from ledger.values import UINT64_MAX, Address, Amount, AssetField, Nonce, name_of
-from node.http.docstrings import class_description, field_description
 from node.http.routing import ResponseModel
+from tools.generate.docstrings import class_description, field_description
 
 _SCALAR_KINDS: Final[dict[Any, str]] = {
     Address: "address",
