@@ -26,6 +26,14 @@ export async function payAndRead(baseUrl, tx) {
   const block = await client.GET("/v1/blocks/{block}", {
     params: { path: { block: String(found.data.height) } },
   });
+  // This compiles only if the request may omit the fields that can be null, such as `source`.
+  const prepared = await client.POST("/v1/transactions/prepare", {
+    body: {
+      public_key: "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a",
+      operations: [{ type: "transfer", to: operation.to, asset: operation.asset, amount: "1" }],
+    },
+  });
+  if (!prepared.data) throw new Error(JSON.stringify(prepared.error));
   const genesis = await client.GET("/v1/genesis");
   return {
     amount: operation.amount, // The check of `type` above narrowed the union to a transfer.

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from enum import IntEnum
 from importlib import metadata
 from pathlib import Path
+from types import NoneType
 from typing import Annotated, Any, Final, Literal, NewType, get_args, get_origin, get_type_hints
 
 from aiohttp import web
@@ -44,6 +45,7 @@ from node.http.routing import (
     Route,
 )
 from tools.generate.docstrings import class_description, field_description, route_documentation
+from tools.generate.vectors import transactions
 from tools.generate.wire_schema import WireSchema
 
 Schema = dict[str, Any]
@@ -131,18 +133,22 @@ PARAMETER_DESCRIPTIONS: Final[dict[Any, str]] = {
 }
 """The description of a parameter by its type, unless the route's docstring gives one."""
 
+_PAYMENT: Final = transactions()["transactions"][0]
+"""A signed payment from the test vectors. It is well-formed, but belongs to another chain."""
+_SIGNER: Final = _PAYMENT["json"]["signers"][0]
+_RECIPIENT: Final = _PAYMENT["json"]["operations"][0]["to"]
 REQUEST_EXAMPLES: Final = {
-    "submit_transaction": {"tx": "9801c414..."},
-    "submit_batch": ["9801c414..."],
-    "simulate_transaction": {"tx": "9801c414..."},
+    "submit_transaction": {"tx": _PAYMENT["wire"]},
+    "submit_batch": [_PAYMENT["wire"]],
+    "simulate_transaction": {"tx": _PAYMENT["wire"]},
     "prepare_transaction": {
-        "public_key": "d75a9801...",
+        "public_key": _SIGNER,
         "operations": [
-            {"type": "transfer", "to": "mbi1...", "asset": "issuer/MYR", "amount": "500"}
+            {"type": "transfer", "to": _RECIPIENT, "asset": "issuer/MYR", "amount": "500"}
         ],
         "idempotency_key": "invoice-17",
     },
-    "faucet": {"address": "mbi1...", "amount": "1000"},
+    "faucet": {"public_key": _SIGNER, "amount": "1000"},
     "move_clock": {"now_ms": 1_924_992_000_000},
 }
 """An example body for each POST route, by function name."""
@@ -170,7 +176,10 @@ class SignedTransaction(Struct):
 
 def openapi_document() -> Schema:
     """Return the OpenAPI document for all registered routes."""
-    schemas = SchemaBuilder()
+    body_types = [_body_type(route) for route in ROUTES if route.method == "POST"]
+    schemas = SchemaBuilder(
+        request_types={struct for body in body_types for struct in _structs_in(body)}
+    )
     paths: dict[str, Schema] = {}
     examples = json.loads(EXAMPLES_PATH.read_bytes())
     # The order of registration depends on the order of imports, which must not change the file.
@@ -247,12 +256,30 @@ def _parameters(
             yield {"name": name, "in": "query", "description": description, "schema": schema}
 
 
+def _body_type(route: Route) -> Any:
+    """Return the type of the JSON body of a POST route."""
+    hint = get_type_hints(route.function)["body"]
+    return SignedTransaction if hint is bytes else hint
+
+
+def _structs_in(annotation: Any) -> Iterator[type[Struct]]:
+    """Yield the structs that a type consists of, at any depth."""
+    parts: Iterable[Any] = get_args(annotation)
+    if isinstance(annotation, type) and issubclass(annotation, Struct):
+        yield annotation
+        parts = field_types(annotation).values()
+    for part in parts:
+        yield from _structs_in(part)
+
+
 def _request_content(route: Route, schemas: SchemaBuilder) -> Schema:
-    body_type = get_type_hints(route.function)["body"]
-    json_type = SignedTransaction if body_type is bytes else body_type
+    body_type = _body_type(route)
     example = REQUEST_EXAMPLES[route.function.__name__]
-    content: Schema = {JSON_TYPE: {"schema": schemas.schema_for(json_type), "example": example}}
-    if body_type in (bytes, list[bytes]):  # Encoded transactions need not be wrapped in JSON.
+    content: Schema = {JSON_TYPE: {"schema": schemas.schema_for(body_type), "example": example}}
+    if body_type in (
+        SignedTransaction,
+        list[bytes],
+    ):  # Encoded transactions need not be wrapped in JSON.
         content[MSGPACK_TYPE] = {"schema": {"type": "string", "format": "binary"}}
     return content
 
@@ -306,7 +333,9 @@ def _description(text: str) -> Schema:
 class SchemaBuilder:
     """Converts Python types to JSON Schemas, and collects the named schemas that they refer to."""
 
-    def __init__(self) -> None:
+    def __init__(self, request_types: set[type[Struct]]) -> None:
+        self._request_types = request_types
+        """The structs that can appear in a request."""
         self.components: dict[str, Schema] = {}
         """The named schemas, for the ``components`` section of the document."""
 
@@ -368,12 +397,10 @@ class SchemaBuilder:
             description = field_description(struct_type, field)
             properties[field] = self.schema_for(annotation) | _description(description)
 
-        # Every field is required in a response, and in the ledger's own structs (base class Wire).
-        # In any other struct, such as a request body, a field with a default is optional.
-        if issubclass(struct_type, ResponseModel | Wire):
-            required = list(properties)
-        else:
-            required = [field.name for field in fields(struct_type) if field.required]
+        # A response has every field, but a request may omit some. A struct that appears in both,
+        # such as an operation, has one schema, so that a client can send what it has read.
+        omissible = _omissible_fields(struct_type) if struct_type in self._request_types else []
+        required = [field for field in properties if field not in omissible]
         schema = {
             "type": "object",
             "description": class_description(struct_type),
@@ -444,6 +471,16 @@ class SchemaBuilder:
         """Store a named schema and return a reference to it."""
         self.components[name] = schema
         return _reference(name)
+
+
+def _omissible_fields(struct_type: type[Struct]) -> list[str]:
+    """Return the fields that have a default or can be null (see ``ledger.json_codec``)."""
+    annotations = field_types(struct_type)
+    return [
+        field.name
+        for field in fields(struct_type)
+        if not field.required or NoneType in get_args(annotations[field.name])
+    ]
 
 
 def _reference(name: str) -> Schema:

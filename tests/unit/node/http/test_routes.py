@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Iterator
 from typing import Any, Final
 from unittest.mock import patch
 
 import pytest
 from jsonschema import Draft202012Validator
 
+from ledger.errors import InvalidField
 from ledger.genesis import parse_genesis
-from ledger.values import format_address
+from ledger.json_codec import codec_for, operation_to_json
+from ledger.registry import AnyOperation
+from ledger.values import format_address, name_of
 from node.core.clock import now_ms
 from node.http.problems import problem_kinds
 from node.http.routes.blocks import epochs
@@ -21,6 +25,7 @@ from tests.support.genesis import make_network
 from tests.support.node import make_observer
 from tests.support.wallet import operation
 from tests.unit.node.http.conftest import Served
+from tools.generate import vectors
 from tools.generate.__main__ import OPENAPI_PATH
 from tools.generate.api_examples import example_errors, routes_with_text
 from tools.generate.openapi import EXAMPLES_PATH
@@ -28,6 +33,9 @@ from tools.generate.openapi import EXAMPLES_PATH
 DOCUMENT: Final = json.loads(OPENAPI_PATH.read_bytes())
 GET_ROUTES: Final = {
     path: methods["get"] for path, methods in DOCUMENT["paths"].items() if "get" in methods
+}
+POST_ROUTES: Final = {
+    path: methods["post"] for path, methods in DOCUMENT["paths"].items() if "post" in methods
 }
 PAGINATED_PATHS: Final = [
     path
@@ -83,6 +91,42 @@ def test_every_example_response_matches_its_schema() -> None:
     }
     assert {route_id: found for route_id, found in errors.items() if found} == {}
     assert json.loads(EXAMPLES_PATH.read_bytes()).keys() == routes.keys()
+
+
+@pytest.mark.parametrize("path", POST_ROUTES)
+def test_example_request_matches_its_schema(path: str) -> None:
+    content = POST_ROUTES[path]["requestBody"]["content"]["application/json"]
+    assert_matches_schema(content["schema"], content["example"])
+
+
+def test_example_request_to_prepare_is_accepted(served: Served) -> None:
+    path = "/v1/transactions/prepare"
+    example = POST_ROUTES[path]["requestBody"]["content"]["application/json"]["example"]
+    assert served.post(path, example).status == 200
+
+
+def without_one_field(value: Any) -> Iterator[Any]:
+    """Yield the copies of a JSON value that lack one field, at any depth."""
+    if isinstance(value, dict):
+        for name in value:
+            yield {other: item for other, item in value.items() if other != name}
+            yield from ({**value, name: item} for item in without_one_field(value[name]))
+    elif isinstance(value, list) and value:
+        yield from ([item, *value[1:]] for item in without_one_field(value[0]))
+
+
+def test_schema_requires_exactly_the_fields_of_an_operation_that_the_node_requires() -> None:
+    schemas = DOCUMENT["components"]["schemas"]
+    for case in vectors.OPERATIONS:
+        reference = schemas["Operation"]["discriminator"]["mapping"][name_of(type(case))]
+        validator = Draft202012Validator({"$ref": reference, "components": DOCUMENT["components"]})
+        for request in without_one_field(operation_to_json(case)):
+            try:
+                codec_for(AnyOperation).read(request, "$")
+            except InvalidField:
+                assert not validator.is_valid(request), request
+            else:
+                assert validator.is_valid(request), request
 
 
 def test_openapi_document_is_usable_by_code_generators() -> None:
