@@ -3,14 +3,9 @@
 A database gets its final name only when it is complete, so an interruption leaves either a whole
 database or none. That matters most for a restore from a snapshot, which can take minutes.
 
-An unfinished database can be as large as a finished one, so it must not be left behind. There are
-three ways in which the staging directory is deleted:
-
-* If the restore fails with an error, it deletes the directory before it exits.
-* If the restore is killed, a child process deletes the directory. ``mbi node restore`` starts that
-  process in advance.
-* If both processes die, as in a power failure, the next command that creates or opens the database
-  deletes the directory.
+An unfinished database can be as large as a finished one, so it must not stay for good. A restore
+that fails with an error deletes the staging directory before it exits. After a SIGKILL or a power
+failure, the next command that creates or opens the database deletes it.
 
 A running restore holds an ``flock`` on the parent of the staging directory. Any other process must
 take that lock before deleting the staging directory, so a running restore never loses its files.

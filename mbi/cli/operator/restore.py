@@ -16,7 +16,6 @@ from __future__ import annotations
 import http.client
 import json
 import signal
-import subprocess
 import sys
 import time
 import urllib.error
@@ -51,20 +50,6 @@ TEMPORARY_STATUSES: Final = (429, 503)
 PROBLEM_BYTES_MAX: Final = 16 * 1024
 """Limit on the size of an error response (an RFC 9457 problem document)."""
 PROGRESS_INTERVAL_S: Final = 2.0
-
-CLEANER_PROGRAM: Final = """
-import fcntl, os, shutil, sys
-staging = sys.argv[1]
-sys.stdin.read()
-fcntl.flock(os.open(os.path.dirname(staging), os.O_RDONLY), fcntl.LOCK_EX)
-shutil.rmtree(staging, ignore_errors=True)
-"""
-"""The program of a child process that deletes the staging directory if its parent is killed.
-
-The child blocks on its standard input, a pipe that closes when the parent dies. Another restore may
-have started by then and be using the same directory. Every restore holds a lock while it runs
-(:mod:`storage.staging`), so the child waits for that lock before it deletes anything.
-"""
 
 
 class CheckpointRequired(UsageError):
@@ -156,7 +141,7 @@ def restore(
         # A node is asked before the download, because without a quorum it may send no snapshot.
         if _is_url(source):
             check(ValidatorSet(genesis.validators), source.removesuffix(SNAPSHOT_PATH))
-        with _clean_up_if_killed(home / DATA), _read_snapshot(session, source) as reader:
+        with _read_snapshot(session, source) as reader:
             head = _verify_head(reader, genesis, trusted_hashes)
             latest_trusted_epoch = max(trusted_hashes, default=0)
             if head.last_set_change > latest_trusted_epoch:
@@ -273,24 +258,6 @@ def _interrupt_on_signals() -> Iterator[None]:
     finally:
         for number, handler in previous_handlers.items():
             signal.signal(number, handler)
-
-
-@contextmanager
-def _clean_up_if_killed(database: Path) -> Iterator[None]:
-    """Keep a child process ready to delete the unfinished database after a SIGKILL."""
-    from storage.staging import staging_path
-
-    # The child gets a new POSIX session, so that signals to this process group do not reach it.
-    # With -I and -S, Python ignores the environment and the installed packages.
-    with subprocess.Popen(
-        [sys.executable, "-I", "-S", "-c", CLEANER_PROGRAM, staging_path(database)],
-        stdin=subprocess.PIPE,
-        start_new_session=True,
-    ) as cleaner:
-        try:
-            yield
-        finally:
-            cleaner.kill()  # The restore was not killed, so it has cleaned up by itself.
 
 
 @contextmanager

@@ -389,9 +389,11 @@ def test_the_database_is_built_where_a_symbolic_link_points(home: Path, file: Pa
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("signal_number", [signal.SIGKILL, signal.SIGTERM])
-def test_a_killed_restore_leaves_nothing_behind_and_can_be_repeated(
-    home: Path, file: Path, signal_number: signal.Signals
+@pytest.mark.parametrize(
+    ("signal_number", "remains"), [(signal.SIGKILL, {"data.restoring"}), (signal.SIGTERM, set())]
+)
+def test_a_killed_restore_leaves_no_database_and_can_be_repeated(
+    home: Path, file: Path, signal_number: signal.Signals, remains: set[str]
 ) -> None:
     arguments = ["node", "restore", "--home", str(home), "--trust-validator-changes"]
     with subprocess.Popen(
@@ -404,9 +406,8 @@ def test_a_killed_restore_leaves_nothing_behind_and_can_be_repeated(
         command = " ".join([*arguments, str(file)])
         assert mbi_json(command, 2)["error"]["code"] == "store_locked"
         os.killpg(process.pid, signal_number)
-        # The output ends only when the process that deletes the directory has exited too.
         process.communicate(timeout=DEADLINE_S)
-    assert names_in(home) == {"genesis.json"}
+    assert names_in(home) == {"genesis.json", *remains}
     mbi(command)
     assert names_in(home) == {"genesis.json", DATA, MARKER}
 
