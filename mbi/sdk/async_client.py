@@ -13,7 +13,6 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mappi
 from contextlib import closing
 from datetime import datetime
 from decimal import Decimal
-from http import HTTPStatus
 from typing import Any, Final, Self, TypeVar
 
 import aiohttp
@@ -26,7 +25,6 @@ from mbi.sdk.keys import Signer
 from mbi.sdk.pool import TIMEOUT_S, NodePool
 from mbi.sdk.requests import Request
 from mbi.sdk.steps import (
-    EVENT_STREAM,
     RESPONSE_BYTES_MAX,
     Emit,
     Exchange,
@@ -157,6 +155,10 @@ class AsyncClient:
     async def download(self, path: str, **query: str | int | None) -> bytes:
         """Return a block or a proof in its binary form."""
         return await self._run(queries.download(self._pool, path, query))
+
+    def snapshot(self) -> AsyncGenerator[bytes, None]:
+        """Yield a node's snapshot in pieces. See :meth:`mbi.Client.snapshot`."""
+        return self._iterate(queries.snapshot(self._pool))
 
     async def _run(self, steps: Steps[T]) -> T:
         """Perform all steps of a generator, and return its return value."""
@@ -312,8 +314,7 @@ class _Connections:
             timeout=2 * timeout_s,
         )
         headers = {name.lower(): value for name, value in response.headers.items()}
-        has_events = response.content_type == EVENT_STREAM
-        if request.is_stream and has_events and response.status == HTTPStatus.OK:
+        if request.is_streamed(response.status, response.content_type):
             return Response(status=response.status, headers=headers, stream=_Stream(response))
         body = bytearray()
         async with response:
@@ -325,16 +326,16 @@ class _Connections:
 
 
 class _Stream:
-    """The open body of an event stream. ``read`` returns no bytes once the connection is lost."""
+    """The open body of a response. It implements :class:`mbi.sdk.steps.Stream`."""
 
     def __init__(self, response: aiohttp.ClientResponse) -> None:
         self._response = response
 
-    async def read(self) -> bytes:
+    async def read(self) -> bytes | None:
         try:
             return await self._response.content.readany()
         except (aiohttp.ClientError, OSError):
-            return b""
+            return None
 
     def close(self) -> None:
         self._response.close()

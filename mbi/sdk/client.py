@@ -252,6 +252,15 @@ class Client:
         """Return a block or a proof in its binary form."""
         return self._run(queries.download(self._pool, path, query))
 
+    def snapshot(self) -> Generator[bytes, None, None]:
+        """Yield the file of ``GET /v1/snapshot`` in pieces. ``mbi node restore`` verifies it.
+
+        Raises:
+            ApiProblem: The node does not send snapshots to this client.
+            Unreachable: The node cannot send a snapshot now, or the download was interrupted.
+        """
+        return self._iterate(queries.snapshot(self._pool))
+
     # --- Carrying out steps -----------------------------------------------------------------------
 
     def _run(self, steps: Steps[T]) -> T:

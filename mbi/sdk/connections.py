@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import ssl
 from contextlib import closing
-from http import HTTPStatus
 from typing import Final
 
 from urllib3 import BaseHTTPResponse, HTTPConnectionPool, HTTPSConnectionPool, PoolManager
@@ -23,7 +22,7 @@ from urllib3.exceptions import (
     ReadTimeoutError,
 )
 
-from mbi.sdk.steps import EVENT_STREAM, RESPONSE_BYTES_MAX, Exchange, NoResponse, Response
+from mbi.sdk.steps import RESPONSE_BYTES_MAX, Exchange, NoResponse, Response
 
 IDLE_CONNECTIONS_MAX: Final = 64
 """Limit on the unused connections that are kept for one node. By default, a node allows each client
@@ -69,8 +68,7 @@ class Connections:
             decode_content=False,
         )
         headers = {name.lower(): value for name, value in response.headers.items()}
-        has_events = headers.get("content-type", "").startswith(EVENT_STREAM)
-        if request.is_stream and has_events and response.status == HTTPStatus.OK:
+        if request.is_streamed(response.status, headers.get("content-type", "")):
             return Response(status=response.status, headers=headers, stream=_Stream(response))
         body = bytearray()
         # A response that was read to its end has already returned its connection for reuse.
@@ -108,16 +106,16 @@ class _TlsPool(HTTPSConnectionPool):
 
 
 class _Stream:
-    """An open event stream. It implements :class:`mbi.sdk.steps.Stream`."""
+    """The open body of a response. It implements :class:`mbi.sdk.steps.Stream`."""
 
     def __init__(self, response: BaseHTTPResponse) -> None:
         self._response = response
 
-    def read(self) -> bytes:
+    def read(self) -> bytes | None:
         try:
             return self._response.read1(PIECE_BYTES)
         except HTTPError:
-            return b""
+            return None
 
     def close(self) -> None:
         self._response.close()

@@ -28,7 +28,7 @@ import msgspec
 from ledger.errors import PicklableError
 from mbi.errors import ApiProblem, MbiError, NotReady, Unreachable, UsageError
 from mbi.results import Json
-from mbi.sdk.steps import EVENT_STREAM, JSON, Exchange, NoResponse, Response, Sleep, Steps
+from mbi.sdk.steps import JSON, STREAMED_TYPES, Exchange, NoResponse, Response, Sleep, Steps
 from mbi.sdk.urls import NodeUrl, Query, parse_node_url, request_target
 
 TIMEOUT_S: Final = 30.0
@@ -278,7 +278,7 @@ def _decode(node: NodeUrl, call: Call, result: Response | NoResponse) -> Any:
         raise _connection_failure(node, call, result)
     is_success = HTTPStatus.OK <= result.status < HTTPStatus.MULTIPLE_CHOICES
     if is_success and _media_type(result) == call.accept:
-        if call.accept == EVENT_STREAM:
+        if call.accept in STREAMED_TYPES:
             return result.stream
         if call.accept != JSON:
             return result.body

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import time
+from contextlib import closing
 from datetime import datetime, timedelta
 from decimal import Decimal
 from http import HTTPStatus
@@ -24,22 +25,24 @@ from mbi.errors import (
     MbiError,
     OutcomeUnknown,
     TransactionFailed,
+    Unreachable,
     UsageError,
 )
 from mbi.results import Event, Json, Receipt
 from mbi.sdk.pool import Call, NodePool
 from mbi.sdk.requests import validate_address
-from mbi.sdk.steps import MSGPACK, Emit, Steps
+from mbi.sdk.steps import MSGPACK, SNAPSHOT, Emit, Read, Steps
 from mbi.sdk.urls import Query
 
+SNAPSHOT_PATH: Final = "/v1/snapshot"
 PAGE_ITEMS_MAX: Final = 100
 """The largest page that a node returns."""
 _PAGE_MATCHES_MIN: Final = 20
 """The number of matches below which :func:`latest_transactions` stops reading pages. Fetching fewer
 transactions one by one costs the node less than a full page does."""
 PROOF_WAIT_S: Final = 30.0
-"""Longest time for which a node may delay its response to a request for a proof. The node waits if
-the proof needs a block that is not final yet."""
+"""Longest time for which a node may delay its response to a request for a proof, or for a snapshot,
+which begins with one. The node waits if the proof needs a block that is not final yet."""
 VALID_FOR_MS: Final = 300_000
 """The lifetime of a new transaction. Nodes accept an expiry time only if it is within the *validity
 window*, usually the next ten minutes. An expiry in the middle of that window is accepted even if
@@ -143,6 +146,16 @@ def download(pool: NodePool, path: str, query: Query) -> Steps[bytes]:
     call = Call(path=path, query=query, accept=MSGPACK, wait_s=PROOF_WAIT_S)
     content: bytes = yield from pool.send(call)
     return content
+
+
+def snapshot(pool: NodePool) -> Steps[None]:
+    """Emit the pieces of a node's snapshot."""
+    stream = yield from pool.send(Call(path=SNAPSHOT_PATH, accept=SNAPSHOT, wait_s=PROOF_WAIT_S))
+    with closing(stream):
+        while piece := (yield Read(stream)):
+            yield Emit(piece)
+    if piece is None:
+        raise Unreachable("the download of the snapshot was interrupted; start it again")
 
 
 def items(pool: NodePool, path: str, limit: int | None, query: Query) -> Steps[None]:

@@ -10,6 +10,7 @@ A function that returns ``Steps[T]`` reads like a coroutine with ``yield from`` 
 from __future__ import annotations
 
 from collections.abc import Generator, Mapping
+from http import HTTPStatus
 from typing import Any, Final, Protocol, TypeVar
 
 from msgspec import Struct
@@ -19,6 +20,9 @@ T = TypeVar("T")
 JSON: Final = "application/json"
 MSGPACK: Final = "application/msgpack"
 EVENT_STREAM: Final = "text/event-stream"
+SNAPSHOT: Final = "application/octet-stream"
+STREAMED_TYPES: Final = (EVENT_STREAM, SNAPSHOT)
+"""The media types whose bodies have no size limit, and are therefore read piece by piece."""
 
 RESPONSE_BYTES_MAX: Final = 64 * 1024 * 1024
 """Limit on the size of a response. A node's largest responses are blocks and the genesis."""
@@ -28,7 +32,7 @@ class Stream(Protocol):
     """The body of a response that is read piece by piece."""
 
     def read(self) -> Any:
-        """Return the next bytes, or empty bytes if the connection has ended or failed.
+        """Return the next bytes, empty bytes at the end, or None if the connection has failed.
 
         In the asyncio client, this method is a coroutine.
         """
@@ -50,10 +54,11 @@ class Exchange(Struct, frozen=True, kw_only=True):
     def __repr__(self) -> str:
         return f"Exchange({self.method} {self.url})"  # The headers may contain credentials.
 
-    @property
-    def is_stream(self) -> bool:
-        """Whether the request asks for an event stream."""
-        return self.headers["Accept"] == EVENT_STREAM
+    def is_streamed(self, status: int, content_type: str) -> bool:
+        """Return whether a response is the stream that this request asks for, if it does."""
+        accept = self.headers["Accept"]
+        is_as_requested = status == HTTPStatus.OK and content_type.startswith(accept)
+        return is_as_requested and accept in STREAMED_TYPES
 
 
 class Response(Struct, frozen=True, kw_only=True):
@@ -64,7 +69,7 @@ class Response(Struct, frozen=True, kw_only=True):
     """The headers, by lower-case name."""
     body: bytes = b""
     stream: Stream | None = None
-    """The unread body, if the response is the requested event stream. ``body`` is then empty."""
+    """The unread body, if the response is the requested stream. ``body`` is then empty."""
 
 
 class NoResponse(Struct, frozen=True, kw_only=True):
@@ -76,7 +81,7 @@ class NoResponse(Struct, frozen=True, kw_only=True):
 
 
 class Read(Struct, frozen=True):
-    """The step that reads from an open stream. Its result is the bytes."""
+    """The step that reads from an open stream. Its result is that of ``Stream.read``."""
 
     stream: Stream
 

@@ -13,15 +13,11 @@ The database is built in a *staging directory*, which is renamed when it is comp
 
 from __future__ import annotations
 
-import http.client
-import json
 import signal
 import sys
 import time
-import urllib.error
-import urllib.request
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Generator, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -30,7 +26,9 @@ import click
 from mbi.cli.common.base import MbiCommand, Session
 from mbi.cli.common.output import Output
 from mbi.cli.operator.home_options import force_option, setup_options
-from mbi.errors import ApiProblem, IntegrityViolation, Unreachable, UsageError, command_line
+from mbi.errors import IntegrityViolation, NotReady, UsageError, command_line
+from mbi.sdk.client import Client
+from mbi.sdk.queries import SNAPSHOT_PATH
 
 if TYPE_CHECKING:
     from ledger.genesis import Genesis
@@ -38,17 +36,11 @@ if TYPE_CHECKING:
     from node.history.snapshots.format import FrameReader, Readable
     from node.history.snapshots.restore import ProvenHead
 
-SNAPSHOT_PATH: Final = "/v1/snapshot"
-READ_TIMEOUT_S: Final = 60.0
-"""Timeout of each read from the node. It is long because the node may send nothing for up to 20 s,
-while it waits for a final block that certifies its state."""
+READ_TIMEOUT_S: Final = 30.0
+"""Timeout of each read from the node. The SDK adds the time that the node may need to prepare."""
 BUSY_TIMEOUT_S: Final = 600.0
 """Default time for which the command retries while the node cannot send a snapshot."""
 RETRY_INTERVAL_S: Final = 5.0
-TEMPORARY_STATUSES: Final = (429, 503)
-"""The HTTP statuses after which the request is retried."""
-PROBLEM_BYTES_MAX: Final = 16 * 1024
-"""Limit on the size of an error response (an RFC 9457 problem document)."""
 PROGRESS_INTERVAL_S: Final = 2.0
 
 
@@ -265,8 +257,8 @@ def _open_source(session: Session, source: str) -> Iterator[Readable]:
     if source == "-":
         yield sys.stdin.buffer
     elif _is_url(source):
-        with _download(session, source) as response:
-            yield response
+        with closing(_download(session, source.removesuffix(SNAPSHOT_PATH))) as pieces:
+            yield _PieceReader(pieces)
     elif Path(source).exists():
         with Path(source).open("rb") as file:
             yield file
@@ -276,70 +268,32 @@ def _open_source(session: Session, source: str) -> Iterator[Readable]:
         )
 
 
-@contextmanager
-def _download(session: Session, node_url: str) -> Iterator[Readable]:
-    """Yield the body of a node's snapshot, and report a broken connection as Unreachable."""
-    from mbi.sdk.urls import parse_node_url
-
-    node = parse_node_url(node_url.removesuffix(SNAPSHOT_PATH))
-    request = urllib.request.Request(node.base + SNAPSHOT_PATH)
-    for name, value in node.headers.items():
-        request.add_unredirected_header(name, value)  # A redirect must not receive credentials.
-    with _request_until_available(session, request) as response:
-        yield _Download(request.full_url, response)
-
-
-def _request_until_available(
-    session: Session, request: urllib.request.Request
-) -> http.client.HTTPResponse:
-    url = request.full_url
+def _download(session: Session, node_url: str) -> Generator[bytes, None, None]:
+    """Yield the pieces of a node's snapshot, and wait while the node is too busy to begin."""
     deadline_s = time.monotonic() + session.wait_timeout_s(BUSY_TIMEOUT_S)
-    # Like the other commands, this one ignores the environment's proxy settings.
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    while True:
-        try:
-            response: http.client.HTTPResponse = opener.open(request, timeout=READ_TIMEOUT_S)
-        except urllib.error.HTTPError as error:
-            with error:
-                problem = _read_problem(error)
-        except (OSError, http.client.HTTPException) as error:
-            raise Unreachable(
-                f"no response from {url}: {error}; check that the node is running, and that this "
-                "is the port of its HTTP API"
-            ) from error
-        else:
-            return response
-        if problem.status not in TEMPORARY_STATUSES:
-            raise problem
-        if time.monotonic() + RETRY_INTERVAL_S > deadline_s:
-            raise Unreachable(f"{url} cannot send a snapshot now: {problem}")
-        session.output.note(f"{problem.detail}; retrying in {RETRY_INTERVAL_S:g} s")
-        time.sleep(RETRY_INTERVAL_S)
+    with Client(node_url, timeout=READ_TIMEOUT_S, retry=False) as client:
+        while True:
+            try:
+                yield from client.snapshot()
+            except NotReady as error:  # A node can respond with this only before the first piece.
+                if time.monotonic() + RETRY_INTERVAL_S > deadline_s:
+                    raise
+                session.output.note(f"{error}; retrying in {RETRY_INTERVAL_S:g} s")
+                time.sleep(RETRY_INTERVAL_S)
+            else:
+                return
 
 
-def _read_problem(error: urllib.error.HTTPError) -> ApiProblem:
-    try:
-        document = json.loads(error.read(PROBLEM_BYTES_MAX))
-        return ApiProblem(
-            status=error.code, problem_code=str(document["code"]), detail=str(document["detail"])
-        )
-    except (OSError, http.client.HTTPException, ValueError, LookupError, TypeError):
-        # A reverse proxy responds with its own error page.
-        return ApiProblem(error.code, "http_error", f"the server responded with {error.code}")
+class _PieceReader:
+    """Reads a download like a file, and takes only as many pieces as each read needs."""
 
-
-class _Download:
-    """An HTTP response body that distinguishes a broken connection from an invalid snapshot."""
-
-    def __init__(self, url: str, response: http.client.HTTPResponse) -> None:
-        self._url = url
-        self._response = response
+    def __init__(self, pieces: Iterator[bytes]) -> None:
+        self._pieces = pieces
+        self._buffer = bytearray()
 
     def read(self, size: int, /) -> bytes:
-        try:
-            return self._response.read(size)
-        except (OSError, http.client.HTTPException) as error:
-            raise Unreachable(
-                f"the download from {self._url} was interrupted ({error!r}). No database was "
-                "created; run the command again"
-            ) from error
+        while len(self._buffer) < size and (piece := next(self._pieces, b"")):
+            self._buffer += piece
+        data = bytes(self._buffer[:size])
+        del self._buffer[:size]
+        return data

@@ -48,6 +48,7 @@ from tests.support.chain import Chain, write_batch
 from tests.support.genesis import validator
 from tests.support.operations import pay
 from tests.unit.mbi.commands import mbi, mbi_json
+from tests.unit.mbi.fake_node import FakeNode, http_response, problem, serving
 from tests.unit.node.history.snapshots.conftest import (
     contents,
     core_of,
@@ -361,6 +362,33 @@ def test_a_rejected_snapshot_leaves_nothing_behind(home: Path, file: Path) -> No
         error = mbi_json(f"node restore --home {home} {file} --trust-validator-changes", 5)["error"]
         assert error["code"] == "invalid_snapshot"
         assert names_in(home) == {"genesis.json"}
+
+
+def test_a_download_waits_for_a_busy_node_and_tells_a_cut_from_a_forgery(
+    home: Path, file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def response(body: bytes) -> bytes:
+        return http_response(200, "application/octet-stream", body)
+
+    data = file.read_bytes()
+    with serving(FakeNode()) as node:
+        command = f"node restore --home {home} {node.url} --trust-validator-changes"
+        # A node sends chunks. Here an invalid chunk follows the first, as if the transfer broke.
+        chunked = response(b"").replace(b"Content-Length: 0", b"Transfer-Encoding: chunked")
+        node.documents["/v1/snapshot"] = chunked + b"64\r\n" + data[:0x64] + b"\r\n?\r\n"
+        assert "was interrupted" in mbi(command, 3).err
+        node.documents["/v1/snapshot"] = response(data[:-100])
+        assert "truncated" in mbi(command, 5).err
+        node.documents["/v1/snapshot"] = problem(503, "snapshot_unavailable", "already sending")
+        assert "already sending" in mbi(f"{command} --timeout 1", 3).err
+        assert names_in(home) == {"genesis.json"}
+
+        recovered = {"/v1/snapshot": response(data)}
+        monkeypatch.setattr("time.sleep", lambda _: node.documents.update(recovered))
+        printed = mbi(command).err
+    assert "already sending; retrying" in printed
+    assert "state records: " in printed
+    assert names_in(home) == {"genesis.json", DATA, MARKER}
 
 
 def test_a_new_node_takes_its_genesis_from_an_option(home: Path, file: Path) -> None:
