@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import os
 import ssl
-import urllib.error
-import urllib.request
 from http import HTTPStatus
-from http.client import HTTPException
 from pathlib import Path
 from typing import Final
+
+import urllib3
 
 from mbi.errors import OperationFailed, Unreachable, UsageError
 from mbi.results import Json
@@ -52,28 +50,24 @@ def request(method: str, path: str, body: Json | None = None) -> Json:
     namespace = (SERVICE_ACCOUNT / "namespace").read_text()
     token = (SERVICE_ACCOUNT / "token").read_text()
     media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
-    prepared = urllib.request.Request(
-        f"https://{address}/api/v1/namespaces/{namespace}/{path}",
-        data=None if body is None else json.dumps(body).encode(),
-        headers={"Authorization": f"Bearer {token}", "Content-Type": media_type},
-        method=method,
-    )
     context = ssl.create_default_context(cafile=SERVICE_ACCOUNT / "ca.crt")
     # From Python 3.13, strict verification is the default. It requires X.509 extensions that the CA
     # certificates of many clusters lack, so it is turned off.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    # The empty ProxyHandler ignores the environment's proxy settings.
-    opener = urllib.request.build_opener(
-        urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
-    )
     try:
-        with opener.open(prepared, timeout=TIMEOUT_S) as response:
-            document: Json = json.load(response)
-    except urllib.error.HTTPError as error:
-        with error:
-            detail = error.read(ERROR_BYTES_MAX).decode(errors="replace")
-        error_type = Conflict if error.code == HTTPStatus.CONFLICT else OperationFailed
-        raise error_type(f"the Kubernetes API rejected {method} {path}: {detail}") from error
-    except (OSError, HTTPException) as error:
+        with urllib3.PoolManager(ssl_context=context, retries=False, timeout=TIMEOUT_S) as manager:
+            response = manager.request(
+                method,
+                f"https://{address}/api/v1/namespaces/{namespace}/{path}",
+                json=body,
+                headers={"Authorization": f"Bearer {token}", "Content-Type": media_type},
+                redirect=False,
+            )
+    except urllib3.exceptions.HTTPError as error:
         raise Unreachable(f"no response from the Kubernetes API at {address}: {error}") from error
+    if response.status >= HTTPStatus.MULTIPLE_CHOICES:
+        detail = response.data[:ERROR_BYTES_MAX].decode(errors="replace")
+        error_type = Conflict if response.status == HTTPStatus.CONFLICT else OperationFailed
+        raise error_type(f"the Kubernetes API rejected {method} {path}: {detail}")
+    document: Json = response.json()
     return document
