@@ -122,6 +122,16 @@ class AsyncClient:
         """Return the receipt of a transaction. See :meth:`mbi.Client.receipt`."""
         return await self._run(queries.receipt(self._pool, transaction_id))
 
+    async def wait(
+        self,
+        transaction_id: str,
+        *,
+        timeout: float | None = None,
+        on_delay: Callable[[str], None] | None = None,
+    ) -> Json:
+        """Wait for the outcome of a submitted transaction. See :meth:`mbi.Client.wait`."""
+        return await self._run(queries.wait(self._pool, transaction_id, timeout, on_delay))
+
     async def settlement(self, settlement_id: str) -> Settlement | None:
         """Return an open settlement with checked terms. See :meth:`mbi.Client.settlement`."""
         return await self._run(settlements.settlement(self._pool, settlement_id))

@@ -172,6 +172,31 @@ class Client:
         """
         return self._run(queries.receipt(self._pool, transaction_id))
 
+    def wait(
+        self,
+        transaction_id: str,
+        *,
+        timeout: float | None = None,
+        on_delay: Callable[[str], None] | None = None,
+    ) -> Json:
+        """Wait for the outcome of a transaction that was already submitted. Nothing is sent again.
+
+        Args:
+            transaction_id: The id in hex.
+            timeout: The longest wait in seconds. The default is the client's timeout.
+            on_delay: A function that is called at most once, with the node's reason for a delay.
+
+        Returns:
+            The document of ``GET /v1/transactions/{id}``. Its ``status`` is ``finalized``,
+            ``failed``, ``expired`` or ``rejected``. A transaction that this node has rejected can
+            still take effect if another node has it.
+
+        Raises:
+            UsageError: The id is malformed.
+            OutcomeUnknown: The transaction is still pending or unknown after the timeout.
+        """
+        return self._run(queries.wait(self._pool, transaction_id, timeout, on_delay))
+
     def settlement(self, settlement_id: str) -> Settlement | None:
         """Return an open settlement or hold, after checking its terms against its id.
 

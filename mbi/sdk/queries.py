@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import time
+from collections.abc import Callable
 from contextlib import closing
 from datetime import datetime, timedelta
 from decimal import Decimal
@@ -31,7 +32,7 @@ from mbi.errors import (
 from mbi.results import Event, Json, Receipt
 from mbi.sdk.pool import Call, NodePool
 from mbi.sdk.requests import validate_address
-from mbi.sdk.steps import MSGPACK, SNAPSHOT, Emit, Read, Steps
+from mbi.sdk.steps import MSGPACK, SNAPSHOT, Emit, Read, Sleep, Steps
 from mbi.sdk.urls import Query
 
 SNAPSHOT_PATH: Final = "/v1/snapshot"
@@ -43,6 +44,11 @@ transactions one by one costs the node less than a full page does."""
 PROOF_WAIT_S: Final = 30.0
 """Longest time for which a node may delay its response to a request for a proof, or for a snapshot,
 which begins with one. The node waits if the proof needs a block that is not final yet."""
+POLL_FIRST_S: Final = 0.05
+"""First interval between two requests for a transaction's status. It doubles each time."""
+POLL_S_MAX: Final = 1.0
+FINAL_STATUSES: Final = frozenset({"finalized", "failed", "rejected", "expired"})
+"""The statuses that end a wait. A ``failed`` transaction is in a block, but broke a rule."""
 VALID_FOR_MS: Final = 300_000
 """The lifetime of a new transaction. Nodes accept an expiry time only if it is within the *validity
 window*, usually the next ten minutes. An expiry in the middle of that window is accepted even if
@@ -248,6 +254,16 @@ def may_be_pruned(document: Json) -> bool:
     return document["status"] == "unknown" and bool(document.get("first_height"))
 
 
+def pruning_hint(document: Json) -> str | None:
+    """Return advice if a transaction is unknown to a node that has pruned blocks, or else None."""
+    if not may_be_pruned(document):
+        return None
+    return (
+        f"this node has no history before block {document['first_height']}, so ask an archive "
+        "node if the transaction may be older"
+    )
+
+
 def receipt(pool: NodePool, transaction_id: str) -> Steps[Receipt | None]:
     """Implement :meth:`mbi.Client.receipt`."""
     document = yield from transaction(pool, transaction_id)
@@ -262,6 +278,33 @@ def receipt(pool: NodePool, transaction_id: str) -> Steps[Receipt | None]:
             transaction_ids=[transaction_id],
         )
     return None
+
+
+def wait(
+    pool: NodePool,
+    transaction_id: str,
+    timeout_s: float | None,
+    on_delay: Callable[[str], None] | None,
+) -> Steps[Json]:
+    """Implement :meth:`mbi.Client.wait`."""
+    timeout_s = pool.timeout_s if timeout_s is None else timeout_s
+    deadline = time.monotonic() + timeout_s
+    pause_s = POLL_FIRST_S
+    while True:
+        document = yield from transaction(pool, transaction_id)
+        if document["status"] in FINAL_STATUSES:
+            return document
+        reason = document.get("detail")
+        if reason and on_delay is not None:
+            on_delay(reason)
+            on_delay = None
+        if time.monotonic() + pause_s > deadline:
+            explanation = reason or pruning_hint(document)
+            cause = f" ({explanation})" if explanation else ""
+            message = f"transaction {transaction_id} is {document['status']} after {timeout_s:g} s"
+            raise OutcomeUnknown(message + cause, transaction_ids=[transaction_id])
+        yield Sleep(pause_s)
+        pause_s = min(2 * pause_s, POLL_S_MAX)
 
 
 def to_receipt(document: Json, *, replayed: bool = False) -> Receipt:

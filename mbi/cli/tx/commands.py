@@ -14,7 +14,6 @@ node is unreachable or on another chain, and is called first by commands that ca
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -58,7 +57,6 @@ from mbi.cli.tx.operation_help import FieldOption, example_paragraph
 from mbi.cli.tx.operation_options import option_fields, parse_operation, resolve_public_key
 from mbi.cli.tx.sending import (
     AT_OPTION,
-    FINAL_STATUSES,
     MEMO_OPTION,
     SECRET_IS_PUBLIC_OPTION,
     SENDER_OPTION,
@@ -66,7 +64,6 @@ from mbi.cli.tx.sending import (
     missing_signers,
     prepare,
     print_outcome,
-    pruning_hint,
     require_compatible_options,
     resolve_sender,
     send,
@@ -79,6 +76,7 @@ from mbi.cli.tx.sending import (
 )
 from mbi.errors import ExitCode, UsageError
 from mbi.results import Json
+from mbi.sdk.queries import FINAL_STATUSES, pruning_hint
 from mbi.sdk.simulation import signature_states
 from node.home.files import replace_file
 
@@ -515,5 +513,5 @@ def wait_final(session: Session, transaction_id: str) -> None:
     Example:
       mbi tx wait 5f0c... --timeout 60
     """
-    outcome = wait_for_outcome(session, transaction_id, started=time.monotonic())
+    outcome = wait_for_outcome(session, transaction_id)
     print_outcome(session, outcome)

@@ -48,7 +48,7 @@ from mbi.errors import (
     UsageError,
 )
 from mbi.results import Json
-from mbi.sdk.queries import may_be_pruned
+from mbi.sdk.queries import FINAL_STATUSES
 from mbi.sdk.simulation import require_valid_signatures, signature_states
 from mbi.sdk.transactions import Transaction
 
@@ -56,12 +56,7 @@ WAIT_TIMEOUT_S: Final = 30.0
 """Default time to wait for a transaction to be finalized."""
 LONG_POLL_S: Final = 2.0
 """With ``--wait``, the longest time that the node may wait for the outcome before it responds to a
-submission. If the outcome is still unknown, the command polls for it."""
-POLL_FIRST_S: Final = 0.05
-"""First interval between two requests for a transaction's status. It doubles each time."""
-POLL_S_MAX: Final = 1.0
-FINAL_STATUSES: Final = frozenset({"finalized", "failed", "rejected", "expired"})
-"""The statuses that end a wait. A ``failed`` transaction is in a block, but broke a rule."""
+submission. If the outcome is still unknown, the command waits with the SDK."""
 AT_MS_MAX: Final = 366 * DAY_MS
 """How far ahead ``--at`` may be. A later time is almost certainly a typing error."""
 WINDOW_MARGIN_MS: Final = 500
@@ -348,11 +343,10 @@ def submit_signed(
         ids = created_ids(operation, decoded.transaction.sender)
         created += [{"kind": kind, "id": text} for kind, text in ids.items()]
     session.output.note(f"submitting {decoded.id.hex()}")
-    started = time.monotonic()
     outcome = _post(session, decoded, wait=wait)
     if wait and outcome["status"] not in FINAL_STATUSES:
         try:
-            outcome = wait_for_outcome(session, outcome["id"], started)
+            outcome = wait_for_outcome(session, outcome["id"])
         except (Unreachable, ApiProblem) as error:
             raise OutcomeUnknown(
                 f"transaction {outcome['id']} was submitted and its outcome is unknown: {error}; "
@@ -385,48 +379,20 @@ def look_up(session: Session, transaction_id: str) -> Json:
     return dict(session.client().get(f"/v1/transactions/{path_segment(transaction_id)}"))
 
 
-def pruning_hint(document: Json) -> str | None:
-    """Return advice if a transaction is unknown to a node that has pruned blocks, or else None."""
-    if not may_be_pruned(document):
-        return None
-    return (
-        f"this node has no history before block {document['first_height']}, so ask an archive "
-        "node if the transaction may be older"
-    )
-
-
-def wait_for_outcome(session: Session, transaction_id: str, started: float) -> Json:
-    """Poll a transaction until its status is final, and tell the user once why it is delayed.
-
-    Args:
-        session: The command's session.
-        transaction_id: The id in hex.
-        started: The ``time.monotonic()`` from which the timeout counts.
-
-    Returns:
-        The node's document of the transaction.
+def wait_for_outcome(session: Session, transaction_id: str) -> Json:
+    """Return a transaction's document once its status is final, and explain a delay to the user.
 
     Raises:
         OutcomeUnknown: The timeout has passed.
     """
-    timeout_s = session.wait_timeout_s(WAIT_TIMEOUT_S)
-    pause_s = POLL_FIRST_S
-    has_explained = False
-    while (outcome := look_up(session, transaction_id))["status"] not in FINAL_STATUSES:
-        reason = outcome.get("detail")
-        if reason and not has_explained:
-            session.output.note(f"not final yet: {reason}", "yellow")
-            has_explained = True
-        if time.monotonic() + pause_s > started + timeout_s:
-            explanation = reason or pruning_hint(outcome)
-            cause = f" ({explanation})" if explanation else ""
-            raise OutcomeUnknown(
-                f"transaction {transaction_id} is {outcome['status']} after {timeout_s:g} s"
-                f"{cause}; keep waiting with: mbi tx wait {transaction_id}"
-            )
-        time.sleep(pause_s)
-        pause_s = min(2 * pause_s, POLL_S_MAX)
-    return outcome
+    try:
+        return session.client().wait(
+            transaction_id,
+            timeout=session.wait_timeout_s(WAIT_TIMEOUT_S),
+            on_delay=lambda reason: session.output.note(f"not final yet: {reason}", "yellow"),
+        )
+    except OutcomeUnknown as error:
+        raise OutcomeUnknown(f"{error}; keep waiting with: mbi tx wait {transaction_id}") from error
 
 
 def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait: bool) -> None:

@@ -78,6 +78,16 @@ def test_payment_returns_its_receipt(net: Devnet, connect: Connect, payee: str) 
     assert str(client.balance(payee, MYR)) == "12.50"
 
 
+def test_wait_returns_the_outcome_or_gives_up(net: Devnet, connect: Connect, payee: str) -> None:
+    client = connect(*net.urls)
+    receipt = client.account(net.key("alice")).pay(payee, "1", MYR)
+    assert receipt.id is not None
+    assert client.wait(receipt.id)["height"] == receipt.height
+    with pytest.raises(mbi.OutcomeUnknown, match=r"is unknown after 0\.2 s") as raised:
+        client.wait("0" * 64, timeout=0.2)
+    assert raised.value.transaction_ids == ("0" * 64,)
+
+
 def test_repeated_key_is_a_replay_or_a_conflict(net: Devnet, payee: str) -> None:
     alice = net.account("alice")
     key = f"{new_key()}/../b"
