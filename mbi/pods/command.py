@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 import click
+import msgspec
 
 from ledger.validators import ValidatorSet
 from mbi.cli.common.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session
@@ -38,6 +39,14 @@ POLL_INTERVAL_S: Final = 1.0
 _home_option = click.option(
     "--home", type=EXISTING_DIRECTORY, required=True, help="The node's home directory."
 )
+
+
+class _SourceStatus(msgspec.Struct):
+    """The fields of a source's ``/v1/status`` that decide how a database is created."""
+
+    chain_id: str
+    height: int
+    first_height: int
 
 
 @click.group(cls=MbiGroup)
@@ -79,7 +88,7 @@ def _create_database(
     # even if the network is already running, because a validator that joins late also votes. If
     # that validator loses its volume afterwards, it must not count as a founder.
     is_first_start = founding is not None and claim_founding(founding, f"{chain_id}.{node_id}")
-    is_network_running = any(status["height"] > 0 for status in sources.values())
+    is_network_running = any(status.height > 0 for status in sources.values())
     if is_first_start and not is_network_running:
         message = init_home(home, rejoin=False)
         session.output.result({"database": "founded"}, message)
@@ -97,31 +106,31 @@ def _create_database(
         session.output.result({"database": "rejoined"}, message)
 
 
-def _find_sources(session: Session, settings: Restore, chain_id: str) -> dict[str, Json]:
+def _find_sources(session: Session, settings: Restore, chain_id: str) -> dict[str, _SourceStatus]:
     """Return the status of each source that responds, by URL. This release's nodes come first."""
     urls = settings.own_urls if settings.url is None else (*settings.own_urls, settings.url)
     sources = {}
     for url in urls:
         with Client(url, timeout=session.settings.timeout, retry=False) as client:
             try:
-                status = client.get("/v1/status")
+                status = msgspec.convert(client.get("/v1/status"), _SourceStatus)
             except Unreachable:
                 session.output.note(f"no node is available at {client.url}")
                 continue
-            except MbiError as error:
+            except (MbiError, msgspec.ValidationError) as error:
                 session.output.warn(f"the node at {client.url} is not usable: {error}")
                 continue
-        if status["chain_id"] != chain_id:
+        if status.chain_id != chain_id:
             raise UsageError(
-                f"the node at {client.url} is on the chain {status['chain_id']}, not {chain_id}"
+                f"the node at {client.url} is on the chain {status.chain_id}, not {chain_id}"
             )
         sources[url] = status
     return sources
 
 
-def _needs_snapshot(status: Json, settings: Restore) -> bool:
+def _needs_snapshot(status: _SourceStatus, settings: Restore) -> bool:
     """Return whether a source's chain is too long to replay, or its first blocks are pruned."""
-    return bool(status["height"] >= settings.min_height or status["first_height"] > 0)
+    return status.height >= settings.min_height or status.first_height > 0
 
 
 def _restore_from_any(session: Session, home: Path, urls: list[str], settings: Restore) -> None:

@@ -131,8 +131,10 @@ def test_failed_restore_of_a_long_or_pruned_chain_leaves_the_volume_empty(
 ) -> None:
     node.documents["/v1/snapshot"] = problem(403, "snapshot_forbidden", "not listed")
     mounts.set_plan(restore={"own_urls": [], "min_height": 100, "url": node.url})
+    assert "missing required field `first_height`" in mounts.failure("observer-0", code=3)
+    node.status |= history
     assert "is on the chain" in mounts.failure("observer-0")
-    node.status |= {"chain_id": CHAIN_ID, **history}
+    node.status |= {"chain_id": CHAIN_ID}
     assert "not listed" in mounts.failure("observer-0", code=1)
     assert not (mounts.folder / "observer-0" / "data").exists()
 
