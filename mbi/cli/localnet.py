@@ -30,6 +30,7 @@ from mbi.cli.advance import advance
 from mbi.cli.common.base import PATH, MbiCommand, MbiGroup, Session
 from mbi.cli.common.confirm import YES_OPTION, confirm
 from mbi.cli.common.output import Output, escape_controls, print_stream_line
+from mbi.cli.common.signals import interrupt_on_signals
 from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.localnet import processes
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network
@@ -457,6 +458,7 @@ def _print_status(session: Session, network: LocalNetwork, *, is_stream: bool = 
     help="When the network is ready, write its description as JSON to this new file. The file "
     "is deleted on exit.",
 )
+@interrupt_on_signals(only_once=True)
 def dev(
     session: Session,
     validators: int,
@@ -481,7 +483,6 @@ def dev(
         raise UsageError(f"--ready-file {ready_file} already exists; delete it or choose another")
     nodes = plan_nodes(validators, observers, port)
     require_free_ports(nodes)
-    _install_shutdown_handlers()
     output = session.output
     directory = keep or Path(tempfile.mkdtemp(prefix="mbi-dev-"))
     written_file: Path | None = None
@@ -508,25 +509,6 @@ def dev(
     if keep is not None:
         restart = command_line("localnet", "start", keep)
         output.note(f"the network is kept in {keep}; restart it with: {restart}")
-
-
-def _install_shutdown_handlers() -> None:
-    """Raise ``KeyboardInterrupt`` on the first termination signal, and ignore later ones.
-
-    A second Ctrl-C would otherwise interrupt the cleanup and leave files behind.
-    """
-    signals = [signal.SIGINT, signal.SIGTERM]
-    # Under nohup, SIGHUP is already ignored and must stay ignored.
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
-        signals.append(signal.SIGHUP)
-
-    def interrupt(_number: int, _frame: object) -> None:
-        for number in signals:
-            signal.signal(number, signal.SIG_IGN)
-        raise KeyboardInterrupt
-
-    for number in signals:
-        signal.signal(number, interrupt)
 
 
 def _report_exits_forever(

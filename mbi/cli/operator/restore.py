@@ -13,7 +13,6 @@ The database is built in a *staging directory*, which is renamed when it is comp
 
 from __future__ import annotations
 
-import signal
 import sys
 import time
 from collections.abc import Generator, Iterator
@@ -25,6 +24,7 @@ import click
 
 from mbi.cli.common.base import MbiCommand, Session
 from mbi.cli.common.output import Output
+from mbi.cli.common.signals import interrupt_on_signals
 from mbi.cli.operator.home_options import force_option, setup_options
 from mbi.errors import IntegrityViolation, NotReady, UsageError, command_line
 from mbi.sdk.client import Client
@@ -127,7 +127,7 @@ def restore(
     require_no_database(home / DATA)
     # The member files, which list the node's peers, are validated now and written only on success.
     member_update = MemberUpdate(home, read_members(member_files))
-    with _interrupt_on_signals(), install_genesis(home, genesis_file, chain_id) as (genesis, _):
+    with interrupt_on_signals(), install_genesis(home, genesis_file, chain_id) as (genesis, _):
         # Hashing a large genesis takes long, so it is done before the download starts.
         genesis_block = GenesisBlock(genesis)
         # A node is asked before the download, because without a quorum it may send no snapshot.
@@ -232,24 +232,6 @@ class _Progress:
         if done == total or now_s >= self._printed_s + PROGRESS_INTERVAL_S:
             self._printed_s = now_s
             self._output.note(f"{label}: {done:,} of {total:,}")
-
-
-@contextmanager
-def _interrupt_on_signals() -> Iterator[None]:
-    """Treat SIGTERM and SIGHUP (a closed terminal) like Ctrl-C.
-
-    The signal then raises KeyboardInterrupt, so the cleanup code runs and undoes the restore.
-    """
-    signals = (signal.SIGTERM, signal.SIGHUP)
-    previous_handlers = {number: signal.getsignal(number) for number in signals}
-    for number, handler in previous_handlers.items():
-        if handler != signal.SIG_IGN:  # Under `nohup`, the restore must outlive its terminal.
-            signal.signal(number, signal.default_int_handler)
-    try:
-        yield
-    finally:
-        for number, handler in previous_handlers.items():
-            signal.signal(number, handler)
 
 
 @contextmanager

@@ -1,0 +1,33 @@
+"""Lets a long-running command clean up when it is asked to terminate."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+
+@contextmanager
+def interrupt_on_signals(*, only_once: bool = False) -> Iterator[None]:
+    """Raise ``KeyboardInterrupt`` on Ctrl-C, SIGTERM or SIGHUP (a closed terminal).
+
+    Args:
+        only_once: Whether to ignore later signals, so that they cannot interrupt the cleanup.
+    """
+    signals = [signal.SIGINT, signal.SIGTERM]
+    # Under nohup, SIGHUP is already ignored and must stay ignored.
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+        signals.append(signal.SIGHUP)
+
+    def interrupt(_number: int, _frame: object) -> None:
+        if only_once:
+            for number in signals:
+                signal.signal(number, signal.SIG_IGN)
+        raise KeyboardInterrupt
+
+    previous_handlers = {number: signal.signal(number, interrupt) for number in signals}
+    try:
+        yield
+    finally:
+        for number, handler in previous_handlers.items():
+            signal.signal(number, handler)
