@@ -450,9 +450,6 @@ def _print_status(session: Session, network: LocalNetwork, *, is_stream: bool = 
 
 @click.command(cls=MbiCommand, params=[*NETWORK_OPTIONS])
 @click.option(
-    "--keep", type=PATH, metavar="DIR", help="Create the network in DIR and keep it on exit."
-)
-@click.option(
     "--ready-file",
     type=PATH,
     help="When the network is ready, write its description as JSON to this new file. The file "
@@ -465,13 +462,12 @@ def dev(
     observers: int,
     port: int,
     seed: str | None,
-    keep: Path | None,
     ready_file: Path | None,
 ) -> None:
     r"""Run a temporary local network until Ctrl-C.
 
-    The network starts with funded test accounts, and its data is deleted on exit unless you use
-    --keep. All nodes listen on 127.0.0.1 only.
+    The network starts with funded test accounts, and its data is deleted on exit. For a network
+    that keeps its data, use `mbi localnet`. All nodes listen on 127.0.0.1 only.
 
     \b
     Examples:
@@ -484,7 +480,7 @@ def dev(
     nodes = plan_nodes(validators, observers, port)
     require_free_ports(nodes)
     output = session.output
-    directory = keep or Path(tempfile.mkdtemp(prefix="mbi-dev-"))
+    directory = Path(tempfile.mkdtemp(prefix="mbi-dev-"))
     written_file: Path | None = None
     try:
         with output.busy("creating keys, genesis and databases"):
@@ -502,13 +498,9 @@ def dev(
                 _print_banner(output, network)
                 _report_exits_forever(output, network, children)
     finally:
-        if keep is None:
-            shutil.rmtree(directory, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
         if written_file is not None:
             written_file.unlink(missing_ok=True)
-    if keep is not None:
-        restart = command_line("localnet", "start", keep)
-        output.note(f"the network is kept in {keep}; restart it with: {restart}")
 
 
 def _report_exits_forever(
