@@ -58,8 +58,6 @@ from node.home.files import create_file, replace_file
 from node.home.keyfiles import PRIVATE_FILE_MODE
 
 DIRECTORY_DEFAULT: Final = Path("localnet")
-REFRESH_INTERVAL_S: Final = 1.0
-"""Interval at which ``status --watch`` redraws its table."""
 POLL_INTERVAL_S: Final = 0.2
 """Interval at which ``logs --follow`` checks for new lines, and ``mbi dev`` for exited nodes."""
 LOG_LINES_DEFAULT: Final = 50
@@ -260,15 +258,8 @@ def stop(session: Session, network: LocalNetwork) -> None:
 
 @localnet.command()
 @_network_argument
-@click.option("--watch", is_flag=True, help="Refresh every second until Ctrl-C.")
-def status(session: Session, network: LocalNetwork, watch: bool) -> None:
+def status(session: Session, network: LocalNetwork) -> None:
     """Show the state and block height of each node."""
-    while watch:  # Only Ctrl-C ends this loop.
-        click.clear()
-        if not session.output.is_json:
-            print_stream_line(f"{network.directory} at {time.strftime('%H:%M:%S')}")
-        _print_status(session, network, is_stream=True)
-        time.sleep(REFRESH_INTERVAL_S)
     _print_status(session, network)
 
 
@@ -426,8 +417,8 @@ def _stop_nodes(session: Session, nodes: Sequence[NodeEntry]) -> list[str]:
     return killed
 
 
-def _print_status(session: Session, network: LocalNetwork, *, is_stream: bool = False) -> None:
-    """Print the nodes as a table, or as JSON with ``--json`` (on one line if ``is_stream``)."""
+def _print_status(session: Session, network: LocalNetwork) -> None:
+    """Print the nodes as a table, or as JSON with ``--json``."""
     output = session.output
     statuses = processes.node_statuses(network.nodes)
     document = {
@@ -435,10 +426,7 @@ def _print_status(session: Session, network: LocalNetwork, *, is_stream: bool = 
         "directory": str(network.directory),
         "nodes": statuses,
     }
-    if is_stream:
-        output.stream_item(document)
-    else:
-        output.document(document)
+    output.document(document)
     output.table(STATUS_COLUMNS, ([node[name] for name in STATUS_COLUMNS] for node in statuses))
     for node in statuses:
         if node.get("detail"):

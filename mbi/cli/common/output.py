@@ -58,11 +58,6 @@ class Output:
         if self.is_json:
             print_line(json_text(value))
 
-    def stream_item(self, value: Any) -> None:
-        """Print one line of a JSON stream. Does nothing in text mode."""
-        if self.is_json:
-            print_stream_line(json_text(value, indent=None))
-
     def text(self, line: str, style: str = "") -> None:
         """Print one line of the result. Does nothing in JSON mode."""
         if not self.is_json:
