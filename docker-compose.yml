@@ -81,7 +81,7 @@ services:
       args:
         BASE: ${BASE:-python:3.12-slim-bookworm}
         NATIVE: ${MBI_NATIVE:-0}
-    command: [localnet, init, /network, --containers, --validators, "4", --observers, "1"]
+    command: [localnet, init, --dir, /network, --containers, --validators, "4", --observers, "1"]
     # No node runs in this container, so the image's health check does not apply.
     healthcheck: {disable: true}
     network_mode: none

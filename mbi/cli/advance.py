@@ -22,8 +22,7 @@ COUNT: Final = click.IntRange(min=0, max=10**10)
 
 
 @click.command(cls=MbiCommand)
-@click.argument("directory", type=PATH, required=False)
-@click.option("--dir", "directory_option", type=PATH, help="Directory of the network.")
+@click.option("--dir", "directory", type=PATH, help="Directory of the network.")
 @click.option("--days", type=COUNT, default=0, help="Days to add.")
 @click.option("--hours", type=COUNT, default=0, help="Hours to add.")
 @click.option("--seconds", type=COUNT, default=0, help="Seconds to add.")
@@ -31,7 +30,6 @@ COUNT: Final = click.IntRange(min=0, max=10**10)
 def advance(
     session: Session,
     directory: Path | None,
-    directory_option: Path | None,
     days: int,
     hours: int,
     seconds: int,
@@ -42,21 +40,19 @@ def advance(
     All nodes move together, and the command returns once a block with the new time is final. Only
     `mbi localnet reset` moves the clock back.
 
-    Choose the network with DIRECTORY, --node or MBI_NODE. Without these, the command looks for a
+    Choose the network with --dir, --node or MBI_NODE. Without these, the command looks for a
     network in the current directory, then in ./localnet, and finally uses the network of `mbi dev`.
 
     \b
     Examples:
       mbi localnet advance --days 366
-      mbi localnet advance demo --to 2040-01-01T00:00Z
+      mbi localnet advance --dir demo --to 2040-01-01T00:00Z
     """
     duration_s = (days * 24 + hours) * 3600 + seconds
     has_duration = duration_s > 0
     if has_duration == (to is not None):  # Both were given, or neither.
         raise UsageError("give either --to, or a duration with --days, --hours or --seconds")
-    if directory is not None and directory_option is not None:
-        raise UsageError("give the directory either as an argument or with --dir")
-    _select_node(session, directory or directory_option)
+    _select_node(session, directory)
 
     client = session.client()
     now_ms = client.get("/v1/status")["now_ms"]
@@ -80,7 +76,7 @@ def _select_node(session: Session, directory: Path | None) -> None:
     either, the network is looked for in ``DEFAULT_DIRECTORIES``.
     """
     if directory is not None and "node" in session.flags:
-        raise UsageError("give either a directory or --node")
+        raise UsageError("give either --dir or --node")
     is_node_named = "node" in session.flags or bool(os.environ.get("MBI_NODE"))
     if directory is None and not is_node_named:
         existing = (path for path in DEFAULT_DIRECTORIES if (path / NETWORK_FILE).exists())
@@ -91,6 +87,6 @@ def _select_node(session: Session, directory: Path | None) -> None:
     if not running:
         raise OperationFailed(
             f"the network in {directory} is not running; name another network with --node, or "
-            f"start this one with: {command_line('localnet', 'start', directory)}"
+            f"start this one with: {command_line('localnet', 'start', '--dir', directory)}"
         )
     session.flags["node"] = running[0].http

@@ -86,11 +86,6 @@ GOVERNMENT_OPTION: Final = click.Option(
 CommandFunction = Callable[..., Any]
 
 
-def _network_argument(function: CommandFunction) -> CommandFunction:
-    """Like :func:`_network_option`, but also accept the directory as the argument ``DIRECTORY``."""
-    return click.argument("directory", type=PATH, required=False)(_network_option(function))
-
-
 def _node_argument(function: CommandFunction) -> CommandFunction:
     """Like :func:`_network_option`, but also add the argument ``NODE``, passed as ``name``."""
     return click.argument("name", metavar="NODE")(_network_option(function))
@@ -100,19 +95,15 @@ def _network_option(function: CommandFunction) -> CommandFunction:
     """Add the option ``--dir``, and pass the loaded network to the command as ``network``."""
 
     @functools.wraps(function)
-    def with_network(
-        *args: Any, directory_option: Path | None, directory: Path | None = None, **kwargs: Any
-    ) -> Any:
-        if directory is not None and directory_option is not None:
-            raise UsageError("specify the network either as DIRECTORY or with --dir, not both")
+    def with_network(*args: Any, directory: Path | None, **kwargs: Any) -> Any:
         is_inside_network = Path(NETWORK_FILE).exists()
         default_directory = Path() if is_inside_network else DIRECTORY_DEFAULT
-        network = load_network(directory or directory_option or default_directory)
+        network = load_network(directory or default_directory)
         return function(*args, network=network, **kwargs)
 
     return click.option(
         "--dir",
-        "directory_option",
+        "directory",
         type=PATH,
         help="Directory of the network.  "
         "[default: the current directory if it contains a network, otherwise ./localnet]",
@@ -125,10 +116,10 @@ def localnet() -> None:
 
     \b
     Example:
-      mbi localnet init demo && mbi localnet start demo
-      mbi localnet status demo
+      mbi localnet init --dir demo && mbi localnet start --dir demo
+      mbi localnet status --dir demo
       mbi localnet node stop gov-2 --dir demo
-      mbi localnet stop demo
+      mbi localnet stop --dir demo
 
     You can copy or move the directory of a stopped network. A copy has the same ports as the
     original, so only one of them can run at a time.
@@ -144,12 +135,14 @@ localnet.add_command(advance)
 
 
 @localnet.command(params=[*NETWORK_OPTIONS, GOVERNMENT_OPTION])
-@click.argument("directory", type=PATH, default=DIRECTORY_DEFAULT)
+@click.option(
+    "--dir", "directory", type=PATH, default=DIRECTORY_DEFAULT, help="Directory to create."
+)
 @click.option(
     "--containers",
     is_flag=True,
     help="Configure each node for its own container, with the node's name as host name. "
-    "If DIRECTORY already contains a network with the same nodes and seed, it is kept.",
+    "If the directory already contains a network with the same nodes and seed, it is kept.",
 )
 def init(
     session: Session,
@@ -161,15 +154,15 @@ def init(
     seed: str | None,
     containers: bool,
 ) -> None:
-    r"""Create a network in DIRECTORY.
+    r"""Create a network.
 
     This writes the genesis file, and the keys, configuration and database of each node. It does
     not start the nodes.
 
     \b
     Examples:
-      mbi localnet init demo --validators 7 --observers 2
-      mbi localnet init /network --containers
+      mbi localnet init --dir demo --validators 7 --observers 2
+      mbi localnet init --dir /network --containers
     """
     if containers and port != PORT_DEFAULT:
         raise UsageError(
@@ -182,13 +175,15 @@ def init(
     session.output.document(network.to_json(pids={}))
     session.output.text(f"network {network.chain_id[:16]} with {len(nodes)} nodes in {directory}")
     if not containers:
-        session.output.note(f"start it with: {command_line('localnet', 'start', directory)}")
+        session.output.note(
+            f"start it with: {command_line('localnet', 'start', '--dir', directory)}"
+        )
     if advice := chamber_size_advice(*chamber_sizes(nodes)):
         session.output.note(advice)
 
 
 @localnet.command(params=[*NETWORK_OPTIONS, GOVERNMENT_OPTION, YES_OPTION])
-@click.argument("directory", type=PATH, default=Path())
+@click.option("--dir", "directory", type=PATH, default=Path(), help="Directory to write to.")
 @click.option(
     "--source",
     type=PATH,
@@ -206,7 +201,7 @@ def compose(
     source: Path | None,
     yes: bool,
 ) -> None:
-    r"""Write a Docker Compose file to DIRECTORY.
+    r"""Write a Docker Compose file.
 
     This writes docker-compose.yml, and the matching Prometheus targets in
     deploy/monitoring/targets.json. Docker creates the keys when it first starts the network.
@@ -216,7 +211,7 @@ def compose(
 
     \b
     Example:
-      mbi localnet compose seven --validators 7 --observers 2 --port 26300
+      mbi localnet compose --dir seven --validators 7 --observers 2 --port 26300
       cd seven && docker compose up -d --build
     """
     nodes = plan_nodes(validators, observers, port, government, in_containers=True)
@@ -239,7 +234,7 @@ def compose(
 
 
 @localnet.command()
-@_network_argument
+@_network_option
 def start(session: Session, network: LocalNetwork) -> None:
     """Start or resume all nodes and wait until they are ready."""
     _start_nodes(network.nodes)
@@ -248,7 +243,7 @@ def start(session: Session, network: LocalNetwork) -> None:
 
 
 @localnet.command()
-@_network_argument
+@_network_option
 def stop(session: Session, network: LocalNetwork) -> None:
     """Stop all nodes."""
     running = [node.name for node in network.nodes if processes.process_of(node)]
@@ -257,7 +252,7 @@ def stop(session: Session, network: LocalNetwork) -> None:
 
 
 @localnet.command()
-@_network_argument
+@_network_option
 def status(session: Session, network: LocalNetwork) -> None:
     """Show the state and block height of each node."""
     _print_status(session, network)
@@ -295,7 +290,7 @@ def logs(session: Session, name: str, network: LocalNetwork, follow: bool, lines
 
 
 @localnet.command(params=[YES_OPTION])
-@_network_argument
+@_network_option
 def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
     """Stop the network and delete its blocks.
 

@@ -311,11 +311,11 @@ def load_network(directory: Path) -> LocalNetwork:
     except FileNotFoundError as error:
         raise UsageError(
             f"there is no local network in {directory}; create one with: "
-            + command_line("localnet", "init", directory)
+            + command_line("localnet", "init", "--dir", directory)
         ) from error
     except (msgspec.DecodeError, RecursionError) as error:
         raise UsageError(
-            f"{path} is invalid ({error}); create a new network with: mbi localnet init NEW_DIR"
+            f"{path} is invalid ({error}); create a new network with: mbi localnet init --dir NEW"
         ) from error
     # The homes in the file are never used, so that no command can reach outside the directory.
     nodes = tuple(replace(node, home=home_of(directory, node.name)) for node in network.nodes)

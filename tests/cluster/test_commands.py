@@ -117,12 +117,12 @@ def test_localnet_pauses_resumes_and_kills_one_node_while_the_others_continue(
     directory = cluster.network.directory
 
     def status_shows(state: str) -> bool:
-        states = [node["state"] for node in mbi_json(f"localnet status {directory}")["nodes"]]
+        states = [node["state"] for node in mbi_json(f"localnet status --dir {directory}")["nodes"]]
         assert states == [*["ready"] * len(cluster.validators), state]
         return True
 
     mbi(f"localnet node pause {name} --dir {directory}")
-    mbi(f"localnet start {directory}")  # This fails unless the paused node becomes ready.
+    mbi(f"localnet start --dir {directory}")  # This fails unless the paused node becomes ready.
     for action, state in (("pause", "paused"), ("start", "ready"), ("kill", "stopped")):
         mbi(f"localnet node {action} {name} --dir {directory}")
         wait_until(f"{name} is {state}", partial(status_shows, state))
@@ -132,14 +132,22 @@ def test_localnet_pauses_resumes_and_kills_one_node_while_the_others_continue(
 def test_printed_commands_can_be_pasted(tmp_path: Path) -> None:
     """They work with a space and a quote in the path, and without ``mbi`` on the ``PATH``."""
     directory = tmp_path / "don't keep me"
-    made = run(*MBI, "localnet", "init", str(directory), "--validators=1", f"--port={free_port(2)}")
+    made = run(
+        *MBI,
+        "localnet",
+        "init",
+        "--dir",
+        str(directory),
+        "--validators=1",
+        f"--port={free_port(2)}",
+    )
     assert made.returncode == 0, made.stderr
     start = made.stderr.partition("start it with: ")[2].splitlines()[0]
     try:
         started = run("/bin/sh", "-c", start, directory=tmp_path)
         assert started.returncode == 0, started.stderr
     finally:
-        stopped = run(*MBI, "localnet", "stop", str(directory))
+        stopped = run(*MBI, "localnet", "stop", "--dir", str(directory))
     assert "stopped 2 nodes" in stopped.stdout
 
 

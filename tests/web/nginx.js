@@ -63,7 +63,8 @@ async function waitForSuccess(url, child) {
 
 async function startNodes() {
   const options = ["--validators=1", "--observers=1", `--port=${firstPort}`, "--json"];
-  const init = run(process.env.MBI, "localnet", "init", join(directory, "network"), ...options);
+  const networkDirectory = join(directory, "network");
+  const init = run(process.env.MBI, "localnet", "init", "--dir", networkDirectory, ...options);
   const network = JSON.parse(init);
   for (const node of network.nodes) {
     const file = join(node.home, "config.toml");

@@ -84,7 +84,7 @@ test("the HTTP example makes a payment", () =>
   assert.match(runInTerminal(overHttp), /"status":"finalized"/));
 
 test("the example of a second network runs alongside the first network", (context) => {
-  context.after(() => runInTerminal(".venv/bin/mbi localnet stop demo"));
+  context.after(() => runInTerminal(".venv/bin/mbi localnet stop --dir demo"));
   assert.match(runInTerminal(second), /com-1.*stopped.*INTACT.*transactions +1\n/s);
 });
 

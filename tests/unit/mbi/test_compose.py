@@ -25,7 +25,7 @@ SIZES: Final = (
 
 def write(options: str) -> Any:
     """Write a compose file to the folder ``net``, and return its content."""
-    mbi(f"localnet compose net {options}")
+    mbi(f"localnet compose --dir net {options}")
     return yaml.safe_load(Path("net", COMPOSE_FILE).read_text())
 
 
@@ -95,11 +95,11 @@ def test_special_characters_are_neither_yaml_nor_variables() -> None:
 def test_different_file_is_replaced_only_after_confirmation() -> None:
     before = write("")
     assert write("") == before
-    assert "--yes" in mbi("localnet compose net --validators 7", 2).err
+    assert "--yes" in mbi("localnet compose --dir net --validators 7", 2).err
     assert yaml.safe_load(Path("net", COMPOSE_FILE).read_text()) == before
     assert "gov-4" in write("--validators 7 --yes")["services"]
 
 
 def test_source_that_is_not_a_clone_is_rejected() -> None:
-    assert "does not contain Dockerfile" in mbi_error("localnet compose net --source .")
+    assert "does not contain Dockerfile" in mbi_error("localnet compose --dir net --source .")
     assert not Path("net").exists()

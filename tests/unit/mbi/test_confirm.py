@@ -45,10 +45,10 @@ def test_only_yes_on_a_terminal_confirms(
 
 
 def test_json_does_not_imply_yes() -> None:
-    mbi("localnet init net --validators 1 --observers 0")
-    assert "--yes" in mbi_error("localnet reset net")
-    assert "--yes" in mbi_json("localnet reset net", 2)["error"]["detail"]
-    mbi("localnet reset net --yes")
+    mbi("localnet init --dir net --validators 1 --observers 0")
+    assert "--yes" in mbi_error("localnet reset --dir net")
+    assert "--yes" in mbi_json("localnet reset --dir net", 2)["error"]["detail"]
+    mbi("localnet reset --dir net --yes")
 
 
 def test_preview_goes_to_stderr_and_cannot_be_forged(capsys: pytest.CaptureFixture[str]) -> None:

@@ -10,7 +10,7 @@ Run ``python -m tools.measure.aged_chain`` with one of these commands::
     prune             # disk use after each retention period
     memory            # start-up memory with ten million synthetic records
 
-``DIR`` becomes an ordinary local network, which ``mbi localnet start DIR`` can run. Its chain has
+``DIR`` becomes an ordinary local network, which ``mbi localnet start`` can run. Its chain has
 real signatures and certificates, and is written by the node's own execution and storage code. The
 measurements run on a temporary copy, so one chain serves many of them. Each prints JSON lines.
 
