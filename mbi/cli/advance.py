@@ -17,25 +17,13 @@ from mbi.localnet.network import NETWORK_FILE, load_network
 
 DEFAULT_DIRECTORIES: Final = (Path(), Path("localnet"))
 """Where to look for a network if the user names none. ``Path()`` is the current directory."""
-COUNT: Final = click.IntRange(min=0, max=10**10)
-"""Parameter type for a number of days, hours or seconds."""
 
 
 @click.command(cls=MbiCommand)
 @click.option("--dir", "directory", type=PATH, help="Directory of the network.")
-@click.option("--days", type=COUNT, default=0, help="Days to add.")
-@click.option("--hours", type=COUNT, default=0, help="Hours to add.")
-@click.option("--seconds", type=COUNT, default=0, help="Seconds to add.")
-@click.option("--to", metavar="TIME", help="Move to this ISO 8601 time, with a time zone.")
-def advance(
-    session: Session,
-    directory: Path | None,
-    days: int,
-    hours: int,
-    seconds: int,
-    to: str | None,
-) -> None:
-    r"""Move the clock of a running local network forward.
+@click.argument("target", metavar="DURATION|TIME")
+def advance(session: Session, directory: Path | None, target: str) -> None:
+    r"""Move the clock of a running local network forward, by a duration or to a time.
 
     All nodes move together, and the command returns once a block with the new time is final. Only
     `mbi localnet reset` moves the clock back.
@@ -45,23 +33,16 @@ def advance(
 
     \b
     Examples:
-      mbi localnet advance --days 366
-      mbi localnet advance --dir demo --to 2040-01-01T00:00Z
+      mbi localnet advance 366d
+      mbi localnet advance 2040-01-01T00:00Z --dir demo
     """
-    duration_s = (days * 24 + hours) * 3600 + seconds
-    has_duration = duration_s > 0
-    if has_duration == (to is not None):  # Both were given, or neither.
-        raise UsageError("give either --to, or a duration with --days, --hours or --seconds")
     _select_node(session, directory)
 
     client = session.client()
     now_ms = client.get("/v1/status")["now_ms"]
-    if to is None:
-        target_ms = now_ms + duration_s * 1000
-    else:
-        # `parse_time` normally reads a date without a time as the end of that day, which would be
-        # surprising here. `is_start` makes it reject such a date instead.
-        target_ms = parse_time(to, "--to", now_ms, is_start=True)
+    # `parse_time` normally reads a date without a time as the end of that day, which would be
+    # surprising here. `is_start` makes it reject such a date instead.
+    target_ms = parse_time(target, "DURATION|TIME", now_ms, is_start=True)
     if target_ms < now_ms:
         raise UsageError(f"the clock cannot move back, and it already shows {time_text(now_ms)}")
     state = client.post("/dev/clock", {"now_ms": target_ms})

@@ -37,7 +37,7 @@ def test_clock_moves_on_all_nodes_until_the_network_is_reset(tmp_path: Path) -> 
         before = first.api.status()
         observer.terminate()
 
-        moved = mbi_json(f"localnet advance --days 366 --node {first.entry.http}")
+        moved = mbi_json(f"localnet advance 366d --node {first.entry.http}")
         assert moved["time_ms"] >= before["now_ms"] + YEAR_MS
         assert first.api.status()["state_root"] == before["state_root"]
         observer.start()
@@ -52,7 +52,7 @@ def test_clock_moves_on_all_nodes_until_the_network_is_reset(tmp_path: Path) -> 
 
         assert post(observer, "/dev/clock", now_ms=0).document["now_ms"] >= moved["now_ms"]
         assert post(observer, "/dev/clock", now_ms=10**13).document["code"] == "invalid_body"
-        back = mbi(f"localnet advance --to 2020-01-01T00:00Z --node {first.entry.http}", code=2)
+        back = mbi(f"localnet advance 2020-01-01T00:00Z --node {first.entry.http}", code=2)
         assert "cannot move back" in back.err
 
         cluster.stop()

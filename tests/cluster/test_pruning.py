@@ -38,7 +38,7 @@ def prune_the_history_so_far(cluster: Cluster) -> None:
 
     # Whole spans are pruned, and only if a later block is older than the retention too.
     add_blocks_until(lambda: first.api.height() > SPAN_HEIGHTS)
-    mbi(f"localnet advance --dir {cluster.network.directory} --hours 1")
+    mbi(f"localnet advance --dir {cluster.network.directory} 1h")
     add_blocks_until(lambda: all(node.api.status()["first_height"] for node in cluster.running))
 
 
