@@ -25,12 +25,12 @@ from typing import Any, Final, Literal
 
 import click
 
-from ledger.values import units_text
-from mbi.cli.advance import advance
+from ledger.values import time_text, units_text
 from mbi.cli.common.base import PATH, MbiCommand, MbiGroup, Session
 from mbi.cli.common.confirm import YES_OPTION, confirm
 from mbi.cli.common.output import Output, escape_controls, print_stream_line
 from mbi.cli.common.signals import interrupt_on_signals
+from mbi.cli.common.units import parse_time
 from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.localnet import processes
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network
@@ -129,9 +129,6 @@ def localnet() -> None:
     chamber. In production, give each chamber an odd number of validators, so that even a fully
     malicious chamber cannot fork the chain.
     """
-
-
-localnet.add_command(advance)
 
 
 @localnet.command(params=[*NETWORK_OPTIONS, GOVERNMENT_OPTION])
@@ -302,6 +299,61 @@ def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
         reset_network(network)
     message = f"reset {network.directory} to its genesis state"
     session.output.result({"reset": str(network.directory)}, message)
+
+
+@localnet.command()
+@click.option("--dir", "directory", type=PATH, help="Directory of the network.")
+@click.argument("target", metavar="DURATION|TIME")
+def advance(session: Session, directory: Path | None, target: str) -> None:
+    r"""Move the clock of a running local network forward, by a duration or to a time.
+
+    All nodes move together, and the command returns once a block with the new time is final. Only
+    `mbi localnet reset` moves the clock back.
+
+    Choose the network with --dir, --node or MBI_NODE. Without these, the command looks for a
+    network in the current directory, then in ./localnet, and finally uses the network of `mbi dev`.
+
+    \b
+    Examples:
+      mbi localnet advance 366d
+      mbi localnet advance 2040-01-01T00:00Z --dir demo
+    """
+    _select_node(session, directory)
+
+    client = session.client()
+    now_ms = client.get("/v1/status")["now_ms"]
+    # `parse_time` normally reads a date without a time as the end of that day, which would be
+    # surprising here. `is_start` makes it reject such a date instead.
+    target_ms = parse_time(target, "DURATION|TIME", now_ms, is_start=True)
+    if target_ms < now_ms:
+        raise UsageError(f"the clock cannot move back, and it already shows {time_text(now_ms)}")
+    state = client.post("/dev/clock", {"now_ms": target_ms})
+    text = f"the time is now {time_text(state['now_ms'])}, as of block {state['height']}"
+    session.output.result(state, text)
+
+
+def _select_node(session: Session, directory: Path | None) -> None:
+    """Point the session's client at a running node of the network in ``directory``.
+
+    If ``directory`` is None, a node given with --node or MBI_NODE is used. If there is no such node
+    either, the network is looked for in the current directory and in ./localnet.
+    """
+    if directory is not None and "node" in session.flags:
+        raise UsageError("give either --dir or --node")
+    is_node_named = "node" in session.flags or bool(os.environ.get("MBI_NODE"))
+    if directory is None and not is_node_named:
+        candidates = (Path(), DIRECTORY_DEFAULT)
+        existing = (path for path in candidates if (path / NETWORK_FILE).exists())
+        directory = next(existing, None)
+    if directory is None:
+        return  # The session keeps its configured node, by default a node of `mbi dev`.
+    running = [node for node in load_network(directory).nodes if processes.process_of(node)]
+    if not running:
+        raise OperationFailed(
+            f"the network in {directory} is not running; name another network with --node, or "
+            f"start this one with: {command_line('localnet', 'start', '--dir', directory)}"
+        )
+    session.flags["node"] = running[0].http
 
 
 @localnet.group("node")
