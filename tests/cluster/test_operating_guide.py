@@ -12,9 +12,10 @@ import pytest
 from mbi.cli.operator.homes import own_node_url
 from mbi.sdk.client import Client
 from node.home.config import load_config
+from node.home.directory import read_node_key
 from tests.cluster.consortium import Consortium
 from tests.cluster.waiting import wait_until
-from tests.unit.mbi.commands import mbi, mbi_json
+from tests.unit.mbi.commands import mbi
 
 FOUNDERS: Final = ["ministry", "registry", "bank-one", "bank-two"]
 FOUNDING_COMMANDS_MAX: Final = 20
@@ -96,7 +97,7 @@ def test_members_found_a_network_and_change_it_without_pasting_a_key(
     consortium.follow("Revoking a stolen node key")
     replaced = approve_and_wait(consortium, epoch=3)
     assert replaced.keys() == joined.keys() - {"bank-three-1"} | {"bank-three-2"}
-    stolen_id = mbi_json("node id --home bank-three/node.revoked")["node_id"]
+    stolen_id = read_node_key(Path("bank-three/node.revoked")).node_id.hex()
     assert stolen_id == joined["bank-three-1"]["node_key"]
 
     def stolen_key_is_rejected() -> bool:

@@ -22,10 +22,10 @@ from ledger.values import PublicKey, parse_address
 from mbi.cli.common.base import path_segment
 from mbi.cli.operator.change_preview import current_validators
 from mbi.cli.operator.homes import load_config_and_keys
-from mbi.cli.operator.node import node_key
 from mbi.errors import UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
+from node.home.directory import read_node_key
 from node.home.members import read_members
 
 
@@ -130,7 +130,7 @@ def _joining_validator(
     A node that is already a validator keeps its name and, by default, its organisation.
     """
     config, keys = load_config_and_keys(home)
-    joining_node_key = PublicKey(node_key(home))
+    joining_node_key = PublicKey(read_node_key(home).node_id)
     name = config.name
     for validator in validators:
         if validator.node_key == joining_node_key:

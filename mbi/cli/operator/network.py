@@ -45,13 +45,12 @@ from mbi.cli.operator.change_preview import (
 )
 from mbi.cli.operator.change_proposal import ProposalOptions, build_change
 from mbi.cli.operator.homes import load_config_and_keys, use_own_node
-from mbi.cli.operator.node import node_key
 from mbi.cli.tx.files import UnsignedTransaction
 from mbi.cli.tx.sending import send, sending_options
 from mbi.errors import UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
-from node.home.directory import read_genesis
+from node.home.directory import read_genesis, read_node_key
 
 CHANGE_VALIDITY_MS: Final = 6 * DAY_MS
 """Time allowed for collecting signatures. The protocol rejects a change that expires more than 7
@@ -345,7 +344,7 @@ def _own_key_dangers(change: Change, home: Path, keys: Iterable[SigningKey]) -> 
     """
     if not isinstance(change, SetValidators):
         return []
-    own_node_key = node_key(home)
+    own_node_key = PublicKey(read_node_key(home).node_id)
     own_consensus_keys = {key.public_key for key in keys}
     return [
         f"{validator.name} could not vote, because {home} has only one of its two keys"

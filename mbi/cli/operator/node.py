@@ -152,6 +152,7 @@ def peers(
     """
     from mbi.cli.operator.homes import MemberUpdate
     from node.home.config import load_config
+    from node.home.directory import read_node_key
     from node.home.members import load_peers, read_members
 
     config = load_config(home, os.environ)
@@ -162,7 +163,7 @@ def peers(
     if previews:
         confirm("Change the peers of this node?", yes=yes)
         update.apply()
-    own_id = node_key(home).hex()
+    own_id = read_node_key(home).node_id.hex()
     entries = [
         {"name": peer.name, "address": peer.address, "node_id": peer.node_id}
         for peer in load_peers(home, config)
@@ -170,26 +171,3 @@ def peers(
     ]
     session.output.document({"peers": entries, "previews": [item.to_json() for item in previews]})
     session.output.table(["name", "address", "node_id"], (list(item.values()) for item in entries))
-
-
-@node.command("id")
-@home_option
-def node_id(session: Session, home: Path) -> None:
-    r"""Print a node's id.
-
-    The id is the public key that the node uses for peer-to-peer connections. It appears as
-    `node_key` in the member file.
-
-    \b
-    Example:
-      mbi node id --home localnet/nodes/gov-1
-    """
-    id_hex = node_key(home).hex()
-    session.output.result({"node_id": id_hex}, id_hex)
-
-
-def node_key(home: Path) -> bytes:
-    """Return a node's 32-byte peer-to-peer public key, which is also its node id."""
-    from node.home.directory import read_node_key
-
-    return read_node_key(home).node_id
