@@ -174,16 +174,6 @@ def verify(session: Session, file: Path, shows_all: bool) -> None:
         session.output.warn(warning)
 
 
-@genesis.command("hash")
-@_file_argument
-def print_hash(session: Session, file: Path) -> None:
-    """Print the chain id of a genesis file."""
-    content = read_genesis_file(file)
-    # The chain id is the hash of the whole genesis. "genesis_hash" is the hash of block 0.
-    hashes = {"chain_id": chain_id(content).hex(), "genesis_hash": genesis_hash(content).hex()}
-    session.output.result(hashes, hashes["chain_id"])
-
-
 def _dropped_anchor_warnings(anchors_since_ms: int) -> list[str]:
     since = time_text(anchors_since_ms)
     return [

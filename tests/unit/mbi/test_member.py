@@ -47,7 +47,6 @@ def test_genesis_shows_every_claim_and_is_written_only_after_confirmation() -> N
     assert "no organisation has the `membership` power" in asked
     created = mbi_json(f"{GENESIS} a.toml b.toml --out g.json --yes")
     assert mbi_json("genesis verify g.json") == created
-    assert mbi("genesis hash g.json").out.strip() == created["chain_id"]
     keys = [key for file in ("a.toml", "b.toml") for key in read_member(Path(file)).public_keys()]
     claims = ["powers e_money, land", "licences e_money, membership", "chamber commercial"]
     for shown in (asked, mbi("genesis verify g.json").out):
