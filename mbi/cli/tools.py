@@ -57,7 +57,6 @@ def _missing_peers(session: Session) -> list[Json] | None:
 
 
 @click.command(cls=MbiCommand)
-@click.option("--ready", is_flag=True, help="Wait until the node is ready (the default).")
 @click.option(
     "--height", type=click.IntRange(min=0), help="Wait until the node has executed this block."
 )
@@ -66,20 +65,20 @@ def _missing_peers(session: Session) -> list[Json] | None:
     metavar="VALIDATOR",
     help="Wait until the validators that vote form a quorum without this one.",
 )
-def wait(session: Session, ready: bool, height: int | None, can_stop: str | None) -> None:
+def wait(session: Session, height: int | None, can_stop: str | None) -> None:
     r"""Wait until a node is ready, a height is reached, or a validator can be stopped safely.
 
-    The command gives up after 60 seconds, or after --timeout.
+    Without --height or --can-stop, the command waits until the node is ready. It gives up after
+    60 seconds, or after --timeout.
 
     \b
     Examples:
-      mbi wait --ready --timeout 30
+      mbi wait --timeout 30
       mbi wait --height 100 --node http://127.0.0.1:26111
       mbi wait --can-stop gov-1
     """
-    conditions = [ready, height is not None, can_stop is not None]
-    if sum(conditions) > 1:
-        raise UsageError("specify only one of --ready, --height and --can-stop")
+    if height is not None and can_stop is not None:
+        raise UsageError("specify either --height or --can-stop, not both")
     timeout_s = session.wait_timeout_s(WAIT_TIMEOUT_S)
     client = session.client()
     deadline = time.monotonic() + timeout_s

@@ -111,7 +111,7 @@ def test_killed_node_is_reported_and_the_others_continue(dev: Dev) -> None:
     wait_until("the node's exit is reported", lambda: expected in ERRORS.read_text())
     mbi(f"{PAY} bob")
     restarted = mbi_json(f"localnet node start com-1 --dir {dev.directory}")
-    mbi(f"wait --ready --node {victim['http']} --timeout {DEADLINE_S}")
+    mbi(f"wait --node {victim['http']} --timeout {DEADLINE_S}")
     code, printed = dev.stop(signal.SIGTERM)
     assert code == 0
     assert json.loads(printed) == dev.document

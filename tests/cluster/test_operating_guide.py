@@ -62,7 +62,7 @@ def test_members_found_a_network_and_change_it_without_pasting_a_key(
     assert len(consortium.commands) <= FOUNDING_COMMANDS_MAX
     assert len({Path(member, "genesis.json").read_bytes() for member in FOUNDERS}) == 1
     for member in FOUNDERS:
-        consortium.query(member, "wait --ready")
+        consortium.query(member, "wait")
     assert consortium.query("ministry", "status")["dev"] is False
     wait_until(
         "all peers connect", lambda: consortium.query("bank-one", "status")["missing_peers"] == []
@@ -90,7 +90,7 @@ def test_members_found_a_network_and_change_it_without_pasting_a_key(
     consortium.follow("Finishing a key rotation")
     consortium.stop("bank-two")
     consortium.run("bank-two", "mbi node start --home node")
-    consortium.query("bank-two", "wait --ready")
+    consortium.query("bank-two", "wait")
     assert consortium.query("bank-two", "status")["role"] == "validator"
 
     consortium.stop("bank-three")
@@ -119,12 +119,12 @@ def restore_a_validator_twice(consortium: Consortium) -> None:
     config.write_text(settings.replace("# retention_s", "retention_s"))
     consortium.stop("ministry")
     consortium.run("ministry", "mbi node start --home node")
-    consortium.query("ministry", "wait --ready")
+    consortium.query("ministry", "wait")
     *_, last = consortium.query("ministry", "audit checkpoints")["items"]
     consortium.placeholders["EPOCH:HASH"] = last["checkpoint"]
     for heading in ("Restoring a node from a snapshot", "Restoring from a file"):
         consortium.stop("bank-two")
         consortium.follow(heading)
-        consortium.query("bank-two", "wait --ready")
+        consortium.query("bank-two", "wait")
         assert consortium.query("bank-two", "status")["role"] == "validator"
     consortium.follow("Pruning")

@@ -49,7 +49,7 @@ initContainers:
   {{- range $index, $url := $urls }}
   - name: wait-{{ $index }}
     {{- include "mbi.container" $ | nindent 4 }}
-    args: [wait, --ready, --node, {{ quote $url }}, --timeout, "1800"]
+    args: [wait, --node, {{ quote $url }}, --timeout, "1800"]
     resources: {{ toJson $.Values.observer.resources }}
   {{- end }}
 containers:
