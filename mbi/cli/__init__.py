@@ -53,6 +53,10 @@ def cli() -> None:
       mbi bench run               find the maximum throughput
 
     \b
+    Shell completion (or zsh_source, fish_source):
+      eval "$(_MBI_COMPLETE=bash_source mbi)"
+
+    \b
     Exit codes:
         0  success
         1  operation failed

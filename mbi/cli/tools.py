@@ -1,4 +1,4 @@
-"""Utility commands: ``mbi status``, ``wait``, ``version`` and ``completions``."""
+"""The commands ``mbi status``, ``mbi wait`` and ``mbi version``."""
 
 from __future__ import annotations
 
@@ -7,10 +7,8 @@ import time
 from typing import Any, Final
 
 import click
-from click.shell_completion import get_completion_class
 
 from mbi.cli.common.base import MbiCommand, Session
-from mbi.cli.common.output import print_line
 from mbi.errors import MbiError, NotReady, OutcomeUnknown, Unreachable, UsageError
 from mbi.results import Json
 from mbi.versions import dependency_versions, installed_version
@@ -141,22 +139,3 @@ def version(session: Session) -> None:
             **dependency_versions(),
         }
     )
-
-
-@click.command(cls=MbiCommand)
-@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
-def completions(_: Session, shell: str) -> None:
-    r"""Print a shell completion script.
-
-    \b
-    Examples:
-      mbi completions bash > ~/.local/share/bash-completion/completions/mbi
-      mbi completions zsh > ~/.zfunc/_mbi
-    """
-    root_command = click.get_current_context().find_root().command
-    completion_class = get_completion_class(shell)
-    assert completion_class is not None
-    completion = completion_class(
-        root_command, ctx_args={}, prog_name="mbi", complete_var="_MBI_COMPLETE"
-    )
-    print_line(completion.source())

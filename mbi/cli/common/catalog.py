@@ -76,6 +76,5 @@ COMMANDS: Final = {
     ),
     "wait": CommandEntry("mbi.cli.tools", "Wait until a node is ready or reaches a block height."),
     "version": CommandEntry("mbi.cli.tools", "Print the versions of mbi and its dependencies."),
-    "completions": CommandEntry("mbi.cli.tools", "Print a shell completion script."),
 }
 """All top-level commands by name, in the order in which ``mbi --help`` lists them."""
