@@ -51,7 +51,7 @@ COMMANDS: Final = {
     "localnet": CommandEntry(
         "mbi.cli.localnet", "Create and run a local network in the background."
     ),
-    "status": CommandEntry("mbi.cli.tools", "Show the height, role and readiness of a node."),
+    "status": CommandEntry("mbi.cli.status", "Show the height, role and readiness of a node."),
     "node": CommandEntry("mbi.cli.operator.node", "Run and inspect a single node."),
     "pod": CommandEntry("mbi.pods.command", "Prepare and stop nodes on Kubernetes."),
     "member": CommandEntry(
@@ -74,7 +74,7 @@ COMMANDS: Final = {
     "audit": CommandEntry(
         "mbi.cli.operator.audit", "Verify the chain and proofs without trusting a node."
     ),
-    "wait": CommandEntry("mbi.cli.tools", "Wait until a node is ready or reaches a block height."),
-    "version": CommandEntry("mbi.cli.tools", "Print the versions of mbi and its dependencies."),
+    "wait": CommandEntry("mbi.cli.status", "Wait until a node is ready or reaches a block height."),
+    "version": CommandEntry("mbi.cli.status", "Print the versions of mbi and its dependencies."),
 }
 """All top-level commands by name, in the order in which ``mbi --help`` lists them."""
