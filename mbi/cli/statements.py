@@ -25,7 +25,7 @@ from mbi.cli.common.base import (
     path_segment,
     require_asset_id,
 )
-from mbi.errors import IntegrityViolation, UsageError
+from mbi.errors import IntegrityViolation, Unreachable, UsageError
 from node.home.files import create_file
 from node.http import statement_csv
 
@@ -33,6 +33,8 @@ PAGE_ITEMS: Final = 100
 """The largest page that a node serves."""
 PROGRESS_ITEMS: Final = 10_000
 """A command prints a progress message each time it has read this many more items."""
+CSV_LAST_ROW_START: Final = b",,,end,"
+"""A complete CSV statement ends with a row of the kind ``end``."""
 HEIGHT: Final = click.IntRange(min=0)
 
 _height_option = click.option(
@@ -68,32 +70,41 @@ def account_statement(
 
     ADDRESS is an account address or the name of one of your keys. A time needs its offset from UTC,
     as in 2027-01-31T17:00+08:00. The CSV file is written only once the statement is complete.
+    It can have up to 64 MiB, or about 250,000 lines. Split a longer statement into periods.
 
     \b
     Examples:
       mbi account statement alice
       mbi account statement alice --asset issuer/MYR --from 2027-01-01 --to 2027-01-31 --csv jan.csv
     """
-    if csv_path == Path("-"):
-        raise UsageError("--csv needs the name of a file; to print the statement, omit --csv")
-    if csv_path is not None and csv_path.exists():  # Fail before a long download.
-        raise UsageError(f"{csv_path} already exists; choose another name")
     path = f"/v1/accounts/{path_segment(session.resolve_address(address))}/statement"
-    statement = read_list(session, path, {**filters, "from": start, "to": end, "order": "asc"})
+    query = {**filters, "from": start, "to": end, "order": "asc"}
+    if csv_path is not None:
+        _download_csv(session, f"{path}.csv", query, csv_path)
+        return
+    statement = read_list(session, path, query)
     lines = statement["items"]
     output = session.output
-    if csv_path is None:
-        output.document(statement)
-        columns = ("time", "block", "kind", "asset", "amount", "balance", "counterparty", "memo")
-        output.table(columns, map(_statement_row, lines))
-    else:
-        last_row = statement_csv.format_end(statement, len(lines))
-        text = statement_csv.HEADING + statement_csv.format_lines(lines) + last_row
-        create_file(csv_path, text.encode())
-        del statement["items"]
-        output.document({**statement, "file": str(csv_path), "lines": len(lines)})
-        output.note(f"wrote {csv_path}")
+    output.document(statement)
+    columns = ("time", "block", "kind", "asset", "amount", "balance", "counterparty", "memo")
+    output.table(columns, map(_statement_row, lines))
     output.note(f"Lines: {len(lines)}. {statement_csv.describe_period(statement)}", style="")
+
+
+def _download_csv(
+    session: Session, path: str, query: Mapping[str, str | int | None], file: Path
+) -> None:
+    if file == Path("-"):
+        raise UsageError("--csv needs the name of a file; to print the statement, omit --csv")
+    if file.exists():  # Fail before a long download.
+        raise UsageError(f"{file} already exists; choose another name")
+    content = session.client().download(path, **query)
+    # A proxy can make a broken download look like a complete response.
+    last_row = content.rstrip().rpartition(b"\n")[2]
+    if not last_row.startswith(CSV_LAST_ROW_START):
+        raise Unreachable(f"the statement arrived incomplete, so {file} was not written; try again")
+    create_file(file, content)
+    session.output.result({"file": str(file)}, f"wrote {file}")
 
 
 def _statement_row(line: Mapping[str, Any]) -> list[Any]:

@@ -163,7 +163,7 @@ class AsyncClient:
         return self._iterate(queries.items(self._pool, path, limit, query))
 
     async def download(self, path: str, **query: str | int | None) -> bytes:
-        """Return a block or a proof in its binary form."""
+        """Return a block or a proof in its binary form, or a statement as a CSV file."""
         return await self._run(queries.download(self._pool, path, query))
 
     def snapshot(self) -> AsyncGenerator[bytes, None]:

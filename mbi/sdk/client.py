@@ -274,7 +274,7 @@ class Client:
         return self._iterate(queries.items(self._pool, path, limit, query))
 
     def download(self, path: str, **query: str | int | None) -> bytes:
-        """Return a block or a proof in its binary form."""
+        """Return a block or a proof in its binary form, or a statement as a CSV file."""
         return self._run(queries.download(self._pool, path, query))
 
     def snapshot(self) -> Generator[bytes, None, None]:

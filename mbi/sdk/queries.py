@@ -148,8 +148,9 @@ def post(pool: NodePool, path: str, document: Any, *, repeatable: bool) -> Steps
 
 
 def download(pool: NodePool, path: str, query: Query) -> Steps[bytes]:
-    """Return the msgpack form of a block or a proof."""
-    call = Call(path=path, query=query, accept=MSGPACK, wait_s=PROOF_WAIT_S)
+    """Return the msgpack form of a block or a proof, or a CSV file."""
+    media_type = "text/csv" if path.endswith(".csv") else MSGPACK
+    call = Call(path=path, query=query, accept=media_type, wait_s=PROOF_WAIT_S)
     content: bytes = yield from pool.send(call)
     return content
 

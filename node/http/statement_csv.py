@@ -1,4 +1,4 @@
-"""The CSV form of a statement, which both the node and the ``mbi`` command write.
+"""The CSV form of a statement.
 
 A statement has one *line* for each debit or credit of an account. The API returns the lines in
 *pages* (``/v1/accounts/{address}/statement``), and the functions here take lines and pages as
