@@ -26,7 +26,14 @@ from typing import Any, Final, Literal
 import click
 
 from ledger.values import time_text, units_text
-from mbi.cli.common.base import PATH, MbiCommand, MbiGroup, Session
+from mbi.cli.common.base import (
+    PATH,
+    TIMEOUT_OPTION,
+    LocalCommand,
+    LocalGroup,
+    MbiCommand,
+    Session,
+)
 from mbi.cli.common.confirm import YES_OPTION, confirm
 from mbi.cli.common.output import Output, escape_controls, print_stream_line
 from mbi.cli.common.signals import interrupt_on_signals
@@ -110,7 +117,7 @@ def _network_option(function: CommandFunction) -> CommandFunction:
     )(with_network)
 
 
-@click.group(cls=MbiGroup)
+@click.group(cls=LocalGroup)
 def localnet() -> None:
     r"""Create and run a local network in the background.
 
@@ -230,7 +237,7 @@ def compose(
     session.output.note(f"start the network with: {cd_prefix}docker compose up -d --build")
 
 
-@localnet.command()
+@localnet.command(params=[TIMEOUT_OPTION])
 @_network_option
 def start(session: Session, network: LocalNetwork) -> None:
     """Start or resume all nodes and wait until they are ready."""
@@ -301,7 +308,7 @@ def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
     session.output.result({"reset": str(network.directory)}, message)
 
 
-@localnet.command()
+@localnet.command(cls=MbiCommand)
 @click.option("--dir", "directory", type=PATH, help="Directory of the network.")
 @click.argument("target", metavar="DURATION|TIME")
 def advance(session: Session, directory: Path | None, target: str) -> None:
@@ -403,7 +410,7 @@ def _stop_kill_or_pause_node(
     session.output.result(document, f"node {node.name} {new_state}")
 
 
-@node_group.command("start")
+@node_group.command("start", params=[TIMEOUT_OPTION])
 @_node_argument
 @click.option("--no-wait", is_flag=True, help="Do not wait until the node is ready.")
 def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool) -> None:
@@ -417,7 +424,7 @@ def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool
     session.output.result(processes.node_status(node), f"node {name} started")
 
 
-@node_group.command("add")
+@node_group.command("add", params=[TIMEOUT_OPTION])
 @_node_argument
 def node_add(session: Session, name: str, network: LocalNetwork) -> None:
     r"""Create a node with new keys and start it.
@@ -483,7 +490,7 @@ def _print_status(session: Session, network: LocalNetwork) -> None:
 # --- mbi dev --------------------------------------------------------------------------------------
 
 
-@click.command(cls=MbiCommand, params=[*NETWORK_OPTIONS])
+@click.command(params=[*NETWORK_OPTIONS, TIMEOUT_OPTION], cls=LocalCommand)
 @click.option(
     "--ready-file",
     type=PATH,

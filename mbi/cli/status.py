@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from mbi.cli.common.base import MbiCommand, Session
+from mbi.cli.common.base import LocalCommand, MbiCommand, Session
 from mbi.errors import MbiError, NotReady, OutcomeUnknown, Unreachable, UsageError
 from mbi.results import Json
 from mbi.versions import dependency_versions, installed_version
@@ -121,7 +121,7 @@ def _require_can_stop(consensus: dict[str, Any], name: str) -> None:
     raise NotReady(f"do not stop {name}: {reason}")
 
 
-@click.command(cls=MbiCommand)
+@click.command(cls=LocalCommand)
 def version(session: Session) -> None:
     """Print the versions of mbi and its dependencies, and whether the native verifier is in use.
 

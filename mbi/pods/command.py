@@ -21,7 +21,14 @@ import click
 import msgspec
 
 from ledger.validators import ValidatorSet
-from mbi.cli.common.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session
+from mbi.cli.common.base import (
+    EXISTING_DIRECTORY,
+    PATH,
+    TIMEOUT_OPTION,
+    LocalCommand,
+    MbiGroup,
+    Session,
+)
 from mbi.cli.operator.homes import install_genesis, use_own_node
 from mbi.cli.operator.recovery import check_recovery
 from mbi.cli.operator.restore import restore
@@ -54,7 +61,7 @@ def pod() -> None:
     """Prepare and stop nodes on Kubernetes. The Helm chart runs these commands."""
 
 
-@pod.command()
+@pod.command(params=[TIMEOUT_OPTION], cls=LocalCommand)
 @click.argument("name")
 @_home_option
 @click.option(
@@ -210,7 +217,7 @@ def _host_exists(host: str) -> bool:
     return True
 
 
-@pod.command()
+@pod.command(cls=LocalCommand)
 @click.argument("release")
 @click.option("--validators", type=int, required=True, help="The number of validators.")
 @click.option("--seed-file", type=PATH, required=True, help="The secret from which keys derive.")

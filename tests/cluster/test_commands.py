@@ -27,7 +27,8 @@ RECEIPTS: Final = (b"r", b"s")
 def test_process_exits_with_the_code_of_the_command(cluster: Cluster) -> None:
     """``tests/unit/mbi`` covers the individual commands. Codes 5 and 130 are tested below."""
     keys = cluster.network.accounts_directory
-    pay = f"tx send --key-dir {keys} --from alice --to bob --asset {DEV_ASSET} --wait --amount"
+    send = f"tx send --node {cluster.nodes[0].entry.http} --key-dir {keys}"
+    pay = f"{send} --from alice --to bob --asset {DEV_ASSET} --wait --amount"
     for line, code in (
         (f"{pay} 1", 0),
         (f"{pay} 99999999999999", 1),
@@ -35,7 +36,7 @@ def test_process_exits_with_the_code_of_the_command(cluster: Cluster) -> None:
         ("keys new alice --unencrypted --key-dir /dev/null/keys", 2),
         ("status --node http://127.0.0.1:1", 3),
     ):
-        done = run(*MBI, "--node", cluster.nodes[0].entry.http, *line.split())
+        done = run(*MBI, *line.split())
         assert done.returncode == code, line
         assert "Traceback" not in done.stderr
 

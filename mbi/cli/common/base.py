@@ -1,9 +1,9 @@
 """The session and the options that all commands share.
 
-Every command receives a :class:`Session` as its first argument. Global options are accepted before
-and after any command name, so ``mbi --json block show 1`` and ``mbi block show 1 --json`` are
-equivalent. If a global option or one of the ``KEY_OPTIONS`` is repeated, the last value is used.
-Repeating any other option that takes a value is an error, unless its help says it is repeatable.
+Every command receives a :class:`Session` as its first argument. ``--json`` is accepted before and
+after any command name. Only a command that contacts a node accepts ``--node`` and ``--timeout``.
+If one of the ``NODE_OPTIONS`` or ``KEY_OPTIONS`` is repeated, the last value is used. Repeating any
+other option that takes a value is an error, unless its help says it is repeatable.
 
 This module is loaded for ``mbi --help``, so it imports slow modules only when they are needed.
 """
@@ -136,8 +136,8 @@ class Session:
         return self.keys.address(address_or_key)
 
 
-class MbiCommand(click.Command):
-    """A command that accepts the global options and receives the :class:`Session`."""
+class LocalCommand(click.Command):
+    """A command without ``--node``. It accepts ``--json`` and receives the :class:`Session`."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -147,7 +147,7 @@ class MbiCommand(click.Command):
         # characters to a real backspace.
         if self.help:
             self.help = self.help.replace("\\b\n", "\b\n")
-        self.params = [*self.params, *GLOBAL_OPTIONS]
+        self.params = [*self.params, JSON_OPTION]
         if self.callback and not isinstance(self, click.Group):
             # The context's object is the Session, which becomes the callback's first argument.
             self.callback = click.pass_obj(self.callback)
@@ -165,20 +165,32 @@ class MbiCommand(click.Command):
         # The parser's third result lists each parameter once for every time that it was given.
         _, _, occurrences = self.make_parser(ctx).parse_args(list(args))
         for option in occurrences:
-            if not isinstance(option, click.Option) or option in (*GLOBAL_OPTIONS, *KEY_OPTIONS):
+            if not isinstance(option, click.Option) or option in (*NODE_OPTIONS, *KEY_OPTIONS):
                 continue
             is_repeatable = option.multiple or option.is_flag
             if occurrences.count(option) > 1 and not is_repeatable:
                 raise click.UsageError(f"option {option.opts[0]} was given more than once", ctx)
 
 
-class MbiGroup(MbiCommand, click.Group):
-    """A group whose commands and subgroups accept the global options."""
+class MbiCommand(LocalCommand):
+    """A command that contacts the node that ``--node`` selects."""
 
-    command_class = MbiCommand
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.params += NODE_OPTIONS
 
 
-MbiGroup.group_class = MbiGroup
+class MbiGroup(LocalCommand, click.Group):
+    """A group whose commands contact a node, unless they are declared otherwise."""
+
+    command_class: type[LocalCommand] = MbiCommand
+    group_class = type  # This tells click that a subgroup has the class of its parent.
+
+
+class LocalGroup(MbiGroup):
+    """A group whose commands have no ``--node``, unless they are declared otherwise."""
+
+    command_class = LocalCommand
 
 
 def _setting_option(flag: str, setting: str, metavar: str, help_text: str) -> click.Option:
@@ -199,23 +211,24 @@ def _enable_json(context: click.Context, _: click.Parameter, value: bool) -> Non
         context.ensure_object(Session).output.is_json = True
 
 
-GLOBAL_OPTIONS: Final = (
+JSON_OPTION: Final = click.Option(
+    ["--json", "global_json"],
+    is_flag=True,
+    expose_value=False,
+    callback=_enable_json,
+    help="Print the result as JSON. Other messages go to stderr.",
+)
+TIMEOUT_OPTION: Final = _setting_option(
+    "--timeout",
+    "timeout",
+    "SECONDS",
+    "How long to wait for a response.  [env: MBI_TIMEOUT; default: 10]",
+)
+NODE_OPTIONS: Final = (
     _setting_option(
         "--node", "node", "URL", f"Node to connect to.  [env: MBI_NODE; default: {NODE_DEFAULT}]"
     ),
-    _setting_option(
-        "--timeout",
-        "timeout",
-        "SECONDS",
-        "How long to wait for a response.  [env: MBI_TIMEOUT; default: 10]",
-    ),
-    click.Option(
-        ["--json", "global_json"],
-        is_flag=True,
-        expose_value=False,
-        callback=_enable_json,
-        help="Print the result as JSON. Other messages go to stderr.",
-    ),
+    TIMEOUT_OPTION,
 )
 KEY_OPTIONS: Final = (
     _setting_option(

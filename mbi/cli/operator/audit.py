@@ -39,6 +39,8 @@ from mbi.check_proof import ProofRejected, check_proof
 from mbi.cli.common.base import (
     ASSET_DECIMALS_OPTION,
     PATH,
+    TIMEOUT_OPTION,
+    LocalCommand,
     MbiGroup,
     Session,
     path_segment,
@@ -96,7 +98,7 @@ def audit() -> None:
     """Verify the chain and proofs without trusting a node."""
 
 
-@audit.command()
+@audit.command(params=[TIMEOUT_OPTION], cls=LocalCommand)
 @click.argument("target", metavar="DIR|URL")
 @_optional_genesis_option
 @_checkpoint_option
@@ -207,7 +209,7 @@ def proof(
     session.output.result({"file": str(path), "bytes": len(data)})
 
 
-@audit.command(params=[ASSET_DECIMALS_OPTION])
+@audit.command(params=[ASSET_DECIMALS_OPTION], cls=LocalCommand)
 @click.argument("file", type=PATH)
 @click.option("--genesis", type=PATH, required=True, help="Trusted genesis file.")
 @_checkpoint_option

@@ -25,7 +25,11 @@ from ledger.genesis import (
 from ledger.records import Account, Asset, Organisation, Record
 from ledger.validators import Validator
 from ledger.values import UNIX_EPOCH, TimeMs, time_text
-from mbi.cli.common.base import PATH, MbiGroup, Session
+from mbi.cli.common.base import (
+    PATH,
+    LocalGroup,
+    Session,
+)
 from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
 from mbi.cli.common.output import print_line
 from mbi.cli.operator.genesis_preview import RECORDS_SHOWN_MAX, chamber_sizes, preview_genesis
@@ -46,7 +50,7 @@ _members_argument = click.argument(
 _out_option = click.option("--out", type=PATH, help="Write to this file instead of stdout.")
 
 
-@click.group(cls=MbiGroup)
+@click.group(cls=LocalGroup)
 def genesis() -> None:
     r"""Create and validate genesis files.
 

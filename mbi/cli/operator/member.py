@@ -34,7 +34,14 @@ from ledger.instruments.organisations import RegisterOrganisation
 from ledger.records import AssetClass, KeyWeight
 from ledger.validators import Chamber
 from ledger.values import WEIGHT_MAX, validate_organisation_id
-from mbi.cli.common.base import EXISTING_DIRECTORY, KEY_OPTIONS, PATH, MbiGroup, Session
+from mbi.cli.common.base import (
+    EXISTING_DIRECTORY,
+    KEY_OPTIONS,
+    PATH,
+    LocalGroup,
+    MbiCommand,
+    Session,
+)
 from mbi.cli.common.confirm import Preview, fingerprint
 from mbi.cli.keys import SEED_BYTES
 from mbi.cli.operator.homes import use_own_node
@@ -153,7 +160,7 @@ def _node_options(command: Command) -> Command:
     return command
 
 
-@click.group(cls=MbiGroup)
+@click.group(cls=LocalGroup)
 def member() -> None:
     r"""Create an organisation's keys, nodes and member file.
 
@@ -292,7 +299,7 @@ def remove(session: Session, file: Path, name: str) -> None:
         )
 
 
-@member.command()
+@member.command(cls=MbiCommand)
 @_file_argument
 @click.option("--home", type=EXISTING_DIRECTORY, required=True, help="The validator's home.")
 @click.option("--finish", is_flag=True, help="Retire the old key, once the new one is in use.")
@@ -347,7 +354,7 @@ def show(session: Session, file: Path) -> None:
     _print_member(session, file, read_member(file))
 
 
-@member.command(params=sending_options())
+@member.command(params=sending_options(), cls=MbiCommand)
 @_file_argument
 def admit(session: Session, /, file: Path, **send_options: Any) -> None:
     r"""Register an organisation on a running network, using its member file.

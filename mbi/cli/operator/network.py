@@ -26,7 +26,13 @@ from ledger.instruments.governance import Change, SetValidators, approve
 from ledger.json_codec import to_json
 from ledger.records import AssetClass
 from ledger.values import DAY_MS, WEIGHT_MAX, Digest, PublicKey, TimeMs, time_text
-from mbi.cli.common.base import EXISTING_DIRECTORY, PATH, MbiGroup, Session
+from mbi.cli.common.base import (
+    EXISTING_DIRECTORY,
+    PATH,
+    LocalCommand,
+    MbiGroup,
+    Session,
+)
 from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
 from mbi.cli.operator.change_file import (
     ChangeFile,
@@ -237,7 +243,7 @@ def approve_change(session: Session, file: Path, home: Path, allow_unsafe: bool,
     session.output.fields(_describe_approvals(signed, names_by_key))
 
 
-@network.command()
+@network.command(cls=LocalCommand)
 @_file_argument
 @click.argument("copies", nargs=-1, required=True, type=PATH, metavar="COPY.json...")
 def merge(session: Session, file: Path, copies: tuple[Path, ...]) -> None:

@@ -16,7 +16,11 @@ from typing import Any
 
 import click
 
-from mbi.cli.common.base import MbiGroup, Session
+from mbi.cli.common.base import (
+    LocalCommand,
+    MbiGroup,
+    Session,
+)
 from mbi.cli.common.confirm import YES_OPTION, confirm
 from mbi.cli.operator.home_options import force_option, home_option, members_argument, setup_options
 from mbi.cli.operator.restore import restore
@@ -30,7 +34,7 @@ def node() -> None:
 node.add_command(restore)
 
 
-@node.command()
+@node.command(cls=LocalCommand)
 @home_option
 def start(_: Session, home: Path) -> None:
     r"""Run a node in the foreground.
@@ -52,7 +56,7 @@ def start(_: Session, home: Path) -> None:
     os.execv(sys.executable, [sys.executable, "-P", "-m", "node", "--home", str(home)])
 
 
-@node.command()
+@node.command(cls=LocalCommand)
 @setup_options
 def init(session: Session, /, **options: Any) -> None:
     r"""Create the database of a new node, and set its peers.
@@ -122,7 +126,7 @@ def _create_database(
         session.output.warn(warning)
 
 
-@node.command(params=[YES_OPTION])
+@node.command(params=[YES_OPTION], cls=LocalCommand)
 @home_option
 @members_argument
 @click.option(
