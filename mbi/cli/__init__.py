@@ -11,16 +11,33 @@ import errno
 import importlib
 import os
 import sys
-from typing import NamedTuple, cast
+from typing import Final, NamedTuple, cast
 
 import click
 
 from ledger.errors import LedgerError
 from mbi.cli.common.base import MbiGroup, Session
-from mbi.cli.common.catalog import COMMANDS, RECORD_COMMANDS
+from mbi.cli.common.catalog import COMMANDS, RECORD_COMMANDS, SECTIONS
 from mbi.errors import ExitCode, MbiError, hide_credentials
 from node.errors import NodeError
 from storage.errors import OpenError, StorageError
+
+# click does not rewrap a paragraph that starts with \b.
+_EPILOG: Final = """\
+\b
+Shell completion (or zsh_source, fish_source):
+  eval "$(_MBI_COMPLETE=bash_source mbi)"
+
+\b
+Exit codes:
+    0  success
+    1  operation failed
+    2  invalid arguments or configuration
+    3  node unreachable or not ready
+    4  outcome unknown (timeout, or the response was lost)
+    5  integrity violation (a node's data failed verification)
+  130  interrupted
+"""
 
 
 class _LazyGroup(MbiGroup):
@@ -38,33 +55,17 @@ class _LazyGroup(MbiGroup):
         return cast("click.Command", getattr(module, cmd_name))
 
     def format_commands(self, _: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, entry.summary) for name, entry in COMMANDS.items()])
+        for heading, commands in SECTIONS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name, entry.summary) for name, entry in commands.items()])
 
 
-@click.group(cls=_LazyGroup)
+@click.group(cls=_LazyGroup, epilog=_EPILOG)
 @click.version_option(package_name="mbi-node", prog_name="mbi")
 def cli() -> None:
-    r"""Run, use and benchmark a blockchain in the style of the Malaysia Blockchain Infrastructure.
+    """Run, use and benchmark a blockchain in the style of the Malaysia Blockchain Infrastructure.
 
-    \b
-    Getting started:
-      mbi dev                     start a local network and show how to use it
-      mbi bench run               find the maximum throughput
-
-    \b
-    Shell completion (or zsh_source, fish_source):
-      eval "$(_MBI_COMPLETE=bash_source mbi)"
-
-    \b
-    Exit codes:
-        0  success
-        1  operation failed
-        2  invalid arguments or configuration
-        3  node unreachable or not ready
-        4  outcome unknown (timeout, or the response was lost)
-        5  integrity violation (a node's data failed verification)
-      130  interrupted
+    To get started, run `mbi dev`. It starts a local network and shows how to use it.
     """
 
 

@@ -46,35 +46,57 @@ RECORD_COMMANDS: Final = {
     ),
 }
 
-COMMANDS: Final = {
-    "dev": CommandEntry("mbi.cli.localnet", "Run a temporary local network until Ctrl-C."),
-    "localnet": CommandEntry(
-        "mbi.cli.localnet", "Create and run a local network in the background."
-    ),
-    "status": CommandEntry("mbi.cli.status", "Show the height, role and readiness of a node."),
-    "node": CommandEntry("mbi.cli.operator.node", "Run and inspect a single node."),
-    "pod": CommandEntry("mbi.pods.command", "Prepare and stop nodes on Kubernetes."),
-    "member": CommandEntry(
-        "mbi.cli.operator.member", "Create an organisation's keys, nodes and member file."
-    ),
-    "genesis": CommandEntry("mbi.cli.operator.genesis", "Create and validate genesis files."),
-    "keys": CommandEntry("mbi.cli.keys", "Create and manage key files."),
-    **{
-        name: CommandEntry("mbi.cli.queries", record.summary)
-        for name, record in RECORD_COMMANDS.items()
+SECTIONS: Final = {
+    "Run a local network": {
+        "dev": CommandEntry("mbi.cli.localnet", "Run a temporary local network until Ctrl-C."),
+        "localnet": CommandEntry(
+            "mbi.cli.localnet", "Create and run a local network in the background."
+        ),
     },
-    "attestation": CommandEntry("mbi.cli.queries", "Show who has attested a document."),
-    "block": CommandEntry("mbi.cli.queries", "Show blocks."),
-    "validators": CommandEntry("mbi.cli.queries", "List the current validators."),
-    "tx": CommandEntry("mbi.cli.tx.commands", "Build, sign, submit and track transactions."),
-    "network": CommandEntry(
-        "mbi.cli.operator.network", "Change validators, parameters or organisation settings."
-    ),
-    "bench": CommandEntry("mbi.cli.bench", "Measure throughput and latency."),
-    "audit": CommandEntry(
-        "mbi.cli.operator.audit", "Verify the chain and proofs without trusting a node."
-    ),
-    "wait": CommandEntry("mbi.cli.status", "Wait until a node is ready or reaches a block height."),
-    "version": CommandEntry("mbi.cli.status", "Print the versions of mbi and its dependencies."),
+    "Submit transactions": {
+        "tx": CommandEntry("mbi.cli.tx.commands", "Build, sign, submit and track transactions."),
+        "account": CommandEntry("mbi.cli.queries", RECORD_COMMANDS["account"].summary),
+        "keys": CommandEntry("mbi.cli.keys", "Create and manage key files."),
+    },
+    "Benchmark": {
+        "bench": CommandEntry("mbi.cli.bench", "Measure throughput and latency."),
+    },
+    "Read the ledger": {
+        **{
+            name: CommandEntry("mbi.cli.queries", record.summary)
+            for name, record in RECORD_COMMANDS.items()
+            if name != "account"
+        },
+        "attestation": CommandEntry("mbi.cli.queries", "Show who has attested a document."),
+        "block": CommandEntry("mbi.cli.queries", "Show blocks."),
+        "audit": CommandEntry(
+            "mbi.cli.operator.audit", "Verify the chain and proofs without trusting a node."
+        ),
+    },
+    "Operate a network": {
+        "status": CommandEntry("mbi.cli.status", "Show the height, role and readiness of a node."),
+        "wait": CommandEntry(
+            "mbi.cli.status", "Wait until a node is ready or reaches a block height."
+        ),
+        "validators": CommandEntry("mbi.cli.queries", "List the current validators."),
+        "member": CommandEntry(
+            "mbi.cli.operator.member", "Create an organisation's keys, nodes and member file."
+        ),
+        "genesis": CommandEntry("mbi.cli.operator.genesis", "Create and validate genesis files."),
+        "node": CommandEntry("mbi.cli.operator.node", "Set up and run a single node."),
+        "network": CommandEntry(
+            "mbi.cli.operator.network", "Change validators, parameters or organisation settings."
+        ),
+        "version": CommandEntry(
+            "mbi.cli.status", "Print the versions of mbi and its dependencies."
+        ),
+    },
 }
-"""All top-level commands by name, in the order in which ``mbi --help`` lists them."""
+"""The commands that ``mbi --help`` lists, by heading and name."""
+
+COMMANDS: Final = {
+    **{name: entry for section in SECTIONS.values() for name, entry in section.items()},
+    # Only the Helm chart runs this command, so it is in no section.
+    "pod": CommandEntry("mbi.pods.command", "Prepare and stop nodes on Kubernetes."),
+}
+"""All top-level commands by name."""

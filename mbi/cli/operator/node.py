@@ -1,4 +1,4 @@
-"""``mbi node``: run and inspect a single node.
+"""``mbi node``: set up and run a single node.
 
 A node's *home* is the directory that holds its configuration, genesis file, keys and database.
 A *member file* lists the addresses and public keys of one organisation's nodes. A home contains
@@ -28,7 +28,7 @@ from mbi.cli.operator.restore import restore
 
 @click.group(cls=MbiGroup)
 def node() -> None:
-    """Run and inspect a single node."""
+    """Set up and run a single node."""
 
 
 node.add_command(restore)
