@@ -59,18 +59,13 @@ def dense_root(leaves: Sequence[bytes]) -> Digest:
     return root_digest(len(leaves), level)
 
 
-def dense_path(leaves: Sequence[bytes], index: int) -> tuple[bytes, ...]:
-    """Return the Merkle path of one leaf in a list of leaf digests; see ``DenseTree.path``."""
-    return DenseTree(bytearray().join(leaves)).path(index)
-
-
 def page_digests(leaves: Sequence[bytes]) -> bytes:
     """Return the concatenated digests of the nodes directly above the leaves."""
     return _parent_level(b"".join(leaves))
 
 
 def path_through_page(page: Sequence[bytes], digests: bytes, index: int) -> tuple[bytes, ...]:
-    """Return the same path as ``dense_path``, without needing all the leaves.
+    """Return the same path as ``DenseTree.path``, without needing all the leaves.
 
     Args:
         page: The leaf at ``index`` and its siblings, in order.

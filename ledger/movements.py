@@ -13,13 +13,12 @@ line of an account's statement is one movement.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, MutableMapping, Sequence
+from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
 from ledger.instruments.assets import Burned, Minted, Transferred
 from ledger.instruments.settlements import Delivered, Locked
 from ledger.operation import Event
-from ledger.transaction import Receipt
 from ledger.values import Address, Digest
 
 MovementKind = Literal["transfer", "mint", "burn", "lock", "delivery", "release"]
@@ -70,29 +69,3 @@ def _event_movements(event: Event) -> list[Movement]:
                 return [Movement("release", giver, asset, amount, settlement=settlement)]
             return [Movement("delivery", to, asset, amount, giver, settlement)]
     return []
-
-
-def rewind_balances(
-    receipts: Sequence[Receipt], balances: MutableMapping[tuple[bytes, str], int]
-) -> list[list[int]]:
-    """Compute the balance after each movement of a block, by undoing the movements in reverse.
-
-    The result equals ``BlockOutcome.balances``, but the block does not have to be executed.
-
-    Args:
-        receipts: The receipts of one block.
-        balances: The available balances after the block, by address and asset id. This function
-            changes them in place to the balances before the block.
-
-    Returns:
-        For each receipt, the balance after each of its movements.
-    """
-    by_receipt = []
-    for receipt in reversed(receipts):
-        balances_after = []
-        for movement in reversed(movements(receipt.events)):
-            holding = (movement.account, movement.asset)
-            balances_after.append(balances[holding])
-            balances[holding] -= movement.amount
-        by_receipt.append(balances_after[::-1])
-    return by_receipt[::-1]

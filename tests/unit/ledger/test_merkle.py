@@ -18,7 +18,6 @@ from ledger.merkle import (
     ROOT_TAG,
     DenseTree,
     History,
-    dense_path,
     dense_root,
     history_path,
     page_digests,
@@ -28,6 +27,11 @@ from ledger.values import Digest, Height
 from mbi.check_proof import ProofRejected, merkle_root_from_path
 
 SIZES = [1, 2, 15, 16, 17, 31, 32, 33, 255, 256, 257, 272, 4096, 4097]
+
+
+def dense_path(leaves: Sequence[bytes], index: int) -> tuple[bytes, ...]:
+    """Return the Merkle path of one leaf in a list of leaf digests; see ``DenseTree.path``."""
+    return DenseTree(bytearray().join(leaves)).path(index)
 
 
 def root_from_path(leaf: bytes, index: int, count: int, path: Sequence[bytes]) -> bytes:

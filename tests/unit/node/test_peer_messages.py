@@ -139,7 +139,7 @@ def test_the_peer_list_has_the_configured_peers_and_all_current_and_scheduled_va
 
     assert listed_names() == ["far", *(member.name for member in MEMBERS)]
     members = {OTHER: "far by the chain", MEMBERS[0].node_key: "gov-9"}
-    with patch.object(node.epochs, "current_and_scheduled_members", return_value=members):
+    with patch.object(node.core.epochs, "current_and_scheduled_members", return_value=members):
         node.peers.update_peer_list()
         assert listed_names() == ["far", "gov-9"]
         node.peers.configure([PeerEntry("near", OBSERVER.hex(), "198.51.100.8:1")])

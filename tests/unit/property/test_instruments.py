@@ -18,7 +18,7 @@ import os
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, MutableMapping, Sequence
 from pathlib import Path
 from random import Random
 from typing import Any, Final, TypeVar, get_args
@@ -39,7 +39,7 @@ from ledger.instruments.organisations import Licence, Sandbox
 from ledger.instruments.settlements import Leg
 from ledger.instruments.titles import Share
 from ledger.json_codec import base_type, field_types, union_members
-from ledger.movements import movements, rewind_balances
+from ledger.movements import movements
 from ledger.operation import Operation
 from ledger.records import (
     HOLDING_ASSET_OFFSET,
@@ -187,6 +187,32 @@ ODDITIES: Final[dict[Any, Sequence[Any]]] = {
 
 Names = dict[str, list[Any]]
 T = TypeVar("T")
+
+
+def rewind_balances(
+    receipts: Sequence[Receipt], balances: MutableMapping[tuple[bytes, str], int]
+) -> list[list[int]]:
+    """Compute the balance after each movement of a block, by undoing the movements in reverse.
+
+    The result equals ``BlockOutcome.balances``, but the block does not have to be executed.
+
+    Args:
+        receipts: The receipts of one block.
+        balances: The available balances after the block, by address and asset id. This function
+            changes them in place to the balances before the block.
+
+    Returns:
+        For each receipt, the balance after each of its movements.
+    """
+    by_receipt = []
+    for receipt in reversed(receipts):
+        balances_after = []
+        for movement in reversed(movements(receipt.events)):
+            holding = (movement.account, movement.asset)
+            balances_after.append(balances[holding])
+            balances[holding] -= movement.amount
+        by_receipt.append(balances_after[::-1])
+    return by_receipt[::-1]
 
 
 class Player:

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.ports import Persist, Store
-from ledger.merkle import dense_path
+from ledger.merkle import DenseTree
 from ledger.validators import NULL_VALUE, RoundNumber, Vote, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, View
 from node.home.directory import Database
@@ -114,8 +114,8 @@ def test_a_transaction_and_its_paths_are_read_from_its_own_chunk(count: int) -> 
     expected = (step.block.transactions[last], outcome.receipts[last], outcome.balances[last])
     assert world.queries.transaction(world.chain.head(), last) == expected
     paths = world.queries.merkle_paths(world.chain.head(), last)
-    assert paths.transaction == dense_path(outcome.wire_hashes, last)
-    assert paths.receipt == dense_path(outcome.receipt_leaves, last)
+    assert paths.transaction == DenseTree(bytearray().join(outcome.wire_hashes)).path(last)
+    assert paths.receipt == DenseTree(bytearray().join(outcome.receipt_leaves)).path(last)
 
 
 def test_a_past_balance_is_exact_at_every_height() -> None:
