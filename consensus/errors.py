@@ -15,8 +15,6 @@ class ConsensusError(Exception):
 
     code: ClassVar[str] = "consensus_error"
     """Stable identifier of the error, used in logs and metrics."""
-    permanent: ClassVar[bool] = True
-    """Whether the same data will always be rejected."""
 
 
 class InvalidCertificate(ConsensusError):
