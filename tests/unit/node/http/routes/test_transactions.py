@@ -195,7 +195,7 @@ def test_invalid_batch_is_rejected(served: Served, body: bytes) -> None:
     assert response.document["code"] == "invalid_body"
 
 
-@pytest.mark.parametrize("path", [route.path for route in ROUTES if route.body is not None])
+@pytest.mark.parametrize("path", [route.path for route in ROUTES if route.method == "POST"])
 @pytest.mark.parametrize(
     "body",
     [b"[" + b"{}," * 349_000 + b"{}]", b"[" + b"0," * 500_000, b"[" * 500_000, b'{"a":' * 200_000],
