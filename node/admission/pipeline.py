@@ -406,9 +406,8 @@ class Admission:
     def _finalized_result(self, transaction: DecodedTransaction) -> SubmitResult | None:
         """Return the result for a transaction that is or may be in the chain, or else None."""
         chain = self._core.chain
-        location = chain.locate_transaction(transaction.id)
-        if location is not None:
-            return SubmitResult(id=transaction.id, status="finalized", height=location.height)
+        if chain.locate_transaction(transaction.id) is not None:
+            return SubmitResult(id=transaction.id, status="finalized")
         if chain.may_have_pruned(transaction.transaction.until_ms):
             return SubmitResult(id=transaction.id, status="pruned")
         return None

@@ -20,7 +20,7 @@ from typing import Final, Literal
 from msgspec import Struct
 
 from consensus.ports import PeerId
-from ledger.values import Digest, Height
+from ledger.values import Digest
 
 QUEUE_WEIGHT_MAX: Final = 500_000
 """Capacity of a queue, which is about 12,000 payments or 4 MB. Queued transactions are not decoded
@@ -42,8 +42,6 @@ class SubmitResult(Struct, array_like=True, frozen=True, gc=False):
     """The stable error code of a rejection."""
     detail: str | None = None
     """The explanation of a rejection."""
-    height: Height | None = None
-    """The height of the block that contains a finalized transaction."""
     retry_after_s: int | None = None
     """Seconds after which the same bytes may be submitted again, if the rejection is temporary."""
 

@@ -146,7 +146,7 @@ async def test_a_final_transaction_is_reported_with_its_height(harness: Harness)
     transaction = harness.chain.transaction("alice", PAY)
     harness.finalize(transaction, height=9)
     result = await harness.submit_one(transaction.wire)
-    assert (result.status, result.height) == ("finalized", 9)
+    assert result.status == "finalized"
 
 
 async def test_a_transaction_finalized_long_ago_is_not_reported_as_expired(
@@ -159,7 +159,7 @@ async def test_a_transaction_finalized_long_ago_is_not_reported_as_expired(
     harness.chain.execute(time_ms=harness.now_ms)
     harness.chain.records.used_nonces.add_block(TimeMs(harness.now_ms), [])
     result = await harness.submit_one(transaction.wire)
-    assert (result.status, result.height) == ("finalized", 9)
+    assert result.status == "finalized"
 
 
 async def test_a_second_transaction_with_the_same_nonce_is_rejected(harness: Harness) -> None:
@@ -187,7 +187,7 @@ async def test_a_transaction_finalized_during_verification_does_not_enter_the_me
     harness.finalize(transaction, height=4)
     harness.verifier.gate.set()
     result = await submitting
-    assert (result.status, result.height) == ("finalized", 4)
+    assert result.status == "finalized"
     assert len(harness.mempool) == 0
 
 
@@ -218,7 +218,7 @@ async def test_transactions_over_capacity_are_rejected_without_decoding(harness:
     results = await harness.admission.submit(
         [harness.wire(), harness.wire(), harness.wire(), b"\x90"]
     )
-    over_capacity = SubmitResult(None, "rejected", "mempool_full", ANY, None, RETRY_AFTER_S)
+    over_capacity = SubmitResult(None, "rejected", "mempool_full", ANY, RETRY_AFTER_S)
     assert [result.status for result in results[:2]] == ["accepted", "accepted"]
     assert results[2:] == [over_capacity, over_capacity]
     assert harness.admission.rejected == {"mempool_full": 2}

@@ -17,7 +17,7 @@ from ledger.instruments import accounts
 from ledger.instruments.accounts import SetKeys, SetStatus
 from ledger.records import AccountStatus, KeyWeight
 from ledger.transaction import TRANSACTION_TAG, DecodedTransaction, decode_transaction
-from ledger.values import Height, PublicKey, encode
+from ledger.values import PublicKey, encode
 from ledger.weight import size_weight
 from node.admission import control
 from node.admission.control import RETRY_AFTER_S
@@ -128,9 +128,7 @@ async def test_a_finalized_nonce_is_a_permanent_rejection_for_other_transactions
 ) -> None:
     final = pipeline.payment(1, nonce=5)
     pipeline.finalize(final)
-    assert await pipeline.submit(final.wire) == SubmitResult(
-        final.id, "finalized", height=Height(1)
-    )
+    assert await pipeline.submit(final.wire) == SubmitResult(final.id, "finalized")
     rival = pipeline.payment(2, nonce=5)
     result = await pipeline.submit(rival.wire)
     assert (result.id, result.code, result.retry_after_s) == (rival.id, "nonce_used", None)
