@@ -35,7 +35,7 @@ def wait_all_voting(witness: Node) -> None:
     """Wait for the health reports of the validators that an earlier test has restarted."""
     wait_until(
         "every validator counts as voting",
-        lambda: all(item["voting"] for item in witness.api.get("/v1/validators")["items"]),
+        lambda: all(item["voting"] for item in witness.api.get("/v1/consensus")["validators"]),
     )
 
 
