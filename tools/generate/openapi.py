@@ -88,7 +88,7 @@ RESOURCES: Final = {
     "Documents": ("anchors", "attestations"),
     "Organisations": ("organisations", "licences"),
     "Blocks and state": ("blocks", "state", "genesis"),
-    "Validators": ("consensus", "epochs", "parameters", "evidence"),
+    "Validators": ("consensus", "validators", "epochs", "parameters", "evidence"),
     "Development networks": ("dev",),
     "This API": ("openapi.json", "schema", "problems"),
     "This node": (),

@@ -160,6 +160,12 @@ async def consensus(node: Node) -> Consensus:
     )
 
 
+@get("/v1/validators")
+async def validators(node: Node) -> dict[str, tuple[ValidatorStatus, ...]]:
+    """List the current validators."""
+    return {"items": _validator_statuses(node, node.readiness.assess())}
+
+
 @get("/v1/parameters")
 async def parameters(node: Node) -> Parameters:
     """Get the current network parameters, which are the limits that all nodes enforce."""
