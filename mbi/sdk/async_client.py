@@ -31,6 +31,7 @@ from mbi.sdk.steps import (
     NoResponse,
     Read,
     Response,
+    ResponseTooLarge,
     Sleep,
     Step,
     Steps,
@@ -297,7 +298,7 @@ class _Connections:
             return NoResponse(error=error.os_error, was_connected=False)
         except aiohttp.ConnectionTimeoutError:
             return NoResponse(error=TimeoutError("timed out"), was_connected=False)
-        except (aiohttp.ClientError, OSError) as error:
+        except (aiohttp.ClientError, OSError, ResponseTooLarge) as error:
             return NoResponse(error=error, was_connected=True)
 
     async def _exchange(self, request: Exchange) -> Response:
@@ -331,7 +332,7 @@ class _Connections:
             async for piece in response.content.iter_any():
                 body += piece
                 if len(body) > RESPONSE_BYTES_MAX:
-                    raise aiohttp.ClientPayloadError("the response is too large")
+                    raise ResponseTooLarge
         return Response(status=response.status, headers=headers, body=bytes(body))
 
 

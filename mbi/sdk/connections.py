@@ -18,11 +18,10 @@ from urllib3.exceptions import (
     ConnectTimeoutError,
     HTTPError,
     NewConnectionError,
-    ProtocolError,
     ReadTimeoutError,
 )
 
-from mbi.sdk.steps import RESPONSE_BYTES_MAX, Exchange, NoResponse, Response
+from mbi.sdk.steps import RESPONSE_BYTES_MAX, Exchange, NoResponse, Response, ResponseTooLarge
 
 IDLE_CONNECTIONS_MAX: Final = 64
 """Limit on the unused connections that are kept for one node. By default, a node allows each client
@@ -52,7 +51,7 @@ class Connections:
             return NoResponse(error=cause, was_connected=False)
         except ReadTimeoutError:
             return NoResponse(error=TimeoutError("timed out"), was_connected=True)
-        except HTTPError as error:
+        except (HTTPError, ResponseTooLarge) as error:
             return NoResponse(error=error, was_connected=True)
 
     def _exchange(self, request: Exchange) -> Response:
@@ -76,7 +75,7 @@ class Connections:
             while piece := response.read(PIECE_BYTES):
                 body += piece
                 if len(body) > RESPONSE_BYTES_MAX:
-                    raise ProtocolError("the response is too large")
+                    raise ResponseTooLarge
         return Response(status=response.status, headers=headers, body=bytes(body))
 
     def _manager(self) -> PoolManager:

@@ -28,7 +28,17 @@ import msgspec
 from ledger.errors import PicklableError
 from mbi.errors import ApiProblem, MbiError, NotReady, Unreachable, UsageError
 from mbi.results import Json
-from mbi.sdk.steps import JSON, STREAMED_TYPES, Exchange, NoResponse, Response, Sleep, Steps
+from mbi.sdk.steps import (
+    JSON,
+    RESPONSE_BYTES_MAX,
+    STREAMED_TYPES,
+    Exchange,
+    NoResponse,
+    Response,
+    ResponseTooLarge,
+    Sleep,
+    Steps,
+)
 from mbi.sdk.urls import NodeUrl, Query, parse_node_url, request_target
 
 TIMEOUT_S: Final = 30.0
@@ -327,6 +337,12 @@ def _connection_failure(node: NodeUrl, call: Call, result: NoResponse) -> _NodeF
         message = (
             f"the certificate of {node} is not trusted ({error.verify_message}); check the URL, or "
             "name the file of its certificate authority in the environment variable SSL_CERT_FILE"
+        )
+        return _NodeFailure(Unreachable(message), is_permanent=True)
+    if isinstance(error, ResponseTooLarge):
+        message = (
+            f"the response of {node} to {_describe(call)} exceeds {RESPONSE_BYTES_MAX >> 20} MiB; "
+            "ask for less, such as a shorter period"
         )
         return _NodeFailure(Unreachable(message), is_permanent=True)
     if not result.was_connected:

@@ -28,6 +28,10 @@ RESPONSE_BYTES_MAX: Final = 64 * 1024 * 1024
 """Limit on the size of a response. A node's largest responses are blocks and the genesis."""
 
 
+class ResponseTooLarge(Exception):
+    """The reason for a ``NoResponse`` if the body exceeds ``RESPONSE_BYTES_MAX``."""
+
+
 class Stream(Protocol):
     """The body of a response that is read piece by piece."""
 

@@ -56,6 +56,11 @@ def test_failed_request_has_the_matching_exit_code(
     assert message in mbi(command, exit_code).err
 
 
+def test_oversized_response_is_named(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mbi.sdk.connections.RESPONSE_BYTES_MAX", 10)
+    assert "ask for less" in mbi(STATUS, ExitCode.UNREACHABLE).err
+
+
 def test_rate_limited_request_is_repeated(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     def recover(_seconds: float) -> None:
         node.documents["/v1/status"] = node.status
