@@ -216,7 +216,6 @@ def make_record_group(kind: str) -> click.Group:
     extra_commands = {
         "account": [new_account, account_history, account_statement, account_balances],
         "asset": [asset_holders],
-        "title": [asset_holders],
     }
     group = MbiGroup(kind, help=entry.summary, commands=extra_commands.get(kind, []))
 
