@@ -60,8 +60,8 @@ def test_two_runs_of_a_seed_have_the_same_trace_hash(seed: int) -> None:
 def test_trace_hash_does_not_depend_on_the_hash_seed() -> None:
     """The iteration order of sets of bytes or strings must not influence any decision."""
     program = (
-        "from tests.simulation.options import expand\n"
-        "from tests.simulation.simulation import run\n"
+        "from tests.consensus.simulation.options import expand\n"
+        "from tests.consensus.simulation.simulation import run\n"
         f"print([run(expand(seed), traced=True).digest for seed in {DETERMINISM_SEEDS}])"
     )
     outputs = {
