@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any
+
+from mbi.errors import UsageError
 
 if TYPE_CHECKING:
     from mbi import ops
 
 Json = dict[str, Any]
 """A JSON object of the HTTP API. ``/openapi.json`` on any node describes its fields."""
+
+OPENING_EVENTS = ("leg_proposed", "hold_ordered")
+"""The types of event that only the transaction that creates a settlement or a hold has."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,8 +53,25 @@ class Receipt:
     replayed: bool = False
     """Whether an earlier request with the same idempotency key had already taken effect. The other
     fields then describe that earlier transaction."""
-    events: tuple[Event, ...] = ()
+    events: tuple[Event, ...] = field(default=(), repr=False)
     """The effects of the operations, in order. The tuple is empty if ``id`` is None."""
+
+    @property
+    def settlement_id(self) -> str:
+        """The id of the settlement or hold that the transaction created, in hex.
+
+        Raises:
+            UsageError: The receipt's events show no new settlement or hold, or several.
+        """
+        ids: set[str] = {
+            event.data["settlement"] for event in self.events if event.type in OPENING_EVENTS
+        }
+        if len(ids) != 1:
+            raise UsageError(
+                f"expected a receipt with one new settlement or hold, got {len(ids)}; look for "
+                f"the types {' and '.join(OPENING_EVENTS)} in its events"
+            )
+        return ids.pop()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -66,8 +88,11 @@ class Deposit:
     """The amount as a decimal number, such as ``Decimal("12.50")``."""
     sender: str | None
     """The address of the account that gave the amount, or None if it was minted."""
+    settlement_id: str | None
+    """The id of the settlement or hold that delivered the amount. None for a transfer or a mint."""
     memo: str
-    """The memo of the transaction, which may be empty."""
+    """The memo of the transaction, which may be empty. For a settlement or hold, this is the memo
+    of the transaction that created it, and is also empty if the node no longer has that block."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from mbi.errors import ApiProblem, Unreachable, UsageError
-from mbi.results import Deposit, Event, Json
+from mbi.results import OPENING_EVENTS, Deposit, Event, Json
 from mbi.sdk import queries
 from mbi.sdk.pool import Call, NodePool
 from mbi.sdk.requests import validate_address
@@ -67,10 +67,15 @@ def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
                 continue  # For example, a cancelled settlement has returned the account's funds.
             assert event.cursor is not None
             assert event.transaction_id is not None
-            if transaction["id"] != event.transaction_id:
-                transaction = yield from queries.transaction(pool, event.transaction_id)
-            if transaction["status"] != "finalized":  # For example, its block has been pruned.
-                raise Unreachable(f"no node has the memo of transaction {event.transaction_id}")
+            settlement_id = event.data.get("settlement")
+            if settlement_id is not None:
+                memo = yield from _settlement_memo(pool, settlement_id)
+            else:
+                if transaction["id"] != event.transaction_id:
+                    transaction = yield from queries.transaction(pool, event.transaction_id)
+                if transaction["status"] != "finalized":  # For example, its block has been pruned.
+                    raise Unreachable(f"no node has the memo of transaction {event.transaction_id}")
+                memo = transaction["memo"]
             asset = event.data["asset"]
             deposit = Deposit(
                 cursor=event.cursor,
@@ -78,9 +83,24 @@ def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
                 asset=asset,
                 amount=(yield from queries.to_decimal(pool, event.data["amount"], asset)),
                 sender=giver,
-                memo=transaction["memo"] or "",
+                settlement_id=settlement_id,
+                memo=memo or "",
             )
             yield Emit(deposit)
+
+
+def _settlement_memo(pool: NodePool, settlement_id: str) -> Steps[str | None]:
+    """Return the memo with which a settlement was created, or None if its block is not available.
+
+    The memo of the delivery would be useless, because any account may open a hash lock.
+    """
+    page = yield from pool.get(f"/v1/history/settlement/{settlement_id}", order="asc", limit=1)
+    for transaction in page["items"]:
+        for event in transaction["events"]:
+            if event["type"] in OPENING_EVENTS and event["settlement"] == settlement_id:
+                memo: str | None = transaction["memo"]
+                return memo
+    return None
 
 
 def latest_cursor(pool: NodePool) -> Steps[str]:

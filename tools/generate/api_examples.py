@@ -92,7 +92,7 @@ def _make_history(devnet: Devnet) -> dict[str, Any]:
         "assets": MYR,
         "history": MYR,
         "organisations": "issuer",
-        "settlements": proposal.events[0].data["settlement"],
+        "settlements": proposal.settlement_id,
         "transactions": payment.id,
     }
 

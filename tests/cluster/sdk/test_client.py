@@ -448,7 +448,7 @@ def test_deposits_survive_cut_streams_and_resume_at_a_cursor(
         ops.Leg(giver=alice.address, receiver=payee, asset=MYR, amount="4"),
     ]
     receipt = net.client.account(key).send(ops.ProposeSettlement(legs=legs, until=until))
-    settlement = receipt.events[0].data["settlement"]
+    settlement = receipt.settlement_id
     net.client.account(key).send(ops.CancelSettlement(settlement=settlement))
     alice.send(ops.ProposeSettlement(legs=legs[1:], until=until))
 
@@ -464,6 +464,27 @@ def test_deposits_survive_cut_streams_and_resume_at_a_cursor(
         assert list(islice(stream, 3)) == deposits[1:]
         alice.pay(payee, "5", MYR)
         assert next(stream).amount == 5
+
+
+def test_a_delivery_has_the_id_and_the_memo_of_its_settlement(
+    net: Devnet, connect: Connect, payee: str
+) -> None:
+    alice, notary = net.account("alice"), net.account("carol")
+    leg = ops.Leg(giver=alice.address, receiver=payee, asset=MYR, amount="1")
+    until = net.now() + timedelta(days=1)
+    proposal = ops.ProposeSettlement(legs=[leg], witnesses=[notary.address], until=until)
+    id_ = alice.send(proposal, memo="invoice 7", idempotency_key=new_key()).settlement_id
+    affirmation = notary.send(ops.AffirmSettlement(settlement=id_), memo="invoice 8")
+    with closing(connect(*net.urls).deposits(payee, after=None)) as stream:
+        deposit = next(stream)
+    assert (deposit.settlement_id, deposit.memo) == (id_, "invoice 7")
+    assert deposit.transaction_id == affirmation.id
+
+    two = [ops.ProposeSettlement(legs=[leg], until=until, salt=salt) for salt in (1, 2)]
+    for receipt in (affirmation, alice.send(*two)):
+        assert len(repr(receipt)) < 120
+        with pytest.raises(mbi.UsageError, match="one new settlement"):
+            _ = receipt.settlement_id
 
 
 def test_events_start_after_the_latest_cursor(net: Devnet, connect: Connect, payee: str) -> None:

@@ -53,7 +53,7 @@ def offer(
             until=net.now() + timedelta(minutes=minutes),
         )
     )
-    return Offer(receipt.events[0].data["settlement"], secret)
+    return Offer(receipt.settlement_id, secret)
 
 
 def signed_claim(net: Devnet, locked: Offer, minutes: int) -> mbi.Transaction:

@@ -46,7 +46,7 @@ def leg(net: Devnet, giver: str, receiver: str, amount: int, asset: str = MYR) -
 def propose(net: Devnet, name: str, *legs: ops.Leg, **terms: Any) -> str:
     until = net.now() + timedelta(days=1)
     proposal = ops.ProposeSettlement(legs=legs, until=until, salt=secrets.randbits(32), **terms)
-    return str(net.account(name).send(proposal).events[0].data["settlement"])
+    return net.account(name).send(proposal).settlement_id
 
 
 def lie(proxy: Proxy, edit: Callable[[Any], object]) -> None:
@@ -122,7 +122,7 @@ def test_a_node_cannot_obtain_a_secret_by_hiding_a_close_expiry(net: Devnet, pro
         lock=sha256(secret).digest(),
         until=net.now() + timedelta(minutes=5),
     )
-    id_ = net.account("alice").send(proposal).events[0].data["settlement"]
+    id_ = net.account("alice").send(proposal).settlement_id
     claim = ops.AffirmSettlement(settlement=id_, secret=secret)
     with mbi.Client(proxy.url) as client:
         bob = client.account(net.key("bob"))
@@ -174,7 +174,7 @@ def test_a_hold_is_shown_with_the_most_that_it_can_pay(net: Devnet, payee: str) 
         basis="Act 613",
         until=net.now() + timedelta(days=1),
     )
-    id_ = net.account("gov-1-admin").send(order).events[0].data["settlement"]
+    id_ = net.account("gov-1-admin").send(order).settlement_id
     shown = commands.mbi(f"tx op affirm_settlement --settlement {id_} --from gov-2-admin", 2).err
     assert "at most 50.00 issuer/MYR (5000 minor units)" in shown
     assert "Act 613" in shown
