@@ -27,6 +27,7 @@ import click
 
 from ledger.values import time_text, units_text
 from mbi.cli.common.base import (
+    KEY_OPTIONS,
     PATH,
     TIMEOUT_OPTION,
     LocalCommand,
@@ -35,11 +36,12 @@ from mbi.cli.common.base import (
     Session,
 )
 from mbi.cli.common.confirm import YES_OPTION, confirm
+from mbi.cli.common.keystore import KeyStore
 from mbi.cli.common.output import Output, escape_controls, print_stream_line
 from mbi.cli.common.signals import interrupt_on_signals
 from mbi.cli.common.units import parse_time
 from mbi.errors import OperationFailed, UsageError, command_line
-from mbi.localnet import processes
+from mbi.localnet import processes, sample
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network
 from mbi.localnet.compose import (
     COMPOSE_FILE,
@@ -61,6 +63,8 @@ from mbi.localnet.network import (
     plan_nodes,
     require_free_ports,
 )
+from mbi.sdk.client import Client
+from mbi.sdk.keys import Key
 from node.home.files import create_file, replace_file
 from node.home.keyfiles import PRIVATE_FILE_MODE
 
@@ -363,6 +367,39 @@ def _select_node(session: Session, directory: Path | None) -> None:
     session.flags["node"] = running[0].http
 
 
+@localnet.command(cls=MbiCommand, params=[*KEY_OPTIONS])
+def populate(session: Session) -> None:
+    r"""Add the sample economy of `mbi dev` to a running development network.
+
+    The command needs the keys gov-1-admin and gov-2-admin. Repeating it has no effect.
+
+    \b
+    Example:
+      mbi localnet populate --node http://127.0.0.1:26301 --key-dir demo/accounts
+    """
+    links = _populate(session, session.settings.node, session.keys)
+    session.output.document({"sample": links})
+    _print_sample(session.output, links)
+
+
+def _populate(session: Session, url: str, keys: KeyStore) -> dict[str, str]:
+    """Create the sample economy, and return the URL of each part by its description."""
+    regulator = Key(keys.open_seed("gov-1-admin"))
+    land_office = Key(keys.open_seed("gov-2-admin"))
+    # Unlike the session's client, this one waits for a network that is still starting.
+    client = Client(url, timeout=session.wait_timeout_s(processes.READY_TIMEOUT_S))
+    with client, session.output.busy("creating the sample economy"):
+        sights = sample.populate(client, regulator, land_office)
+    return {sight.description: client.url + sight.path for sight in sights}
+
+
+def _print_sample(output: Output, links: dict[str, str]) -> None:
+    output.text("The sample economy, whose organisations are fictional", "bold")
+    for description, url in links.items():
+        output.text(f"  {description}")
+        output.text(f"    {url}")
+
+
 @localnet.group("node")
 def node_group() -> None:
     """Add, start, stop, pause or kill a single node."""
@@ -497,6 +534,7 @@ def _print_status(session: Session, network: LocalNetwork) -> None:
     help="When the network is ready, write its description as JSON to this new file. The file "
     "is deleted on exit.",
 )
+@click.option("--empty", is_flag=True, help="Start without the sample economy.")
 @interrupt_on_signals(only_once=True)
 def dev(
     session: Session,
@@ -505,11 +543,13 @@ def dev(
     port: int,
     seed: str | None,
     ready_file: Path | None,
+    empty: bool,
 ) -> None:
     r"""Run a temporary local network until Ctrl-C.
 
-    The network starts with funded test accounts, and its data is deleted on exit. For a network
-    that keeps its data, use `mbi localnet`. All nodes listen on 127.0.0.1 only.
+    The network starts with funded test accounts and a small sample economy, and its data is deleted
+    on exit. For a network that keeps its data, use `mbi localnet`. All nodes listen on 127.0.0.1
+    only.
 
     \b
     Examples:
@@ -529,7 +569,10 @@ def dev(
             network = build_network(directory, nodes, seed)
         timeout_s = session.wait_timeout_s(processes.READY_TIMEOUT_S)
         with processes.run_nodes(network.nodes, timeout_s, on_progress=output.note) as children:
+            keys = KeyStore(network.accounts_directory)
+            links = {} if empty else _populate(session, network.nodes[0].http, keys)
             document = network.to_json(pids={name: child.pid for name, child in children.items()})
+            document["sample"] = links
             if ready_file is not None:
                 content = json.dumps(document, indent=2) + "\n"
                 create_file(ready_file, content.encode(), PRIVATE_FILE_MODE)
@@ -537,7 +580,7 @@ def dev(
             # Once the network is ready, Ctrl-C is the normal way to end the command.
             with contextlib.suppress(KeyboardInterrupt):
                 output.document(document)
-                _print_banner(output, network)
+                _print_banner(output, network, links)
                 _report_exits_forever(output, network, children)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
@@ -561,7 +604,7 @@ def _report_exits_forever(
         time.sleep(POLL_INTERVAL_S)
 
 
-def _print_banner(output: Output, network: LocalNetwork) -> None:
+def _print_banner(output: Output, network: LocalNetwork, links: dict[str, str]) -> None:
     quorum = describe_quorum(*chamber_sizes(network.nodes))
     output.text("MBI development network is ready", "bold green")
     output.fields({"chain id": network.chain_id, "quorum": quorum, "data": network.directory})
@@ -575,6 +618,9 @@ def _print_banner(output: Output, network: LocalNetwork) -> None:
     for account in network.accounts:
         balance = units_text(int(account.balance), DEV_ASSET_DECIMALS)
         output.text(f"  {account.name:9}{account.address}  {balance} {account.asset}")
+    if links:
+        output.text("")
+        _print_sample(output, links)
 
     payer, payee = network.accounts[:2]
     key_directory = shlex.quote(str(network.accounts_directory))

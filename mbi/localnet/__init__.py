@@ -2,6 +2,7 @@
 
 * :mod:`~mbi.localnet.network` assigns the names, chambers and ports of the nodes.
 * :mod:`~mbi.localnet.genesis` defines the initial organisations, accounts and assets.
+* :mod:`~mbi.localnet.sample` adds a sample economy to a running network.
 * :mod:`~mbi.localnet.builder` writes the network's directory.
 * :mod:`~mbi.localnet.compose` describes a network for Docker Compose.
 * :mod:`~mbi.localnet.processes` starts, stops and queries the node processes.

@@ -94,6 +94,8 @@ def test_new_user_starts_a_network_pays_and_stops_it(dev: Dev) -> None:
     assert all(node["http"] in printed for node in nodes)
     assert dev.document["chain_id"] in printed
     assert f"Open {nodes[0]['http']}\n" in printed
+    assert len(dev.document["sample"]) == 6
+    assert all(url in printed for url in dev.document["sample"].values())
     for account in dev.document["accounts"]:
         assert account["address"] in printed
         assert account["private_key"] not in printed
@@ -102,7 +104,7 @@ def test_new_user_starts_a_network_pays_and_stops_it(dev: Dev) -> None:
     assert not dev.directory.exists()
 
 
-@pytest.mark.parametrize("dev", ["--json --observers 0"], indirect=True)
+@pytest.mark.parametrize("dev", ["--json --empty --observers 0"], indirect=True)
 def test_killed_node_is_reported_and_the_others_continue(dev: Dev) -> None:
     """The killed node can be restarted manually, and ``mbi dev`` still stops it at exit."""
     victim = dev.document["nodes"][1]
@@ -110,6 +112,7 @@ def test_killed_node_is_reported_and_the_others_continue(dev: Dev) -> None:
     expected = "node com-1 exited with signal SIGKILL"
     wait_until("the node's exit is reported", lambda: expected in ERRORS.read_text())
     mbi(f"{PAY} bob")
+    assert not mbi_json("settlement list")["items"], "--empty omits the sample economy"
     restarted = mbi_json(f"localnet node start com-1 --dir {dev.directory}")
     mbi(f"wait --node {victim['http']} --timeout {DEADLINE_S}")
     code, printed = dev.stop(signal.SIGTERM)
@@ -118,7 +121,7 @@ def test_killed_node_is_reported_and_the_others_continue(dev: Dev) -> None:
     assert has_ended(restarted["pid"])
 
 
-@pytest.mark.parametrize("dev", ["--validators 1"], indirect=True)
+@pytest.mark.parametrize("dev", ["--empty --validators 1"], indirect=True)
 def test_killed_supervisor_leaves_no_orphans(dev: Dev) -> None:
     """Nodes exit on their own when the command that started them is gone."""
     dev.stop(signal.SIGKILL)

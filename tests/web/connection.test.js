@@ -30,7 +30,7 @@ async function startNetwork(context, seed) {
   const python = join(dirname(process.env.MBI), "python");
   const port = execFileSync(python, ["-c", findPort], { cwd: "../..", encoding: "utf8" }).trim();
   const options = ["--validators", "1", "--observers", "0", "--port", port, "--seed", seed];
-  const child = spawn(process.env.MBI, ["--json", "dev", ...options]);
+  const child = spawn(process.env.MBI, ["--json", "dev", "--empty", ...options]);
   context.after(() => child.kill() && once(child, "exit"));
   let output = "";
   for await (const chunk of child.stdout.iterator({ destroyOnReturn: false })) {

@@ -26,6 +26,7 @@ MEDIA_TYPES: Final = {
     ".html": "text/html",
     ".js": "text/javascript",
     ".svg": "image/svg+xml",
+    ".txt": "text/plain",
 }
 PAGE_NAMES: Final = (
     "tx",
