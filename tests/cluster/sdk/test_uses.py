@@ -1,0 +1,185 @@
+"""Runs the examples of credentials, deposits and purpose-bound money, and attacks their checks."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import sys
+from base64 import urlsafe_b64decode
+from dataclasses import replace
+from datetime import timedelta
+from hashlib import sha256
+from pathlib import Path
+
+import pytest
+
+import mbi
+from examples import credentials, purpose_bound_money, tokenized_deposits
+from examples.purpose_bound_money import CoSigner, Refused
+from mbi import ops
+from mbi.testing import Devnet
+from tests.cluster.programs import run
+from tests.cluster.sdk.conftest import MYR
+
+
+def output_of(net: Devnet, *command: object) -> str:
+    settings = {"MBI_KEYS": str(net.network.accounts_directory), "MBI_NODE": net.urls[0]}
+    done = run(sys.executable, "-W", "error", *map(str, command), settings=settings)
+    assert (done.returncode, done.stderr) == (0, "")
+    return done.stdout
+
+
+def build(
+    net: Devnet, request: mbi.Request, sender: str, *keys: mbi.Key, minutes: int = 5
+) -> mbi.Transaction:
+    return mbi.Transaction.build(
+        request,
+        chain_id=net.client.chain_id(),
+        sender=sender,
+        signers=[key.public_key for key in keys],
+        until=net.now() + timedelta(minutes=minutes),
+    )
+
+
+# --- Credentials ----------------------------------------------------------------------------------
+
+
+def valid_numbers(site: Path) -> list[int]:
+    encoded = json.loads((site / "status.json").read_text())["credentialSubject"]["encodedList"]
+    bits = "".join(f"{byte:08b}" for byte in gzip.decompress(urlsafe_b64decode(encoded[1:] + "==")))
+    return [number for number, bit in enumerate(bits) if bit == "0"]
+
+
+def test_credentials_are_attested_and_signed_by_a_key_of_their_own(
+    net: Devnet, tmp_path: Path
+) -> None:
+    output_of(net, credentials.__file__, tmp_path)
+    assert valid_numbers(tmp_path / "site") == [0]
+
+    def attestation_of(name: str) -> dict[str, object]:
+        document = sha256((tmp_path / f"{name}.json").read_bytes()).hexdigest()
+        (attestation,) = net.client.items(f"/v1/attestations/{document}")
+        return attestation
+
+    assert attestation_of("alice")["status"] == "valid"
+    assert attestation_of("bob")["status"] == "revoked"
+    did_document = json.loads((tmp_path / "site/.well-known/did.json").read_text())
+    (method,) = did_document["verificationMethod"]
+    organisation = attestation_of("alice")["organisation"]
+    admin = net.client.get(f"/v1/organisations/{organisation}")["admin"]
+    (key,) = net.client.get(f"/v1/accounts/{admin}")["account"]["keys"]
+    ledger_key = credentials.ED25519_MULTICODEC + bytes.fromhex(key["public_key"])
+    assert method["publicKeyMultibase"] != credentials.multibase(ledger_key)
+
+
+def test_status_list_follows_only_the_issuers_attestations(net: Devnet, tmp_path: Path) -> None:
+    first = credentials.found_university(net.client, net.account("gov-1-admin"), "a.example")
+    document = sha256(first.issue({"name": "alice"})).digest()
+    first.admin.send(ops.RevokeDocument(organisation=first.organisation, document=document))
+    net.account("com-2-admin").send(ops.AttestDocument(organisation="com-2", document=document))
+    restarted = credentials.Issuer(
+        net.client,
+        organisation=first.organisation,
+        admin=first.admin,
+        signing_key=first.signing_key,
+        domain="a.example",
+    )
+    restarted.issue({"name": "bob"})
+    first.publish(tmp_path)
+    assert valid_numbers(tmp_path) == [1]
+
+
+def test_multibase_keeps_leading_zeros() -> None:
+    """One signature in 256 begins with a zero, so the verifier in the web tests rarely sees one."""
+    assert credentials.multibase(b"\0\0\x3a") == "z1121"
+
+
+# --- Tokenized deposits ---------------------------------------------------------------------------
+
+
+def test_deposits_and_reserves_move_together_or_not_at_all(net: Devnet) -> None:
+    output = output_of(net, tokenized_deposits.__file__)
+    balances = [line.strip() for line in output.splitlines() if "Deposits:" in line]
+    assert balances == [
+        "Deposits: alice 900.00, bob 0.00. Reserves: North 600.00, South 0.00.",
+        "Deposits: alice 650.00, bob 250.00. Reserves: North 350.00, South 250.00.",
+        "Deposits: alice 650.00, bob 250.00. Reserves: North 350.00, South 250.00.",
+    ]
+    assert "fails with insufficient_balance" in output
+    assert "fails with holder_not_authorised" in output
+    supplies = {item["name"]: item["supply"] for item in net.client.items("/v1/assets")}
+    assert supplies["Ringgit at North Example Bank"] == "65000"
+    assert supplies["Ringgit at South Example Bank"] == "25000"
+
+
+def test_bank_signs_only_the_agreed_payment(net: Devnet) -> None:
+    key = mbi.Key.generate()
+    payer, payee, other = (mbi.Key.generate().address for _ in range(3))
+    agreed = tokenized_deposits.Payment(
+        reference="payment-1",
+        payer=payer,
+        payer_bank=tokenized_deposits.Bank(organisation="aa", address=other, asset="aa/MYR"),
+        payee=payee,
+        payee_bank=tokenized_deposits.Bank(organisation="bb", address=key.address, asset="bb/MYR"),
+        reserves="cc/RESERVE",
+        amount=mbi.MinorUnits(100),
+    )
+    request = agreed.request()
+    mint = request.operations[-1]
+    for altered in (
+        build(net, mbi.Request(*request.operations, mint, idempotency_key="payment-1"), payer, key),
+        build(net, replace(agreed, reserves="aa/MYR").request(), payer, key),
+        build(net, replace(agreed, reference="payment-2").request(), payer, key),
+        build(net, request, key.address, key),
+        build(net, request, payer, key, minutes=60),
+    ):
+        with pytest.raises(ValueError, match="not the agreed payment"):
+            tokenized_deposits.check_and_sign(net.client, altered.to_json(), agreed, key)
+
+
+# --- Purpose-bound money --------------------------------------------------------------------------
+
+
+def test_bound_money_reaches_only_the_bookshop(net: Devnet) -> None:
+    output = output_of(net, purpose_bound_money.__file__)
+    assert output.count(": paid") == 1
+    assert output.count(": refused") == 6
+    assert output.count("insufficient_signatures") == 4
+    for name, amount in (("scholarship", "440.00"), ("bookshop", "60.00"), ("friend", "0.00")):
+        assert f"The {name} has {amount} " in output
+
+
+def test_cosigner_cannot_be_tricked(net: Devnet, payee: str) -> None:
+    holder, second, stranger = (mbi.Key.generate() for _ in range(3))
+    account = purpose_bound_money.open_account(net.account("issuer"), holder, second)
+    net.account("issuer").send(ops.Mint(asset=MYR, to=account, amount="500"))
+    cosigner = CoSigner(net.client, second, account, purpose_bound_money.books_only({payee}))
+    books = ops.Transfer(to=payee, asset=MYR, amount=mbi.MinorUnits(6000))
+
+    def signed(operation: ops.Operation, key: mbi.Key = holder, sender: str = account) -> str:
+        return build(net, mbi.Request(operation), sender, key, second).sign(key).to_json()
+
+    class Forger:
+        public_key = holder.public_key
+        sign = staticmethod(stranger.sign)
+
+    unsigned = build(net, mbi.Request(books), account, holder, second)
+    for text, reason in (
+        (signed(replace(books, source=account), sender=payee), "for itself"),
+        (signed(replace(books, source=payee)), "for itself"),
+        (signed(replace(books, asset="issuer/OTHER")), "can be spent"),
+        (signed(ops.AffirmSettlement(settlement=bytes(32))), "not a transfer"),
+        (signed(ops.AdoptAccount(organisation="com-1", account=account)), "not a transfer"),
+        (signed(books, stranger), "insufficient_signatures"),
+        (unsigned.to_json(), "must sign first"),
+        (unsigned.sign(Forger()).to_json(), "invalid"),
+        ("{}", "invalid"),
+    ):
+        with pytest.raises(Refused, match=reason):
+            cosigner.sign(text)
+
+    # None of those used up the limit. A signature does so once, even if it is never submitted.
+    withheld = signed(books)
+    assert cosigner.sign(withheld) == cosigner.sign(withheld)
+    with pytest.raises(Refused, match="limit"):
+        cosigner.sign(signed(books))
