@@ -12,6 +12,13 @@ export interface Key {
   address: string;
 }
 
+/** An Ed25519 key that is held elsewhere, such as a WebCrypto key that cannot be exported. */
+export interface Signer {
+  publicKey: string;
+  /** Return the 64 bytes of the signature (RFC 8032). */
+  sign(message: Uint8Array): Uint8Array | ArrayBuffer | Promise<Uint8Array | ArrayBuffer>;
+}
+
 export interface Transaction {
   sender: string;
   /** An unsigned 64-bit number, normally random. */
@@ -94,14 +101,14 @@ export class Client {
   download(path: string): Promise<Uint8Array>;
   schema(): Promise<Schema>;
   sign(
-    key: Key,
+    key: Key | Signer,
     sender: string,
     operations: readonly Operation[],
     options?: SigningOptions,
   ): Promise<SignedTransaction>;
   submit(signed: SignedTransaction): Promise<Outcome>;
   send(
-    key: Key,
+    key: Key | Signer,
     sender: string,
     operations: readonly Operation[],
     options?: SendingOptions,
@@ -119,7 +126,7 @@ export function accountAddress(
 export function sign(
   schema: Schema,
   chainId: string,
-  key: Key,
+  key: Key | Signer,
   transaction: Transaction,
 ): Promise<SignedTransaction>;
 export function idempotencyRecord(

@@ -69,6 +69,7 @@ const OPERATIONS_MAX = 100;
 // --- Keys ----------------------------------------------------------------------------------------
 
 const SECRET_DIGITS = 64;
+const SIGNATURE_BYTES = 64;
 
 /**
  * Derive the address that an account receives when it is registered with the given keys.
@@ -110,11 +111,15 @@ export async function newKey(...secrets) {
   return { secret, publicKey, address };
 }
 
-async function validateKey(key) {
+/** Return the `publicKey` and `sign` function of an outside signer, or of a key from `newKey`. */
+async function toSigner(key) {
+  if (typeof key?.sign === "function") return key;
   validateKeys(key, ["secret", "publicKey", "address"], "key");
   if ((await derivePublicKey(key.secret)) !== key.publicKey) {
     throw new MbiError("invalid_field", "key.publicKey does not belong to key.secret; use newKey");
   }
+  const secret = unhex(key.secret);
+  return { publicKey: key.publicKey, sign: (message) => ed25519.signAsync(message, secret) };
 }
 
 // --- Transactions --------------------------------------------------------------------------------
@@ -141,15 +146,33 @@ function rejectSeconds(timeMs, path) {
  * Sign a transaction with one key, without contacting a node (protocol section 2).
  * @param schema The response of `GET /v1/schema`.
  * @param chainId The network's chain id, in hex.
- * @param key The result of {@link newKey}.
+ * @param key The result of {@link newKey}, or an outside signer: an object with a `publicKey` in
+ *   hex and a method `sign(message)`, which returns the 64 bytes of an Ed25519 signature.
  * @param transaction Its `sender`, `nonce`, `until_ms`, `operations` and `memo`.
  * @returns The transaction's `id`, and its encoding with the signature as `tx`, both in hex.
  * @throws {MbiError} With the code `invalid_field`, if a field is unknown, missing or invalid.
  */
 export async function sign(schema, chainId, key, transaction) {
+  const signer = await toSigner(key);
+  const { body, message, publicKey } = encodeBody(schema, chainId, signer, transaction);
+  const signature = new Uint8Array(await signer.sign(message));
+  const isValid =
+    signature.length === SIGNATURE_BYTES &&
+    (await ed25519.verifyAsync(signature, message, publicKey));
+  if (!isValid) {
+    throw new MbiError("invalid_field", "key.sign did not return a signature by key.publicKey");
+  }
+  return {
+    id: hex(await digest("SHA-256", message)),
+    tx: hex(pack([...body, [signature]])),
+  };
+}
+
+/** Validate a transaction, and return its fields without the signature and the message to sign. */
+function encodeBody(schema, chainId, signer, transaction) {
   validateKeys(transaction, ["sender", "nonce", "until_ms", "operations", "memo"], "transaction");
   const { sender, nonce, until_ms: untilMs, operations, memo } = transaction;
-  await validateKey(key);
+  const publicKey = toWire(signer.publicKey, BYTES_32, "key.publicKey");
   const body = [
     TRANSACTION_VERSION,
     toWire(sender, ADDRESS, "sender"),
@@ -157,15 +180,11 @@ export async function sign(schema, chainId, key, transaction) {
     toWire(untilMs, TIME, "until_ms"),
     operationsToWire(schema, operations),
     toWire(memo, MEMO, "memo"),
-    [unhex(key.publicKey)],
+    [publicKey],
   ];
   rejectSeconds(untilMs, "until_ms");
   const message = tagged("MBI-TX-v1", toWire(chainId, BYTES_32, "chainId"), pack(body));
-  const signature = await ed25519.signAsync(message, unhex(key.secret));
-  return {
-    id: hex(await digest("SHA-256", message)),
-    tx: hex(pack([...body, [signature]])),
-  };
+  return { body, message, publicKey };
 }
 
 /**
@@ -201,7 +220,6 @@ const TIMEOUT = integer(1, 2 ** 31 - 1);
 /** The time that a settlement must have left when its secret is sent. No transaction lives longer. */
 const CLAIM_MARGIN_MS = 600_000;
 const BLANK_SECRET = "00".repeat(32);
-const BLANK_SIGNATURE = "00".repeat(64);
 
 const isClaim = (operation) => operation.type === "affirm_settlement" && Boolean(operation.secret);
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -339,7 +357,7 @@ export class Client {
 
   /**
    * Sign a transaction with a random nonce, without submitting it.
-   * @param key The result of {@link newKey}.
+   * @param key The result of {@link newKey}, or an outside signer as for {@link sign}.
    * @param sender The address of the sending account.
    * @param operations The operations in their JSON form, for example
    *   `{ type: "transfer", to, asset, amount: "100" }`. Amounts are strings that count the
@@ -348,6 +366,12 @@ export class Client {
    *   It is measured on this device's clock, except on a development network, whose clock can move.
    */
   async sign(key, sender, operations, options = {}) {
+    const { schema, chainId, transaction } = await this.#draft(sender, operations, options);
+    return sign(schema, chainId, key, transaction);
+  }
+
+  /** Return a transaction with a nonce and an expiry, and what is needed to encode it. */
+  async #draft(sender, operations, options) {
     validateKeys(options, ["memo", "validForMs"], "options");
     const { memo = "", validForMs = 60_000 } = options;
     toWire(validForMs, VALIDITY, "validForMs");
@@ -356,7 +380,7 @@ export class Client {
     const nowMs = status.dev ? status.now_ms : Date.now();
     const [nonce] = crypto.getRandomValues(new BigUint64Array(1));
     const transaction = { sender, nonce, until_ms: nowMs + validForMs, operations, memo };
-    return sign(schema, status.chain_id, key, transaction);
+    return { schema, chainId: status.chain_id, transaction };
   }
 
   /**
@@ -380,7 +404,7 @@ export class Client {
    *
    * A claim that fails still publishes the secret of its hash lock. A secret is therefore sent only
    * if a simulation without it succeeds, and the settlement has at least ten minutes left.
-   * @param key The result of {@link newKey}.
+   * @param key The result of {@link newKey}, or an outside signer as for {@link sign}.
    * @param sender The address of the sending account.
    * @param operations The operations, as for {@link Client#sign}.
    * @param options `idempotencyKey`, which is public, and the options of {@link Client#sign}.
@@ -434,8 +458,10 @@ export class Client {
     const withheld = (code, detail) =>
       new MbiError(code, `the secret was not sent, because the claim could fail: ${detail}`);
     const blanked = operations.map((op) => (isClaim(op) ? { ...op, secret: BLANK_SECRET } : op));
-    const signed = await this.sign(key, sender, blanked, signingOptions);
-    const tx = signed.tx.slice(0, -BLANK_SIGNATURE.length) + BLANK_SIGNATURE;
+    // The simulation is not signed, so an outside signer is asked only for the real transaction.
+    const { schema, chainId, transaction } = await this.#draft(sender, blanked, signingOptions);
+    const { body } = encodeBody(schema, chainId, key, transaction);
+    const tx = hex(pack([...body, [new Uint8Array(SIGNATURE_BYTES)]]));
     const simulation = await this.request("/v1/transactions/simulate", { tx });
     if (!simulation.would_succeed) throw withheld(simulation.code, simulation.detail);
     const status = await this.#status();

@@ -122,6 +122,43 @@ test("an invalid key is rejected without being quoted", async () => {
   }
 });
 
+// --- Outside signers -----------------------------------------------------------------------------
+
+/** Return a signer whose WebCrypto key cannot be exported. It counts its `signatures`. */
+async function newSigner() {
+  const pair = await crypto.subtle.generateKey("Ed25519", false, ["sign", "verify"]);
+  await assert.rejects(crypto.subtle.exportKey("pkcs8", pair.privateKey));
+  const publicKey = hex(new Uint8Array(await crypto.subtle.exportKey("raw", pair.publicKey)));
+  return {
+    publicKey,
+    address: await mbi.accountAddress([{ public_key: publicKey, weight: 1 }], 1, 1),
+    signatures: 0,
+    sign(message) {
+      this.signatures += 1;
+      return crypto.subtle.sign("Ed25519", pair.privateKey, message);
+    },
+  };
+}
+
+const signer = await newSigner();
+await client.request("/dev/faucet", { public_key: signer.publicKey, amount: "100" });
+
+test("an outside signer pays with a key that cannot be exported", async () => {
+  const send = () => client.send(signer, signer.address, [payment("7")]);
+  assert.equal(await amountPaidDuring(send), 7n);
+});
+
+test("an outside signer's wrong signature is rejected, and its error is passed on", async () => {
+  const other = await newSigner();
+  const send = (changes) => client.send({ ...signer, ...changes }, signer.address, [payment("1")]);
+  for (const result of [undefined, "ab".repeat(64), new Uint8Array(64), new Uint8Array(63)]) {
+    await assert.rejects(send({ sign: () => result }), INVALID);
+  }
+  await assert.rejects(send({ sign: other.sign }), INVALID);
+  await assert.rejects(send({ publicKey: "ab" }), INVALID);
+  await assert.rejects(send({ sign: () => Promise.reject(new Error("declined")) }), /declined/);
+});
+
 // --- Exactly once --------------------------------------------------------------------------------
 
 /** Run an action, and return the amount by which it raised bob's balance. */
@@ -280,9 +317,9 @@ test("the declarations accept a correct program, reject mistakes and name every 
   }
 });
 
-test("a secret is sent only if its claim is safe, or if it is public already", async () => {
+async function checkHashLockGuard(key) {
   const lockFor = async (secret, minutes) => {
-    const leg = { giver: alice.address, receiver: bob.address, asset: alice.asset, amount: "1" };
+    const leg = { giver: key.address, receiver: bob.address, asset: alice.asset, amount: "1" };
     const { now_ms: nowMs } = await client.request("/v1/status");
     const { id } = await client.send(key, key.address, [
       {
@@ -307,4 +344,13 @@ test("a secret is sent only if its claim is safe, or if it is public already", a
   await claim(good, secret);
   await assert.rejects(claim(good, secret), withheld("settlement_closed"));
   await claim(late, secret, { secretIsPublic: true });
+}
+
+test("a secret is sent only if its claim is safe, or if it is public already", () =>
+  checkHashLockGuard(key));
+
+test("an outside signer's secret is guarded too, without an additional signature", async () => {
+  signer.signatures = 0;
+  await checkHashLockGuard(signer);
+  assert.equal(signer.signatures, 7); // Two proposals and five claims.
 });

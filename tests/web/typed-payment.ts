@@ -14,9 +14,15 @@ export async function pay(url: string, secret: string, to: string): Promise<Rece
   }
 }
 
+export function payWithSigner(client: Client, sign: () => Promise<ArrayBuffer>): Promise<Receipt> {
+  return client.send({ publicKey: "", sign }, "", []);
+}
+
 export async function mistakes(client: Client, trusted: Trusted, to: string): Promise<void> {
   const key = await newKey();
   const asset = "issuer/MYR";
+  // @ts-expect-error A signer returns bytes.
+  await client.send({ publicKey: "", sign: () => "hex" }, to, []);
   // @ts-expect-error An amount is a string.
   await client.send(key, to, [{ type: "transfer", to, asset, amount: 1 }]);
   // @ts-expect-error The field is called `source`.
