@@ -4,7 +4,7 @@
 // HTTP/1.1 connections to one server, and a stream would occupy one of them for each open tab.
 // Every poll also shows afresh which chain the node serves, and what the time on that chain is.
 import { useEffect, useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
-import { request } from "./api.js";
+import { ROOT_PATH, request } from "./api.js";
 import { followClock } from "./clock.js";
 
 /** The pause between two polls. */
@@ -102,6 +102,8 @@ async function isSameChain(status, blocks) {
     return isCatchingUp || (hasShownBlock && latest.height > 0);
   }
   if (blocks.some((block) => block.hash === shown.hash)) return true;
+  // A members-only proxy lets strangers use this page, but would ask for a password for a block.
+  if (location.pathname === `${ROOT_PATH}verify`) return true;
   try {
     return (await request(`/v1/blocks/${shown.height}`)).hash === shown.hash;
   } catch (error) {

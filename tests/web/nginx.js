@@ -129,7 +129,7 @@ export async function startAll() {
     ...["-addext", "subjectAltName=DNS:localhost"],
     ...["-keyout", join(directory, "mbi.key"), "-out", certificateFile],
   );
-  const passwordHash = run("openssl", "passwd", "-apr1", USER.password);
+  const passwordHash = run("openssl", "passwd", "-6", USER.password);
   writeFileSync(join(directory, "mbi.htpasswd"), `${USER.username}:${passwordHash}`);
   const file = join(directory, "nginx.conf");
   writeFileSync(file, configuration(network.nodes));

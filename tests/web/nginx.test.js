@@ -1,7 +1,7 @@
 // Tests the API, the event stream, the Python SDK and the explorer through a real nginx.
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
-import { createPrivateKey, createPublicKey, sign } from "node:crypto";
+import { execFile, execFileSync } from "node:child_process";
+import { createHash, createPrivateKey, createPublicKey, sign } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { after, before, test } from "node:test";
@@ -109,9 +109,57 @@ for (const [place, url] of Object.entries(PROXIES)) {
 }
 
 test("the sub-path requires the password, and redirects to its trailing slash", async () => {
-  assert.equal((await call(`${subPathUrl}/v1/status`, { auth: "alice:wrong" })).status, 401);
+  assert.equal((await call(`${subPathUrl}/v1/assets`, { auth: "alice:wrong" })).status, 401);
   assert.equal((await call(subPathUrl)).headers.location, "/ledger/");
   assert.equal((await call(`${subPathUrl}/../%6cedger/metrics`)).status, 404);
+});
+
+test("a stranger can read nothing about accounts and transactions, and cannot write", async () => {
+  const { id, height } = (await pay(subPathUrl)).body;
+  const statement = `/v1/accounts/${bob}/statement?asset=issuer/MYR`;
+  assert.equal((await call(subPathUrl + statement)).status, 200);
+  const paths = [
+    ...["/", `/account/${bob}`, `/v1/accounts/${bob}`, statement, "/v1/events", "/v1/genesis"],
+    ...[`/v1/transactions/${id}`, `/v1/transactions/${id}/proof`, "/v1/search?q=alice"],
+    ...[`/v1/blocks/${height}`, `/v1/blocks/${height}/transactions`],
+    ...["01", "04", "08", "0b"].map((prefix) => `/v1/state/${prefix}${"ff".repeat(20)}/proof`),
+    ...["/verify/..", "/explorer/..", "/v1/status/../.."].map((prefix) => prefix + statement),
+    `${statement}&/verify`,
+  ];
+  for (const path of paths) {
+    assert.equal((await call(subPathUrl + path, { auth: null })).status, 401, path);
+  }
+  const write = await call(`${subPathUrl}/v1/transactions`, { auth: null, json: {} });
+  assert.equal(write.status, 401);
+});
+
+test("a stranger verifies a document without a password or a false banner", async () => {
+  const file = { name: "degree.pdf", mimeType: "application/pdf", buffer: Buffer.from("degree") };
+  const hash = createHash("sha256").update(file.buffer).digest("hex");
+  const attest = `tx op attest_document --organisation gov-1 --document ${hash} --from gov-1-admin`;
+  const env = { ...process.env, MBI_KEYS: nginx.keyDirectory, MBI_NODE: validator.http };
+  execFileSync(process.env.MBI, [...attest.split(" "), "--wait"], { env, stdio: "pipe" });
+
+  // A response of 401 would count as a page error.
+  const page = await openPage(`${subPathUrl}/verify`, { ignoreHTTPSErrors: true });
+  await page.getByText(/^(Ready|Finalizing)$/).waitFor();
+  await page.locator("#file").setInputFiles(file);
+  await page.getByRole("heading", { name: /^Valid: attested by/ }).waitFor();
+
+  // A hidden tab does not poll, so it can miss more blocks than the page keeps.
+  const setHidden = (value) => {
+    Object.defineProperty(document, "hidden", { value, configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+  };
+  await page.evaluate(setHidden, true);
+  let height;
+  for (let count = 0; count < 60; count++) ({ height } = (await pay(rootUrl)).body);
+  await page.evaluate(setHidden, false);
+  const isShown = (wanted) => document.querySelector(".height").textContent >= wanted;
+  await page.waitForFunction(isShown, height);
+  assert.equal(await page.getByText("Disconnected").count(), 0);
+  await page.close();
+  assert.deepEqual(pageErrors, []);
 });
 
 test("with min_height, a read through the balancer sees the client's own write", async () => {

@@ -49,7 +49,7 @@ def main(url: str, certificate_file: str, key_directory: str) -> None:
     assert (repeated.replayed, repeated.id) == (True, ids[-1])
 
     with pytest.raises(mbi.MbiError) as rejection:
-        mbi.Client(url.replace("@", "-wrong@"), ssl_context=tls, retry=False).chain_id()
+        mbi.Client(url.replace("@", "-wrong@"), ssl_context=tls, retry=False).get("/v1/assets")
     sys.stdout.write(f"{rejection.value!r}\n")
 
 
