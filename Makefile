@@ -123,7 +123,7 @@ format: setup ## format the code and apply automatic lint fixes
 
 # The tests of one file share a network, so they run on one worker. The slow cluster tests are started first.
 .PHONY: test
-test: setup ## run all tests that need neither a browser nor containers
+test: setup ## run all tests that need no browser, container or hardware token
 	$(BIN)/pytest -n 2 --dist loadfile --no-loadscope-reorder $(ARGS)
 
 .PHONY: unit-test
@@ -159,6 +159,11 @@ alert-test: $(TOOLS_STAMP) ## test the alert rules with promtool (may download D
 alert-drill: $(TOOLS_STAMP) ## produce the fault of each alert and watch a real Prometheus (about 11 minutes)
 	tests/deploy/alerts/install $(VENV)/prometheus
 	PATH="$(abspath $(VENV))/prometheus:$$PATH" $(BIN)/pytest -n 4 --maxschedchunk 1 -rA -m prometheus tests/deploy/alerts $(ARGS)
+
+.PHONY: hsm-test
+hsm-test: $(TOOLS_STAMP) ## test keys in a hardware token (may install SoftHSM2 and OpenSC)
+	tests/deploy/hsm/install
+	$(BIN)/pytest -m hsm tests/deploy/hsm $(ARGS)
 
 .PHONY: chart-test
 chart-test: setup ## lint and render the Helm chart (needs helm, but no cluster)

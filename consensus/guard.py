@@ -3,8 +3,8 @@
 Safety depends on each validator remembering its own votes. :meth:`Guard.cast` signs a vote only if
 it is consistent with the earlier ones, and the engine writes each new vote to disk before sending
 it. The *sign floor* is the round (epoch and view) at or below which the guard signs nothing, so
-votes up to the floor no longer have to be remembered. A signer that runs outside the node, such as
-a hardware module, would implement the same class on top of its own durable storage.
+votes up to the floor no longer have to be remembered. A key in hardware signs whatever it is given,
+so it needs this guard too.
 
 A vote's *value* is its subject: a block's hash and the view of that block's parent. A NULLIFY vote
 is not about a block, and always has ``NULL_VALUE``.

@@ -13,8 +13,7 @@ import os
 import sys
 from pathlib import Path
 
-from node.errors import ConfigError, HaltedError, HomeError
-from node.home.keyfiles import KeyFileError
+from node.errors import ConfigError, HaltedError, HomeError, KeyFileError
 from storage.errors import OpenError, StorageError
 
 
@@ -36,10 +35,10 @@ def main() -> int:
 
     try:
         return run_process(home, os.environ)
-    except (ConfigError, HaltedError, HomeError, KeyFileError, OpenError) as error:
+    except (ConfigError, HaltedError, HomeError, OpenError) as error:
         _print_error(error.code, error)
         return EXIT_NEEDS_OPERATOR
-    except StorageError as error:
+    except (KeyFileError, StorageError) as error:
         _print_error(error.code, error)
         return exit_code_for(error)
     except OSError as error:

@@ -6,7 +6,8 @@
     ├── ConfigError       the configuration is invalid
     ├── HomeError         the home directory is incomplete or damaged
     ├── HaltedError       the node halted in an earlier run
-    ├── KeyFileError      a key file is unusable (``node.home.keyfiles``)
+    ├── KeyFileError      a key file is unusable
+    │   └── TokenUnavailable  the hardware that holds the key is absent or has failed
     ├── InvalidSnapshot   a snapshot is forged, truncated or damaged
     ├── Mismatch          an audit has found an inconsistency (``node.history.audit``)
     └── FatalError        the process must stop, for example after a failed disk write
@@ -15,6 +16,8 @@ The ledger's ``InvariantViolation`` is not a ``NodeError``. It indicates a bug a
 """
 
 from __future__ import annotations
+
+from pathlib import Path
 
 from ledger.errors import PicklableError
 
@@ -35,6 +38,24 @@ class HomeError(NodeError):
     """The node's home directory is incomplete, inconsistent or damaged."""
 
     code = "home_invalid"
+
+
+class KeyFileError(NodeError):
+    """A key file is unusable. The message names the file and the reason in one line.
+
+    Args:
+        code: The stable error code, such as ``key_file_missing``.
+        path: The key file.
+        reason: The problem and its remedy. It must not contain a key or a passphrase.
+    """
+
+    def __init__(self, code: str, path: Path, reason: str) -> None:
+        super().__init__(f"key file {path}: {reason}")
+        self.code = code
+
+
+class TokenUnavailable(KeyFileError):
+    """The token that a key file names is absent or has failed. It may work again later."""
 
 
 class InvalidSnapshot(NodeError):

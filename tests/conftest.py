@@ -42,7 +42,7 @@ def tmp_path(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
     The other tests simulate crashes and corruption themselves, so syncing to a real disk would
     only slow them down.
     """
-    markers = ("cluster", "docker", "prometheus")
+    markers = ("cluster", "docker", "hsm", "prometheus")
     needs_disk = any(request.node.get_closest_marker(name) for name in markers)
     if (
         needs_disk

@@ -9,12 +9,13 @@ from typing import Protocol, Self
 
 from ledger.crypto import SEED_BYTES, SigningKey
 from ledger.instruments.accounts import address_of
-from ledger.values import PublicKey, format_address
-from mbi.errors import UsageError
+from ledger.values import PublicKey, Signature, format_address
+from mbi.errors import MbiError, UsageError
+from node.errors import KeyFileError
 
 
 class Signer(Protocol):
-    """An Ed25519 key. Implement this interface for a key in a hardware module or a service."""
+    """An Ed25519 key. Implement this interface for a key in a signing service."""
 
     @property
     def public_key(self) -> bytes:
@@ -25,7 +26,7 @@ class Signer(Protocol):
 
 
 class Key(SigningKey):
-    """An Ed25519 private key in memory. It cannot be pickled, and ``repr`` omits the secret."""
+    """An Ed25519 private key. It cannot be pickled, and ``repr`` omits the secret."""
 
     __slots__ = ("_seed",)
 
@@ -42,20 +43,23 @@ class Key(SigningKey):
         return cls(secrets.token_bytes(SEED_BYTES))
 
     @classmethod
-    def load(cls, path: str | os.PathLike[str], passphrase: bytes | None = None) -> Self:
+    def load(cls, path: str | os.PathLike[str], passphrase: bytes | None = None) -> Key:
         """Read a key file that was written by :meth:`save`, ``mbi keys`` or OpenSSL.
+
+        The file may instead hold the PKCS#11 URI of a key in hardware. The passphrase is then the
+        token's PIN, and signing raises :class:`MbiError` if the token fails.
 
         Raises:
             UsageError: The file is missing, malformed or readable by other users, or the
-                passphrase is wrong.
+                passphrase is wrong, or the token is unusable.
         """
-        from node.home.keyfiles import (  # This import is slow and rarely needed.
-            KeyFileError,
-            read_key,
-        )
+        from node.home import keyfiles  # This import is slow and rarely needed.
 
+        file = expand_home(path)
         try:
-            return cls(read_key(expand_home(path), passphrase))
+            if keyfiles.is_hardware_key(file):
+                return _KeyInHardware(keyfiles.open_key(file, passphrase))
+            return cls(keyfiles.read_key(file, passphrase))
         except KeyFileError as error:
             raise UsageError(str(error)) from error
 
@@ -63,9 +67,10 @@ class Key(SigningKey):
         """Write the key to a new file with mode 0600, encrypted if there is a passphrase.
 
         Raises:
-            UsageError: The file exists or cannot be created, or the passphrase is empty.
+            UsageError: The file exists or cannot be created, the passphrase is empty, or the key
+                is in hardware.
         """
-        from node.home.keyfiles import KeyFileError, write_key
+        from node.home.keyfiles import write_key
 
         try:
             write_key(expand_home(path), self._seed, passphrase)
@@ -79,6 +84,23 @@ class Key(SigningKey):
 
     def __repr__(self) -> str:
         return f"Key(public_key={self.public_key.hex()})"
+
+
+class _KeyInHardware(Key):
+    """Gives a key in a token the methods and the error types of the SDK."""
+
+    def __init__(self, key: SigningKey) -> None:
+        self._key = key
+        self.public_key = key.public_key
+
+    def sign(self, message: bytes) -> Signature:
+        try:
+            return self._key.sign(message)
+        except KeyFileError as error:
+            raise MbiError(str(error)) from error
+
+    def save(self, path: str | os.PathLike[str], passphrase: bytes | None = None) -> None:
+        raise UsageError("a key in hardware cannot be saved; back it up with the vendor's tool")
 
 
 def default_address(signer: Signer) -> str:

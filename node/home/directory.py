@@ -38,7 +38,7 @@ from ledger.values import Digest, Epoch, PublicKey, Signature
 from node.errors import HaltedError, HomeError
 from node.home.config import NodeConfig
 from node.home.files import replace_file
-from node.home.keyfiles import read_key, read_passphrase_file
+from node.home.keyfiles import open_key, read_key, read_passphrase_file
 from p2p.identity import Identity
 from storage.chain import ChainStore
 from storage.errors import replacement_advice
@@ -385,7 +385,7 @@ def read_validator_keys(home: Path, config: NodeConfig, genesis: Genesis) -> tup
     """
     passphrase = read_validator_passphrase(home, config)
     return tuple(
-        SigningKey(read_key(path, passphrase, require_encryption=not genesis.dev))
+        open_key(path, passphrase, require_encryption=not genesis.dev)
         for path in (home / VALIDATOR_KEY, home / NEXT_VALIDATOR_KEY)
         if path_exists(path)
     )

@@ -2,8 +2,8 @@
 
 An encrypted key uses the OpenSSH format, which derives the encryption key from the passphrase with
 bcrypt, so ``ssh-keygen`` can read it and change its passphrase. An unencrypted key uses PKCS#8 in
-PEM. Key files are created with mode 0600 and never overwritten. A key file that
-other users can access is rejected.
+PEM. A key file may instead name a key in hardware (``node.home.hardware_keys``). Key files are
+created with mode 0600 and never overwritten. A key file that other users can access is rejected.
 
 Error messages contain only the path and the reason, never a key or a passphrase.
 """
@@ -27,7 +27,8 @@ from cryptography.hazmat.primitives.serialization import (
     load_ssh_private_key,
 )
 
-from node.errors import NodeError
+from ledger.crypto import SigningKey
+from node.errors import KeyFileError
 from node.home.files import create_file, replace_file
 
 KEY_FILE_BYTES_MAX: Final = 16 * 1024
@@ -37,20 +38,6 @@ PASSPHRASE_BYTES_MAX: Final = 1024
 """Limit on the length of a passphrase in a passphrase file."""
 
 PRIVATE_FILE_MODE: Final = 0o600
-
-
-class KeyFileError(NodeError):
-    """A key file is unusable. The message names the file and the reason in one line.
-
-    Args:
-        code: The stable error code, such as ``key_file_missing``.
-        path: The key file.
-        reason: The problem and its remedy. It must not contain a key or a passphrase.
-    """
-
-    def __init__(self, code: str, path: Path, reason: str) -> None:
-        super().__init__(f"key file {path}: {reason}")
-        self.code = code
 
 
 def encode_key(seed: bytes, passphrase: bytes | None) -> bytes:
@@ -104,8 +91,32 @@ def replace_private_file(path: Path, content: bytes) -> None:
     replace_file(path, content, PRIVATE_FILE_MODE)
 
 
+def open_key(
+    path: Path, passphrase: bytes | None, *, require_encryption: bool = False
+) -> SigningKey:
+    """Return the key that a file contains, or the key in hardware that it names.
+
+    The arguments and errors are those of :func:`read_key`. The passphrase of a key in hardware is
+    its token's PIN.
+    """
+    if not is_hardware_key(path):
+        return SigningKey(read_key(path, passphrase, require_encryption=require_encryption))
+    if not passphrase:
+        raise KeyFileError("passphrase_required", path, "needs the token's PIN as its passphrase")
+    try:
+        from node.home.hardware_keys import HardwareKey
+    except ModuleNotFoundError as error:
+        reason = "a key in hardware needs an optional library; run: pip install python-pkcs11"
+        raise KeyFileError("token_library_missing", path, reason) from error
+    try:
+        uri, pin = _read_private_file(path).decode().strip(), passphrase.decode()
+    except UnicodeDecodeError:  # This error would quote a part of the PIN.
+        raise KeyFileError("key_file_damaged", path, "the URI and PIN must be UTF-8") from None
+    return HardwareKey(path, uri, pin)
+
+
 def read_key(path: Path, passphrase: bytes | None, *, require_encryption: bool = False) -> bytes:
-    """Read an Ed25519 key file.
+    """Read the private key in a file. To sign, use :func:`open_key`, which supports hardware too.
 
     Args:
         path: The key file.
@@ -118,6 +129,9 @@ def read_key(path: Path, passphrase: bytes | None, *, require_encryption: bool =
     Raises:
         KeyFileError: The file is unusable. The error's ``code`` identifies the cause.
     """
+    if is_hardware_key(path):
+        reason = "names a key in hardware, but the private key itself is needed; use another key"
+        raise KeyFileError("key_in_hardware", path, reason)
     content = _read_private_file(path)
     needs_passphrase = _needs_passphrase(path, content)
     if needs_passphrase and passphrase is None:
@@ -138,7 +152,12 @@ def read_key(path: Path, passphrase: bytes | None, *, require_encryption: bool =
 
 def is_encrypted(path: Path) -> bool:
     """Return whether a key file needs a passphrase. Raise ``KeyFileError`` if it is unusable."""
-    return _needs_passphrase(path, _read_private_file(path))
+    return is_hardware_key(path) or _needs_passphrase(path, _read_private_file(path))
+
+
+def is_hardware_key(path: Path) -> bool:
+    """Return whether a key file holds a PKCS#11 URI. Raise ``KeyFileError`` if it is unusable."""
+    return _read_private_file(path).startswith(b"pkcs11:")
 
 
 def read_passphrase_file(path: Path) -> bytes:

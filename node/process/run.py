@@ -26,7 +26,7 @@ import uvloop
 from ledger.crypto import IS_NATIVE, self_test
 from ledger.errors import InvariantViolation
 from node.core.clock import use_clock_file
-from node.errors import ConfigError, FatalError
+from node.errors import ConfigError, FatalError, KeyFileError, TokenUnavailable
 from node.home.config import load_config
 from node.home.directory import OpenHome, require_not_halted
 from node.home.members import load_peers, member_paths
@@ -101,7 +101,8 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
         root_error = _root_cause(error)
         code = _error_code(root_error)
         is_known_failure = (
-            isinstance(root_error, FatalError | StorageError) or code in INCURABLE_CAUSES
+            isinstance(root_error, FatalError | KeyFileError | StorageError)
+            or code in INCURABLE_CAUSES
         )
         if not is_known_failure:
             log.error("task_failed", exc_info=root_error)  # Probably a bug, so log the traceback.
@@ -112,6 +113,8 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
 
 def exit_code_for(error: BaseException) -> int:
     """Return the exit code that tells a supervisor whether a restart can fix a failure."""
+    if isinstance(error, KeyFileError):  # A restart with a wrong PIN would use up an attempt.
+        return EXIT_FAILED if isinstance(error, TokenUnavailable) else EXIT_NEEDS_OPERATOR
     return EXIT_NEEDS_OPERATOR if _error_code(error) in INCURABLE_CAUSES else EXIT_FAILED
 
 
@@ -119,7 +122,7 @@ def _error_code(error: BaseException) -> str:
     match error:
         case FatalError():
             return error.cause  # This is an error code, not another exception.
-        case StorageError():
+        case KeyFileError() | StorageError():
             return error.code
         case InvariantViolation():
             return error.invariant

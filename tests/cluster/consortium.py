@@ -117,6 +117,10 @@ class Consortium:
         process.terminate()
         assert process.wait(DEADLINE_S) == 0
 
+    def wait_for_exit(self, member: str) -> int:
+        """Wait until an organisation's node exits by itself, and return its exit code."""
+        return self._processes[(self.directory / member / "node").resolve()].wait(DEADLINE_S)
+
     def close(self) -> None:
         """Kill all nodes."""
         for process in self._processes.values():

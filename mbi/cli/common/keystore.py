@@ -19,7 +19,15 @@ from ledger.instruments.accounts import address_of
 from ledger.values import format_address
 from mbi.errors import UsageError
 from mbi.sdk.keys import expand_home
-from node.home.keyfiles import KeyFileError, is_encrypted, read_key, read_passphrase_file, write_key
+from node.errors import KeyFileError
+from node.home.keyfiles import (
+    is_encrypted,
+    is_hardware_key,
+    open_key,
+    read_key,
+    read_passphrase_file,
+    write_key,
+)
 
 PASSPHRASE_CHARACTERS_MIN: Final = 12
 """Minimum length of a new passphrase. A shorter one could be guessed, even though bcrypt makes
@@ -40,7 +48,7 @@ class KeyStore:
     def __init__(self, directory: Path, passphrase_file: Path | None = None) -> None:
         self._directory = directory
         self._passphrase_file = passphrase_file
-        self._seeds: dict[Path, bytes] = {}
+        self._keys: dict[Path, SigningKey] = {}
         """Cache of opened keys, so that the user is prompted only once per key."""
 
     @property
@@ -76,24 +84,27 @@ class KeyStore:
         return f"keys in {self.directory}: {names}"
 
     def open(self, name: str) -> SigningKey:
-        """Return a signing key, prompting for its passphrase if necessary."""
-        return SigningKey(self.open_seed(name))
+        """Return a signing key, prompting for its passphrase or its token's PIN if necessary.
+
+        Raises:
+            KeyFileError: The file is missing or unusable, or the passphrase is wrong.
+        """
+        path = self._require_path(name)
+        if path not in self._keys:
+            passphrase = self._read_passphrase(name) if is_encrypted(path) else None
+            self._keys[path] = open_key(path, passphrase)
+        return self._keys[path]
 
     def open_seed(self, name: str) -> bytes:
         """Return the 32-byte private seed of a key, prompting for its passphrase if necessary.
 
         Raises:
-            KeyFileError: The file is missing or unusable, or the passphrase is wrong.
+            KeyFileError: The file is missing or unusable, or the passphrase is wrong, or the key
+                is in hardware.
         """
-        path = self.path(name)
-        if path in self._seeds:
-            return self._seeds[path]
-        if not path.exists():
-            reason = f"does not exist ({self.describe()}); create a key with: mbi keys new NAME"
-            raise KeyFileError("key_file_missing", path, reason)
-        passphrase = self._read_passphrase(name) if is_encrypted(path) else None
-        self._seeds[path] = read_key(path, passphrase)
-        return self._seeds[path]
+        path = self._require_path(name)
+        needs_passphrase = is_encrypted(path) and not is_hardware_key(path)
+        return read_key(path, self._read_passphrase(name) if needs_passphrase else None)
 
     def address(self, name: str) -> str:
         """Compute the address of this key's default single-key account, which may not exist yet."""
@@ -117,6 +128,13 @@ class KeyStore:
         passphrase = self._read_passphrase(name, is_new=True) if is_encrypted else None
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         write_key(path, seed, passphrase)
+        return path
+
+    def _require_path(self, name: str) -> Path:
+        path = self.path(name)
+        if not path.exists():
+            reason = f"does not exist ({self.describe()}); create a key with: mbi keys new NAME"
+            raise KeyFileError("key_file_missing", path, reason)
         return path
 
     def _read_passphrase(self, name: str, *, is_new: bool = False) -> bytes:

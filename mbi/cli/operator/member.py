@@ -59,7 +59,8 @@ from node.home.directory import (
 from node.home.files import create_file, replace_file
 from node.home.keyfiles import (
     create_private_file,
-    read_key,
+    is_hardware_key,
+    open_key,
     read_passphrase_file,
     replace_private_file,
     write_key,
@@ -231,12 +232,13 @@ def new(session: Session, /, organisation_id: str, **options: Any) -> None:
     admin_path = session.keys.path(admin_name)
     has_admin_key = admin_path.exists()
     # A seed is the random value that makes up a private key.
-    admin_seed = session.keys.open_seed(admin_name) if has_admin_key else _new_seed()
+    admin_seed = _new_seed()
+    admin_key = session.keys.open(admin_name) if has_admin_key else SigningKey(admin_seed)
     organisation = MemberOrganisation(
         id=organisation_id,
         name=options["name"] or organisation_id,
         kind=options["kind"],
-        admin_key=SigningKey(admin_seed).public_key.hex(),
+        admin_key=admin_key.public_key.hex(),
         licences=options["licences"],
         powers=options["powers"],
         weight=options["weight"],
@@ -307,8 +309,9 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
     r"""Give a validator a new consensus key.
 
     The new key is stored in keys/validator-next.pem, and its public key is written to the member
-    file. Running the command again does not generate another key. Next, propose the change with
-    `mbi network`. Once it is approved and submitted, the node switches keys without a restart.
+    file. An existing keys/validator-next.pem is kept, and may name a key in hardware. Next, propose
+    the change with `mbi network`. Once it is approved and submitted, the node switches keys without
+    a restart.
 
     --finish asks the node whether the new key is in use. If so, the command moves the new key to
     keys/validator.pem, and keeps the old key under another name.
@@ -329,8 +332,14 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
     if not next_path.exists():
         if finish:
             raise UsageError(f"{next_path} does not exist, so no rotation is in progress")
+        current_path = home / VALIDATOR_KEY
+        if current_path.exists() and is_hardware_key(current_path):
+            raise UsageError(
+                "the current key is in hardware; create the new key in the token too, and write "
+                f"its URI to {next_path}"
+            )
         write_key(next_path, _new_seed(), passphrase)
-    next_public_key = SigningKey(read_key(next_path, passphrase)).public_key.hex()
+    next_public_key = open_key(next_path, passphrase).public_key.hex()
     if finish:
         _require_key_in_use(session, config, node_key, next_public_key)
         _promote_next_key(session, home)

@@ -22,7 +22,8 @@ from cryptography.hazmat.primitives.serialization import (
     PrivateFormat,
 )
 
-from node.home.keyfiles import KeyFileError, encode_key, read_key, read_passphrase_file, write_key
+from node.errors import KeyFileError
+from node.home.keyfiles import encode_key, read_key, read_passphrase_file, write_key
 
 SEED = bytes(range(32))
 PASSPHRASE = b"correct horse battery"
