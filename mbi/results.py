@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from datetime import datetime
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from mbi.errors import UsageError
 
@@ -97,10 +97,13 @@ class Deposit:
 
 @dataclass(frozen=True, kw_only=True)
 class Settlement:
-    """An open settlement or hold. Every field except ``waiting`` was checked against the id."""
+    """A settlement or hold. The id vouches for all fields except ``outcome`` and ``waiting``."""
 
     id: str
     """The id in hex, which is the hash of the terms."""
+    outcome: Literal["open", "expired", "delivered", "cancelled"]
+    """This is only the node's word. An expired settlement keeps its amounts locked until any
+    account cancels it. Only ``delivered`` and ``cancelled`` are final."""
     proposer: str
     """The address of the account that proposed the settlement or ordered the hold."""
     legs: tuple[ops.Leg, ...]

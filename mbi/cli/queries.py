@@ -232,6 +232,8 @@ def make_record_group(kind: str) -> click.Group:
             fields = describe_fields(session.view, record_type, record)
             if record.get("frozen_until_ms") == 0:
                 fields["frozen_until"] = "never frozen"
+            if record.get("legs", ()) is None:
+                fields["legs"] = fields["witnesses"] = "in a block that this node does not have"
             session.output.fields(fields, kind.capitalize())
 
     if is_account:
@@ -268,6 +270,8 @@ def make_record_group(kind: str) -> click.Group:
         record = response.get(collection.name.removesuffix("s"), response)
         if collection.name == "settlements":
             verify_terms(record_id, response)
+            # The other fields repeat the terms.
+            record = {name: value for name, value in record.items() if name != "terms"}
         if is_account:
             complete_account(session, response)  # Adds the balances that did not fit the response.
         session.output.document(response)

@@ -134,7 +134,7 @@ class AsyncClient:
         return await self._run(queries.wait(self._pool, transaction_id, timeout, on_delay))
 
     async def settlement(self, settlement_id: str) -> Settlement | None:
-        """Return an open settlement with checked terms. See :meth:`mbi.Client.settlement`."""
+        """Return a settlement with checked terms. See :meth:`mbi.Client.settlement`."""
         return await self._run(settlements.settlement(self._pool, settlement_id))
 
     def deposits(self, address: str, *, after: str | None) -> AsyncGenerator[Deposit, None]:

@@ -198,7 +198,7 @@ class Client:
         return self._run(queries.wait(self._pool, transaction_id, timeout, on_delay))
 
     def settlement(self, settlement_id: str) -> Settlement | None:
-        """Return an open settlement or hold, after checking its terms against its id.
+        """Return a settlement or hold, after checking its terms against its id.
 
         ``ops.AffirmSettlement`` signs only the id, so read the terms with this method before you
         affirm. Terms from :meth:`get` or from events are only the node's word.
@@ -207,8 +207,8 @@ class Client:
             settlement_id: The id in hex.
 
         Returns:
-            The settlement, or None if the node says that it does not exist, was delivered or was
-            cancelled. That the settlement is still open is only the node's word too.
+            The settlement, or None if the node says that it does not exist, or that it has ended
+            and the node does not have the block that created it.
 
         Raises:
             UsageError: The id is malformed.

@@ -8,10 +8,14 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+from msgspec.structs import replace
+
 from ledger.errors import LedgerError
 from ledger.instruments.orders import OrderHold, settlement_terms
 from ledger.instruments.settlements import Leg, ProposeSettlement, Settlement, SettlementOutcome
-from ledger.json_codec import parse_hex, record_from_json
+from ledger.instruments.settlements import settlement_id as hash_terms
+from ledger.json_codec import operation_from_json, parse_hex, record_from_json
+from ledger.operation import Operation
 from ledger.text import validate_text_fields
 from ledger.values import DIGEST_BYTES, UNIX_EPOCH, Digest, format_address
 from mbi import results
@@ -35,23 +39,57 @@ def verify_terms(settlement_id: str, response: object) -> Terms | None:
     Raises:
         IntegrityViolation: The record is malformed, or its terms do not match the id.
     """
-    document = response.get("settlement") if isinstance(response, dict) else None
-    try:
-        _, record = record_from_json(Settlement, document, "settlement")
-        validate_text_fields(record)
-    except LedgerError as error:
-        raise IntegrityViolation(f"the node's response is invalid: {error}") from error
-    assert isinstance(record, Settlement)
-    # The record of a settlement that has ended has no legs. Any legs must therefore match the id.
-    if record.outcome is not SettlementOutcome.OPEN and not record.legs:
-        return None
-    terms = settlement_terms(Digest(bytes.fromhex(settlement_id)), record)
-    if terms is None or record.outcome is not SettlementOutcome.OPEN:
+    record, terms = _verify(settlement_id, response)
+    return terms if record.outcome is SettlementOutcome.OPEN else None
+
+
+def _verify(id_hex: str, response: object) -> tuple[Settlement, Terms | None]:
+    """Return a settlement with its checked terms. Only one that has ended may lack them."""
+    id_ = Digest(bytes.fromhex(id_hex))
+    record, creation = _parse(response)
+    if record.outcome is SettlementOutcome.OPEN:
+        terms = settlement_terms(id_, record)
+    elif creation is None and not record.legs and not record.witnesses:
+        return record, None
+    else:
+        terms = _ended_terms(id_, record, creation)
+    if terms is None:
         raise IntegrityViolation(
-            f"the terms that the node reports for settlement {settlement_id} do not match that id; "
+            f"the terms that the node reports for settlement {id_hex} do not match that id; "
             "do not trust this node, and use another one"
         )
-    return terms
+    return record, terms
+
+
+def _parse(response: object) -> tuple[Settlement, Operation | None]:
+    """Convert the API's form of a settlement to a record and the operation in its ``terms``."""
+    document = response.get("settlement") if isinstance(response, dict) else None
+    if not isinstance(document, dict):
+        raise IntegrityViolation("the node's response is invalid: it has no settlement")
+    fields = document | {name: document.get(name) or [] for name in ("legs", "witnesses")}
+    if fields.get("outcome") == "expired":
+        fields["outcome"] = "open"  # The ledger keeps it open until it is cancelled.
+    creation = fields.pop("terms", None)
+    try:
+        _, record = record_from_json(Settlement, fields, "settlement")
+        validate_text_fields(record)
+        assert isinstance(record, Settlement)
+        return record, None if creation is None else operation_from_json(creation, "terms")
+    except LedgerError as error:
+        raise IntegrityViolation(f"the node's response is invalid: {error}") from error
+
+
+def _ended_terms(id_: Digest, record: Settlement, creation: Operation | None) -> Terms | None:
+    """Return the operation if it matches the id, and the record's legs and witnesses match it."""
+    if not isinstance(creation, Terms) or creation.source is None:
+        return None
+    if isinstance(creation, ProposeSettlement):
+        agrees = (record.legs, record.witnesses) == (creation.legs, creation.witnesses)
+    else:
+        # A hold may have locked less than its order names.
+        legs = tuple(replace(leg, amount=max(leg.amount, creation.amount)) for leg in record.legs)
+        agrees = (legs, record.witnesses) == (_legs(creation), (creation.source,))
+    return creation if agrees and hash_terms(creation.source, creation) == id_ else None
 
 
 def settlement(pool: NodePool, settlement_id: str) -> Steps[results.Settlement | None]:
@@ -61,7 +99,10 @@ def settlement(pool: NodePool, settlement_id: str) -> Steps[results.Settlement |
     with as_usage_error():
         parse_hex(settlement_id, "the settlement's id", DIGEST_BYTES)
     response = yield from queries.find(pool, f"/v1/settlements/{settlement_id}")
-    if response is None or (terms := verify_terms(settlement_id, response)) is None:
+    if response is None:
+        return None
+    _, terms = _verify(settlement_id, response)
+    if terms is None:
         return None
     assert terms.source is not None
     exchange = terms if isinstance(terms, ProposeSettlement) else None
@@ -77,6 +118,7 @@ def settlement(pool: NodePool, settlement_id: str) -> Steps[results.Settlement |
     )
     return results.Settlement(
         id=settlement_id,
+        outcome=response["settlement"]["outcome"],
         proposer=format_address(terms.source),
         legs=legs,
         witnesses=tuple(map(format_address, exchange.witnesses)) if exchange else (),

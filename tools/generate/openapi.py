@@ -369,6 +369,8 @@ class SchemaBuilder:
         if str in members:
             # A discriminator needs a `type` property in every member, and a string has none.
             return {"anyOf": [self.schema_for(member) for member in members]}
+        if members and type(None) in arguments:
+            return {"anyOf": [self._tagged_union(members), {"type": "null"}]}
         if members:
             return self._tagged_union(members)
         if issubclass(annotation, IntEnum):

@@ -17,6 +17,8 @@ import { TransactionList, dateColumn } from "../lists.js";
 import { useRefreshKey } from "../live.js";
 import { ordersIn } from "./orders.js";
 
+const TRANSFER_TITLES = { delivered: "Completed transfers", cancelled: "Cancelled transfers" };
+
 export default function SettlementPage({ id }) {
   const refreshKey = useRefreshKey();
   const encodedId = encodeURIComponent(id);
@@ -26,8 +28,7 @@ export default function SettlementPage({ id }) {
   if (!data) return html`<${LoadingOrError} error=${error} />`;
 
   const { settlement, parties, decimals } = data;
-  const isOpen = settlement.outcome === "open";
-  const isDelivered = settlement.outcome === "delivered";
+  const isOpen = ["open", "expired"].includes(settlement.outcome);
   const { tone, status, lead } = describeStatus(settlement);
   const order = history.flatMap(ordersIn).find((candidate) => candidate.settlement === id);
   const basis = settlement.hold?.basis ?? order?.basis;
@@ -38,8 +39,11 @@ export default function SettlementPage({ id }) {
     isOpen && ["Deadline", html`<${Expiry} ms=${settlement.until_ms} />`],
     settlement.lock && ["Hash lock", "delivery requires a secret"],
   ];
-  const plannedTransfers = html`
-    <${Section} title="Planned transfers" note="solid line: the assets are locked and ready">
+  const transfers = html`
+    <${Section}
+      title=${TRANSFER_TITLES[settlement.outcome] ?? "Planned transfers"}
+      note=${isOpen ? "solid line: the assets are locked and ready" : undefined}
+    >
       <${Legs}
         legs=${settlement.legs}
         waiting=${settlement.waiting}
@@ -54,8 +58,7 @@ export default function SettlementPage({ id }) {
     <p class="lead">${lead}</p>
     <div class="columns">
       <div>
-        ${isOpen && plannedTransfers}
-        ${isDelivered && html`<${CompletedTransfers} id=${id} transaction=${history.at(-1)} />`}
+        ${settlement.legs && transfers}
         <${Section} title="History">
           <${TransactionList} transactions=${history} lastColumn=${dateColumn} />
           <${HistoryStart} />
@@ -104,20 +107,6 @@ function describeStatus(settlement) {
     : "All transfers are made together once every party has agreed. If the settlement is " +
       "cancelled, the locked assets return to their owners.";
   return { tone: "", status, lead };
-}
-
-/**
- * The transfers of a delivered settlement. The ledger deletes the legs when a settlement ends, so
- * they are read from the events of the settlement's last transaction.
- */
-function CompletedTransfers({ id, transaction }) {
-  const legs = (transaction?.events ?? [])
-    .filter((event) => event.type === "delivered" && event.settlement === id)
-    .map(({ giver, to, asset, amount }) => ({ giver, receiver: to, asset, amount }));
-  if (legs.length === 0) return null;
-  return html`<${Section} title="Completed transfers">
-    <${Legs} legs=${legs} parties=${transaction.parties} decimals=${transaction.decimals} />
-  <//>`;
 }
 
 /**

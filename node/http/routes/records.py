@@ -9,7 +9,6 @@ from typing import Any
 from ledger.instruments.anchors import Anchor
 from ledger.instruments.attestations import Attestation
 from ledger.instruments.organisations import Licence
-from ledger.instruments.settlements import Settlement
 from ledger.records import Account, Asset, Organisation, Record
 from node.http.problems import NotFound
 from node.http.routing import KeyedRecord, Page, PageRequest, get
@@ -75,12 +74,6 @@ async def organisations(node: Node, page: PageRequest) -> Page[Organisation]:
 async def licences(node: Node, page: PageRequest) -> Page[Licence]:
     """List all licences, including those that have expired or been revoked."""
     return read_records(node, Licence, page)
-
-
-@get("/v1/settlements")
-async def settlements(node: Node, page: PageRequest) -> Page[KeyedRecord[Settlement]]:
-    """List all settlements and court orders."""
-    return read_records(node, Settlement, page)
 
 
 @get("/v1/anchors")

@@ -2,18 +2,36 @@
 
 from __future__ import annotations
 
-from typing import Final
+import asyncio
+from typing import Final, Literal
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from ledger.instruments.freezes import AccountRecovered, FreezeOrdered
-from ledger.instruments.orders import HoldOrdered
-from ledger.instruments.settlements import Settlement
+from ledger.instruments.orders import HoldOrdered, OrderHold
+from ledger.instruments.settlements import (
+    Hold,
+    Leg,
+    Locked,
+    Proposal,
+    ProposeSettlement,
+    Settlement,
+    SettlementOutcome,
+    settlement_id,
+)
 from ledger.values import Address, Digest, TimeMs, format_address, name_of
+from node.core.clock import now_ms
 from node.http.problems import NotFound
+from node.http.routes.records import read_records
 from node.http.routes.transactions import read_history
-from node.http.routing import KeyedRecord, Page, PageRequest, ResponseModel, get
-from node.http.transaction_models import Party, Transaction, asset_decimals, describe_parties
+from node.http.routing import Page, PageRequest, ResponseModel, get
+from node.http.transaction_models import (
+    Party,
+    Transaction,
+    asset_decimals,
+    describe_parties,
+    final_transaction,
+)
 from node.node import Node
 from storage.schema import Topic
 
@@ -23,10 +41,42 @@ ORDER_TOPICS: Final = [
 """The topics of the events that make up the public log of orders."""
 
 
+class SettlementState(ResponseModel):
+    """An exchange of assets, or a court order."""
+
+    id: Digest
+    outcome: Literal["open", "expired", "delivered", "cancelled"]
+    """`expired` means that `until_ms` has passed on the node's clock. The amounts then stay locked
+    until any account cancels the settlement. Only `delivered` and `cancelled` are final."""
+    legs: tuple[Leg, ...] | None
+    """Null if the settlement has ended and the node does not have the block that created it."""
+    waiting: tuple[Address, ...]
+    """The accounts that still have to affirm (agree). When an account affirms, the amounts that
+    it gives are locked."""
+    witnesses: tuple[Address, ...] | None
+    """The accounts that approve or cancel the settlement without being parties to it. In a court
+    order, the only witness is the agency that ordered it. Null if `legs` is null."""
+    lock: Digest | None
+    """The hash lock: the SHA-256 hash of a secret. Null if there is none or it has been opened."""
+    until_ms: TimeMs
+    """The last block time at which the settlement can be delivered."""
+    is_order: bool
+    """Whether this is a court order of an enforcement agency."""
+    agencies: tuple[str, ...]
+    """Until a court order ends, the agency that ordered it and the agency that can confirm it."""
+    proposal: Proposal | None
+    """Null for a court order, and once the settlement has ended."""
+    hold: Hold | None
+    """Null for an exchange, and once the court order has ended."""
+    terms: ProposeSettlement | OrderHold | None = None
+    """Once the settlement has ended, the operation that created it, whose hash is the id. Null
+    before that, and if `legs` is null."""
+
+
 class SettlementDetail(ResponseModel):
     """A settlement or court order, with display information about its parties and assets."""
 
-    settlement: KeyedRecord[Settlement]
+    settlement: SettlementState
     parties: dict[str, Party]
     """The accounts that take part, by address."""
     decimals: dict[str, int]
@@ -36,7 +86,7 @@ class SettlementDetail(ResponseModel):
 class OrderTransaction(Transaction, kw_only=True):
     """A transaction in which an enforcement agency ordered holds, freezes or key recoveries."""
 
-    orders: dict[str, KeyedRecord[Settlement]]
+    orders: dict[str, SettlementState]
     """The current state of each hold that the transaction placed, by order id."""
     frozen_until_ms: dict[str, TimeMs]
     """Maps the address of each account that the transaction froze or unfroze to the end time of
@@ -44,12 +94,23 @@ class OrderTransaction(Transaction, kw_only=True):
     been lifted or replaced."""
 
 
+@get("/v1/settlements")
+async def settlements(node: Node, page: PageRequest) -> Page[SettlementState]:
+    """List all settlements and court orders."""
+    records = read_records(node, Settlement, page)
+    items = []
+    for key, _ in records.items:
+        items.append(_describe(node, Digest(key.removeprefix(Settlement.prefix))))
+        await asyncio.sleep(0)  # Let other tasks run, because a transaction can be large.
+    return Page(items, records.last_position)
+
+
 @get("/v1/settlements/{id}")
 async def settlement(node: Node, id: Digest) -> SettlementDetail:
     """Get a settlement or a court order.
 
-    After a settlement has been delivered or cancelled, its lists of legs and parties are empty.
-    `/v1/history/settlement/{id}` then shows the transfers.
+    `/v1/history/settlement/{id}` lists its transactions. The secret of a hash lock is in the
+    `affirm_settlement` operation that delivered it.
 
     An affirmation signs only the id. Before affirming, check that the terms hash to the id
     (protocol section 4.6), as the `mbi` command and the Python SDK's `Client.settlement` do.
@@ -57,12 +118,13 @@ async def settlement(node: Node, id: Digest) -> SettlementDetail:
     Args:
         id: The id of the settlement or order, which is the hash of its terms.
     """
-    record = _require_settlement(node, id)
-    addresses = [address for leg in record.legs for address in (leg.giver, leg.receiver)]
+    state = _describe(node, id)
+    legs = state.legs or ()
+    addresses = [address for leg in legs for address in (leg.giver, leg.receiver)]
     return SettlementDetail(
-        settlement=KeyedRecord(Settlement.key(id), record),
-        parties=describe_parties(node, [*addresses, *record.witnesses, *record.waiting]),
-        decimals=asset_decimals(node, [leg.asset for leg in record.legs]),
+        settlement=state,
+        parties=describe_parties(node, [*addresses, *(state.witnesses or ()), *state.waiting]),
+        decimals=asset_decimals(node, [leg.asset for leg in legs]),
     )
 
 
@@ -78,9 +140,7 @@ async def orders(node: Node, page: PageRequest) -> Page[OrderTransaction]:
     items = []
     for transaction in transactions.items:
         holds = {
-            event.settlement.hex(): KeyedRecord(
-                Settlement.key(event.settlement), _require_settlement(node, event.settlement)
-            )
+            event.settlement.hex(): _describe(node, event.settlement, transaction)
             for event in transaction.events
             if isinstance(event, HoldOrdered)
         }
@@ -99,8 +159,47 @@ def _frozen_until_ms(node: Node, address: Address) -> TimeMs:
     return account.frozen_until_ms
 
 
-def _require_settlement(node: Node, settlement_id: Digest) -> Settlement:
-    record = node.state.record(Settlement.key(settlement_id))
+def _describe(node: Node, id_: Digest, creation: Transaction | None = None) -> SettlementState:
+    """Describe a settlement. Pass the transaction that created it, if that is already loaded."""
+    record = node.state.record(Settlement.key(id_))
     if not isinstance(record, Settlement):
-        raise NotFound(f"there is no settlement or order with the id {settlement_id.hex()}")
-    return record
+        raise NotFound(f"there is no settlement or order with the id {id_.hex()}")
+    fields = asdict(record) | {"id": id_, "outcome": record.outcome.name.lower()}
+    if record.outcome is not SettlementOutcome.OPEN:
+        # The ledger deletes the terms when a settlement ends.
+        creation = creation or _first_transaction(node, id_)
+        fields |= {"legs": None, "witnesses": None}
+        if creation is not None:
+            fields |= _original_fields(id_, creation)
+    elif now_ms() > record.until_ms:
+        fields["outcome"] = "expired"
+    return SettlementState(**fields)
+
+
+def _first_transaction(node: Node, id_: Digest) -> Transaction | None:
+    """Return the oldest transaction of a settlement that the node has not pruned."""
+    topic = Topic.object(f"settlement:{id_.hex()}")
+    locations = node.queries.history(topic, None, 1, newest_first=False).locations
+    return final_transaction(node, locations[0]) if locations else None
+
+
+def _original_fields(id_: Digest, transaction: Transaction) -> dict[str, object]:
+    """Return the terms of a settlement, or nothing if another transaction created it."""
+    assert transaction.sender is not None
+    for operation in transaction.operations:
+        if not isinstance(operation, ProposeSettlement | OrderHold):
+            continue
+        actor = operation.source or transaction.sender
+        if settlement_id(actor, operation) != id_:
+            continue
+        terms = replace(operation, source=actor)
+        if isinstance(terms, ProposeSettlement):
+            return {"terms": terms, "legs": terms.legs, "witnesses": terms.witnesses}
+        # A hold locks less than its order names if the owner has less.
+        legs = tuple(
+            Leg(giver=event.giver, receiver=event.receiver, asset=event.asset, amount=event.amount)
+            for event in transaction.events
+            if isinstance(event, Locked) and event.settlement == id_
+        )
+        return {"terms": terms, "legs": legs, "witnesses": (actor,)}
+    return {}

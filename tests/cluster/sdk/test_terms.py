@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Callable
+from dataclasses import replace
 from datetime import timedelta
 from hashlib import sha256
 from pathlib import Path
@@ -61,6 +62,10 @@ def understate(settlement: Any) -> None:
     settlement["legs"][0]["amount"] = "900"
 
 
+def forget_terms(settlement: Any) -> None:
+    settlement.update(outcome="cancelled", legs=None, witnesses=None, terms=None)
+
+
 def was_submitted(proxy: Proxy) -> bool:
     return bool(proxy.bodies("/v1/transactions") or proxy.bodies(BATCH))
 
@@ -91,7 +96,16 @@ def test_the_sdk_returns_only_terms_that_match_the_id(
             client.settlement(id_)
     proxy.rule = honest
     net.account("bob").send(ops.CancelSettlement(settlement=id_))
+    assert client.settlement(id_) == replace(settlement, outcome="cancelled", waiting=())
+    net.account("bob").send(ops.CancelSettlement(settlement=other["settlement"]["id"]))
+    other = client.get(f"/v1/settlements/{other['settlement']['id']}")
+    for edit in (*edits[:3], lambda record: record.update(terms=None)):
+        lie(proxy, edit)
+        with pytest.raises(mbi.IntegrityViolation):
+            client.settlement(id_)
+    lie(proxy, forget_terms)
     assert client.settlement(id_) is None
+    proxy.rule = honest
     assert client.settlement("00" * 32) is None
     with pytest.raises(mbi.UsageError):
         client.settlement("../status")
@@ -108,7 +122,7 @@ def test_commands_refuse_terms_that_a_node_changes_or_withholds(net: Devnet, pro
         f"settlement show {id_}",
     ):
         assert "do not match that id" in mbi_error(line, 5)
-    lie(proxy, lambda record: record.update(outcome="delivered", legs=[]))
+    lie(proxy, forget_terms)
     assert "nothing was signed" in mbi_error(affirm, 1)
     proxy.always("/v1/settlements/", lambda _: problem(404, "not_found"))
     assert "nothing was signed" in mbi_error(affirm, 1)
@@ -129,7 +143,7 @@ def test_a_node_cannot_obtain_a_secret_by_hiding_a_close_expiry(net: Devnet, pro
         lie(proxy, lambda record: record.update(until_ms=2**50))
         with pytest.raises(mbi.IntegrityViolation):
             bob.send(claim)
-        lie(proxy, lambda record: record.update(outcome="cancelled", legs=[]))
+        lie(proxy, forget_terms)
         with pytest.raises(mbi.TransactionRejected):
             bob.send(claim)
     assert not was_submitted(proxy)
@@ -181,6 +195,27 @@ def test_a_hold_is_shown_with_the_most_that_it_can_pay(net: Devnet, payee: str) 
     hold = net.client.settlement(id_)
     assert hold is not None
     assert (hold.legs[0].amount, hold.order_document) == (mbi.MinorUnits(5000), order.document)
+
+    net.account("gov-2-admin").send(ops.AffirmSettlement(settlement=id_))
+    assert net.client.settlement(id_) == replace(hold, outcome="delivered", waiting=())
+    assert "1.00 issuer/MYR" in commands.mbi(f"order show {id_}").out
+    paid = net.client.get(f"/v1/settlements/{id_}")["settlement"]
+    assert paid["legs"][0]["amount"] == "100"
+    assert paid in net.client.items("/v1/settlements")
+    assert {id_: paid} in [item["orders"] for item in net.client.items("/v1/orders")]
+
+
+def test_an_expired_settlement_says_so_and_is_still_checked(net: Devnet, proxy: Proxy) -> None:
+    until = net.now() + timedelta(minutes=1)
+    proposal = ops.ProposeSettlement(legs=[leg(net, "alice", "bob", 1)], until=until)
+    id_ = net.account("bob").send(proposal).settlement_id
+    net.advance(seconds=61)
+    settlement = net.client.settlement(id_)
+    assert settlement is not None
+    assert settlement.outcome == "expired"
+    assert "expired" in commands.mbi(f"settlement show {id_}").out
+    lie(proxy, understate)
+    assert "do not match that id" in mbi_error(f"settlement show {id_}", 5)
 
 
 def test_a_witness_that_is_not_the_last_to_affirm_is_told_that_it_loses_its_charge(
