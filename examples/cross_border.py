@@ -1,0 +1,170 @@
+"""Exchange ringgit for Singapore dollars on two separate networks, with a hash lock.
+
+Usage: cross_border.py   It starts two temporary networks of its own.
+
+Alice locks ringgit under the hash of her secret, and Bob locks dollars under the same hash. Alice
+claims the dollars, which publishes the secret, and Bob claims the ringgit with it. If either walks
+away, the other is refunded after the expiry. Tutorial 2 lists the risks that remain.
+
+Each party stores the deal, and Alice her secret, before the first step. All other state is on the
+ledgers, so after a crash or an error a party just calls `step` again, until both payments end.
+"""
+
+import secrets
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from hashlib import sha256
+
+import mbi
+from mbi import ops
+from mbi.testing import Devnet
+
+MARGIN = timedelta(hours=6)
+"""The time that a party keeps for its claim, and so the longest outage that it survives."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Payment:
+    """The agreed terms of one half of the deal."""
+
+    client: mbi.Client
+    """A node of this payment's network. Each party uses one that it runs or trusts."""
+    reference: str
+    leg: ops.Leg
+    lock: bytes
+    until: datetime
+
+    def find(self) -> mbi.Settlement | None:
+        """Find the settlement by the giver's idempotency key. Ignore one with other terms."""
+        try:
+            anchor = self.client.get(f"/v1/anchors/{self.leg.giver}", reference=self.reference)
+        except mbi.ApiProblem as problem:
+            if problem.status == 404:
+                return None
+            raise
+        receipt = self.client.receipt(anchor["transaction"])
+        for event in receipt.events if receipt else ():
+            if event.type == "leg_proposed":
+                found = self.client.settlement(event.data["settlement"])
+                agreed = ((self.leg,), self.lock, self.until)
+                if found and (found.legs, found.lock, found.until) == agreed:
+                    return found
+        return None
+
+    def can_be_claimed(self) -> bool:
+        """Check that the money is locked for long enough, and that nothing blocks its delivery."""
+        settlement = self.find()
+        if settlement is None or settlement.outcome != "open":
+            return False
+        now = self.client.now()
+        asset = self.client.get(f"/v1/assets/{self.leg.asset}")["asset"]
+        giver = f"/v1/accounts/{self.leg.giver}"
+        is_frozen = self.client.get(giver)["account"]["frozen_until_ms"] > now.timestamp() * 1000
+        # The ledger checked the receiver's authorisation when it locked the money.
+        (holding,) = self.client.items(f"{giver}/balances", asset=self.leg.asset)
+        is_restricted = (
+            asset["policy"]["holder_authorisation"] and self.leg.giver != asset["issuer"]
+        )
+        is_unauthorised = is_restricted and not holding["is_authorised"]
+        is_blocked = asset["is_paused"] or is_frozen or is_unauthorised
+        return not is_blocked and now + MARGIN < self.until
+
+    def revealed_secret(self, settlement_id: str) -> bytes:
+        """Read the secret of a delivered settlement. Its transaction may have other secrets too."""
+        for transaction in self.client.items(f"/v1/history/settlement/{settlement_id}"):
+            for operation in transaction["operations"]:
+                secret = bytes.fromhex(operation.get("secret") or "")
+                if sha256(secret).digest() == self.lock:
+                    return secret
+        raise LookupError(f"this node does not have the claim of {settlement_id}; ask another")
+
+
+def step(key: mbi.Key, own: Payment, other: Payment, secret: bytes | None = None) -> str:
+    """Take a party's next step, and say what it did. Only the first party passes the secret."""
+    first, second = (own, other) if secret else (other, own)
+    if second.until + MARGIN > first.until or first.lock != second.lock:
+        raise ValueError("the payments must have one lock, and the first must expire well later")
+    payer, payee = own.client.account(key), other.client.account(key)
+    mine, theirs = own.find(), other.find()
+
+    if mine is None:
+        is_in_time = second.client.now() + MARGIN < second.until
+        if is_in_time and (secret or other.can_be_claimed()):
+            offer = ops.ProposeSettlement(legs=[own.leg], lock=own.lock, until=own.until)
+            payer.send(offer, memo=own.reference, idempotency_key=own.reference)
+            return "locked"
+    elif mine.outcome == "expired":
+        payer.send(ops.CancelSettlement(settlement=mine.id))
+        return "refunded"
+    elif theirs and theirs.outcome == "open":
+        if mine.outcome == "delivered":
+            claim = ops.AffirmSettlement(settlement=theirs.id, secret=own.revealed_secret(mine.id))
+            payee.send(claim, secret_is_public=True)
+            return "claimed"
+        if secret and other.can_be_claimed():
+            # The SDK sends the secret only if a simulation of the claim succeeds.
+            payee.send(ops.AffirmSettlement(settlement=theirs.id, secret=secret))
+            return "claimed"
+    return "waited"
+
+
+def agree(malaysia: Devnet, singapore: Devnet, lock: bytes) -> tuple[Payment, Payment]:
+    """Return a deal of 330.00 ringgit for 100.00 dollars."""
+    alice, bob = malaysia.key("alice").address, singapore.key("bob").address
+    reference = f"swap-{lock.hex()[:16]}"
+    now = malaysia.now().replace(microsecond=0)
+    ringgit = Payment(
+        client=malaysia.client,
+        reference=reference,
+        leg=ops.Leg(giver=alice, receiver=bob, asset="issuer/MYR", amount=mbi.MinorUnits(33_000)),
+        lock=lock,
+        until=now + timedelta(days=2),
+    )
+    dollars = Payment(
+        client=singapore.client,
+        reference=reference,
+        leg=ops.Leg(giver=bob, receiver=alice, asset="issuer/SGD", amount=mbi.MinorUnits(10_000)),
+        lock=lock,
+        until=now + timedelta(days=1),
+    )
+    return ringgit, dollars
+
+
+def set_up(malaysia: Devnet, singapore: Devnet) -> tuple[mbi.Key, mbi.Key]:
+    """Give Alice and Bob an account abroad, issue Bob's dollars, and return their keys."""
+    alice, bob = malaysia.key("alice"), singapore.key("bob")
+    for network, key in ((singapore, alice), (malaysia, bob)):
+        keys = [ops.KeyWeight(public_key=key.public_key, weight=1)]
+        network.account("issuer").send(
+            ops.RegisterAccount(
+                organisation="issuer", keys=keys, transfer_threshold=1, admin_threshold=1
+            )
+        )
+    issuer = singapore.account("issuer")
+    issuer.send(
+        ops.CreateAsset(
+            asset="issuer/SGD",
+            name="Dollar",
+            asset_class="e_money",
+            decimals=2,
+            issuer=issuer.address,
+        ),
+        ops.Mint(asset="issuer/SGD", to=bob.address, amount="1000"),
+    )
+    return alice, bob
+
+
+def main() -> None:
+    with Devnet() as malaysia, Devnet() as singapore:
+        alice, bob = set_up(malaysia, singapore)
+        secret = secrets.token_bytes(32)
+        ringgit, dollars = agree(malaysia, singapore, sha256(secret).digest())
+        for _ in range(2):
+            print("Alice", step(alice, ringgit, dollars, secret))
+            print("Bob", step(bob, dollars, ringgit))
+        print("Alice has", singapore.client.balance(alice.address, "issuer/SGD"), "issuer/SGD")
+        print("Bob has", malaysia.client.balance(bob.address, "issuer/MYR"), "issuer/MYR")
+
+
+if __name__ == "__main__":
+    main()
