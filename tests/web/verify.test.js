@@ -152,3 +152,30 @@ test("attestations and revocations appear as sentences", async () => {
   }
   assert.deepEqual(pageErrors, []);
 });
+
+test("the sample certificate is offered only where it is attested, and is valid", async () => {
+  const env = { ...process.env, MBI_KEYS: keyDirectory, MBI_NODE: nodeUrl };
+  execFileSync(process.env.MBI, ["localnet", "populate"], { env, stdio: "pipe" });
+  const page = await openPage(`${nodeUrl}/verify`);
+  const offer = page.getByRole("link", { name: "download the sample certificate" });
+  const [file] = await Promise.all([page.waitForEvent("download"), offer.click()]);
+  assert.equal(file.suggestedFilename(), "sample-certificate.txt");
+  await page.locator("#file").setInputFiles(await file.path());
+  const verdict = "Valid: attested by Sample Certification Board";
+  await page.getByRole("heading", { name: verdict }).waitFor();
+
+  // A file with other content stands for a network on which the certificate is not attested.
+  await page.route("**/sample-certificate.txt", (route) => route.fulfill({ body: "unattested" }));
+  const lookup = page.waitForResponse(`**/v1/attestations/${hashOf("unattested")}`);
+  await page.reload();
+  await lookup;
+  assert.deepEqual(await verdicts(page, "unattested"), ["Unknown document"]);
+  assert.equal(await offer.count(), 0);
+
+  await page.unroute("**/sample-certificate.txt");
+  await useBrowserClock(page, Date.now());
+  await page.reload();
+  await verdicts(page, "degree");
+  assert.equal(await offer.count(), 0, "a production network does not offer it");
+  await page.close();
+});

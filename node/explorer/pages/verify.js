@@ -1,13 +1,15 @@
 // The page on which anyone can check a document, such as a degree. It shows which organisations
 // have attested the file (declared it genuine), and whether their attestations are still valid.
 import { html, useRef, useState } from "../vendor/preact-htm.js";
-import { NODE_URL } from "../api.js";
+import { NODE_URL, request, useResource } from "../api.js";
 import { verifyDocument } from "../client/attestations.js";
 import { Client, hashFile } from "../client/mbi.js";
 import { BlockLink, Command, Expiry, Facts, Id, Section } from "../components.js";
 import { asSentence, formatCount, formatDate, formatTime } from "../format.js";
+import { useLive } from "../live.js";
 
 const client = new Client(NODE_URL);
+const SAMPLE_PATH = "explorer/sample-certificate.txt";
 
 /** Hash a file in the browser, and verify the proofs of its attestations. */
 async function checkFile(file) {
@@ -58,6 +60,7 @@ export default function VerifyPage() {
           <label class="button primary" for="file">Choose a file</label>
           <input class="visually-hidden" id="file" type="file" onChange=${onChange} />
         </div>
+        <${SampleOffer} />
         <div id="result" role="status">${check && html`<${Outcome} ...${check} />`}</div>
       </div>
       <aside>
@@ -66,6 +69,24 @@ export default function VerifyPage() {
       </aside>
     </div>
   </div>`;
+}
+
+/** Return whether any organisation has attested the file at a path of this node. */
+async function isAttested(path) {
+  const hash = await hashFile(await (await fetch(path)).blob());
+  const { items } = await request(`/v1/attestations/${hash}`);
+  return items.length > 0;
+}
+
+/** Offer the certificate of the sample economy, on a development network that has it. */
+function SampleOffer() {
+  const { status } = useLive();
+  const { data: hasSample } = useResource(status?.dev ? SAMPLE_PATH : null, null, isAttested);
+  if (!hasSample) return null;
+  return html`<p>
+    To try this page, <a href=${SAMPLE_PATH} download="">download the sample certificate</a> and
+    drop it above. Then change one character of it, and drop it again.
+  </p>`;
 }
 
 function Outcome({ fileName, result, error }) {
