@@ -1,6 +1,7 @@
 # A network of 4 validators and 1 observer on this machine, for evaluation and testing.
 #
 #   docker compose up -d --build      create the keys (first run only) and start; the API is at http://127.0.0.1:26101
+#   docker compose up -d --build --scale sample=0  the same, without the sample economy
 #   docker compose run --rm mbi tx send --from alice --to bob --asset issuer/MYR --amount 100 --wait
 #   docker compose run --rm shell     open a shell in which the tutorials work as they are written
 #   docker compose run --rm bench --rate 500 --duration 60
@@ -117,6 +118,13 @@ services:
     networks: [nodes, edge]
     ports: ["127.0.0.1:${MBI_HTTP_PORT:-26101}:26101"]
     volumes: ["obs-1:/var/lib/mbi"]
+
+  # Adds the sample economy and exits. It continues if it was interrupted, and later runs have no effect.
+  sample:
+    <<: *node
+    command: [localnet, populate, --node, "http://obs-1:26101", --key-dir, /network/accounts]
+    healthcheck: {disable: true}
+    volumes: ["network:/network:ro"]
 
   # The `mbi` command, with the keys of the test accounts. Keys that you create are kept in the `tools` volume.
   mbi:

@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
 
 UID: Final = 10001
 CANARY_IMAGE: Final = "mbi-node:canary"
-SERVICES: Final = (*NODES, "init")
+SERVICES: Final = (*NODES, "init", "sample")
 
 PROCESSES: Final = """
 import json, pathlib

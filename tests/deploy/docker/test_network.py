@@ -52,6 +52,19 @@ def test_transaction_posted_to_the_published_port_is_final_on_every_node(
     assert len({block["hash"] for block in blocks}) == 1
 
 
+def test_sample_economy_is_created_once(network: ComposeNetwork) -> None:
+    def has_sample_succeeded() -> bool:
+        state = network.inspect("sample")["State"]
+        return bool(state["Status"] == "exited" and state["ExitCode"] == 0)
+
+    wait_until("the sample economy is complete", has_sample_succeeded)
+    assert len(network.get("/v1/orders").document["items"]) == 1
+    latest = network.get("/v1/transactions?limit=1").document["items"][0]["id"]
+    network.up()
+    wait_until("the service has run again", has_sample_succeeded)
+    assert network.get("/v1/transactions?limit=1").document["items"][0]["id"] == latest
+
+
 def test_node_rejects_a_newer_database_and_leaves_it_intact(
     network: ComposeNetwork,
 ) -> None:
