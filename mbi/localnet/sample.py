@@ -113,10 +113,10 @@ class _Economy:
             )
             for organisation, (name, kind) in ORGANISATIONS.items()
         ]
-        self._send("New members join the network", [self.regulator], *registrations)
         self._send(
-            "Licences for the new members",
+            "Admission of new members, with their licences",
             [self.regulator],
+            *registrations,
             self._licence("sample-bank", "deposit", "Tokenized deposits in ringgit"),
             self._licence("sample-railway", "security", "Bonds to finance the coastal line"),
             self._licence("sample-registry", "land", "Land titles of the Sample District"),

@@ -1,5 +1,7 @@
 """Runs every command of the tutorials and the API guide, in order, on one network.
 
+The network has the sample economy, like that of ``make dev``.
+
 Each line of an ``sh`` block is a command that must succeed, unless it ends with the comment
 ``# fails with: CODE``. An upper-case placeholder such as ``TRANSACTION`` stands for the id of that
 kind that was printed last. The lines of the following ``text`` block must appear in the output in
@@ -18,6 +20,7 @@ from typing import Final
 import pytest
 
 from mbi import Client, Key, Receipt
+from mbi.localnet.sample import populate
 from tests.cluster.cluster import Cluster
 from tests.unit.mbi.commands import mbi, mbi_json
 
@@ -41,6 +44,9 @@ def guide_network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]
     directory = tmp_path_factory.mktemp("guide") / "net"
     with Cluster.build(directory, validators=1, observers=0) as cluster:
         cluster.start()
+        keys = cluster.network.accounts_directory
+        with Client(cluster.nodes[0].entry.http) as client:
+            populate(client, Key.load(keys / "gov-1-admin.pem"), Key.load(keys / "gov-2-admin.pem"))
         yield cluster
 
 

@@ -80,6 +80,22 @@ test("the four quick-start commands make a payment that appears in the explorer"
   await page.close();
 });
 
+test("the links that make dev prints lead to the sample economy", async () => {
+  const expected = {
+    "A bond": /Sample Pension Fund/,
+    Land: /Sample Bank/,
+    "The bill of lading": /Sample Foods/,
+    "E-money": /Sample Wallet/,
+    "A court order": /Sample High Court/,
+    "A certificate": /download the sample certificate/,
+  };
+  for (const [description, text] of Object.entries(expected)) {
+    const page = await openPage(banner.match(new RegExp(`  ${description}.*\\n +(http.*)`))[1]);
+    await page.locator("main", { hasText: text }).waitFor();
+    await page.close();
+  }
+});
+
 test("the HTTP example makes a payment", () =>
   assert.match(runInTerminal(overHttp), /"status":"finalized"/));
 
