@@ -39,11 +39,17 @@ def test_cross_border_checks_terms_resumes_and_refunds() -> None:
     step = example["step"]
     with Devnet() as malaysia, Devnet() as singapore:
         alice, bob = example["set_up"](malaysia, singapore)
+        # A party that crashes after any step calls `step` again, which must not repeat it.
+        secret = secrets.token_bytes(32)
+        ringgit, dollars = example["agree"](malaysia, singapore, sha256(secret).digest())
+        for action in ("locked", "claimed"):
+            for party in ((alice, ringgit, dollars, secret), (bob, dollars, ringgit)):
+                assert [step(*party), step(*party)] == [action, "waited"]
+
         secret = secrets.token_bytes(32)
         ringgit, dollars = example["agree"](malaysia, singapore, sha256(secret).digest())
         assert step(bob, dollars, ringgit) == "waited"
-        # A party that has crashed calls `step` again, which must not pay twice.
-        assert [step(alice, ringgit, dollars, secret) for _ in "12"] == ["locked", "waited"]
+        assert step(alice, ringgit, dollars, secret) == "locked"
         more = replace(ringgit, leg=replace(ringgit.leg, amount=mbi.MinorUnits(33_001)))
         assert step(bob, dollars, more) == "waited"
         issuer = malaysia.account("issuer")
@@ -69,5 +75,5 @@ def test_cross_border_checks_terms_resumes_and_refunds() -> None:
             network.advance(days=3)
         assert [step(bob, dollars, ringgit) for _ in "12"] == ["refunded", "waited"]
         assert step(alice, ringgit, dollars, secret) == "refunded"
-        assert singapore.client.balance(bob.address, "issuer/SGD") == 1000
-        assert malaysia.client.balance(alice.address, "issuer/MYR") == 1_000_000
+        assert singapore.client.balance(bob.address, "issuer/SGD") == 900
+        assert malaysia.client.balance(alice.address, "issuer/MYR") == 999_670
