@@ -7,8 +7,6 @@ from datetime import datetime
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Literal
 
-from mbi.errors import UsageError
-
 if TYPE_CHECKING:
     from mbi import ops
 
@@ -61,13 +59,13 @@ class Receipt:
         """The id of the settlement or hold that the transaction created, in hex.
 
         Raises:
-            UsageError: The receipt's events show no new settlement or hold, or several.
+            ValueError: The receipt's events show no new settlement or hold, or several.
         """
         ids: set[str] = {
             event.data["settlement"] for event in self.events if event.type in OPENING_EVENTS
         }
         if len(ids) != 1:
-            raise UsageError(
+            raise ValueError(
                 f"expected a receipt with one new settlement or hold, got {len(ids)}; look for "
                 f"the types {' and '.join(OPENING_EVENTS)} in its events"
             )

@@ -483,7 +483,7 @@ def test_a_delivery_has_the_id_and_the_memo_of_its_settlement(
     two = [ops.ProposeSettlement(legs=[leg], until=until, salt=salt) for salt in (1, 2)]
     for receipt in (affirmation, alice.send(*two)):
         assert len(repr(receipt)) < 120
-        with pytest.raises(mbi.UsageError, match="one new settlement"):
+        with pytest.raises(ValueError, match="one new settlement"):
             _ = receipt.settlement_id
 
 
