@@ -172,6 +172,16 @@ def units_text(amount: int, decimals: int) -> str:
     return f"{sign}{digits[:-decimals]}.{digits[-decimals:]}"
 
 
+def grouped_units_text(amount: int, decimals: int) -> str:
+    """Format minor units for people to read: 125000 with two decimals is ``1,250.00``.
+
+    JSON, CSV and command-line arguments use :func:`units_text`, which has no separators.
+    """
+    whole, point, fraction = units_text(abs(amount), decimals).partition(".")
+    sign = "-" if amount < 0 else ""
+    return f"{sign}{int(whole):,}{point}{fraction}"
+
+
 def time_text(time_ms: int) -> str:
     """Format a time as RFC 3339 in UTC. The result is capped at the end of the year 9999."""
     moment = UNIX_EPOCH + timedelta(milliseconds=min(time_ms, TIME_TEXT_MS_MAX))

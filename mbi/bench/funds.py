@@ -15,11 +15,11 @@ import re
 import secrets
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from decimal import Decimal
 from functools import cached_property
 from typing import Final
 
 from ledger.transaction import OPERATIONS_MAX
+from ledger.values import grouped_units_text
 from mbi import ops
 from mbi.bench.target import Target
 from mbi.errors import ApiProblem, OperationFailed, TransactionError, UsageError
@@ -112,7 +112,7 @@ class Funds:
 
     def amount_text(self, amount: int) -> str:
         """Format an amount of minor units, for example as ``12.50 issuer/MYR``."""
-        return f"{Decimal(amount).scaleb(-self._asset['decimals']):,f} {self._target.asset}"
+        return f"{grouped_units_text(amount, self._asset['decimals'])} {self._target.asset}"
 
     @cached_property
     def keys(self) -> list[Key]:

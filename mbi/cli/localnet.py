@@ -25,7 +25,7 @@ from typing import Any, Final, Literal
 
 import click
 
-from ledger.values import time_text, units_text
+from ledger.values import grouped_units_text, time_text
 from mbi.cli.common.base import (
     KEY_OPTIONS,
     PATH,
@@ -616,7 +616,7 @@ def _print_banner(output: Output, network: LocalNetwork, links: dict[str, str]) 
     output.text("")
     output.text("Test accounts (print a private key with: mbi keys export NAME --reveal)", "bold")
     for account in network.accounts:
-        balance = units_text(int(account.balance), DEV_ASSET_DECIMALS)
+        balance = grouped_units_text(int(account.balance), DEV_ASSET_DECIMALS)
         output.text(f"  {account.name:9}{account.address}  {balance} {account.asset}")
     if links:
         output.text("")

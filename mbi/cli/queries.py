@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 import click
 
 from ledger.registry import COLLECTIONS
-from ledger.values import time_text, units_text
+from ledger.values import grouped_units_text, time_text
 from mbi.cli.common.base import (
     KEY_OPTIONS,
     MbiCommand,
@@ -346,7 +346,7 @@ def _display_value(item: Json, name: str) -> Any:
     if value is None:
         return None
     if name in ("amount", "supply") and "decimals" in item:
-        return units_text(int(value), item["decimals"])
+        return grouped_units_text(int(value), item["decimals"])
     if name == "frozen_until_ms" and value == 0:
         return None  # The account was never frozen.
     if name.endswith("_ms"):

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import click
 
-from ledger.values import time_text, units_text
+from ledger.values import grouped_units_text, time_text
 from mbi.cli.common.base import (
     KEY_OPTIONS,
     PATH,
@@ -116,8 +116,8 @@ def _statement_row(line: Mapping[str, Any]) -> list[Any]:
         line["height"],
         line["kind"],
         line["asset"],
-        units_text(int(line["amount"]), line["decimals"]),
-        units_text(int(line["balance"]), line["decimals"]),
+        grouped_units_text(int(line["amount"]), line["decimals"]),
+        grouped_units_text(int(line["balance"]), line["decimals"]),
         counterparty,
         line["memo"],
     ]
@@ -149,8 +149,8 @@ def print_balances(session: Session, balances: list[dict[str, Any]]) -> None:
     rows = [
         [
             balance["asset"],
-            units_text(int(balance["amount"]), balance["decimals"]),
-            units_text(int(balance["locked"]), balance["decimals"]),
+            grouped_units_text(int(balance["amount"]), balance["decimals"]),
+            grouped_units_text(int(balance["locked"]), balance["decimals"]),
         ]
         for balance in balances
     ]
@@ -190,8 +190,8 @@ def asset_holders(session: Session, asset: str, **query: str | int | None) -> No
     path = f"/v1/assets/{path_segment(require_asset_id(asset))}/holders"
     holders = read_list(session, path, query)
     decimals = holders["decimals"]
-    supply = units_text(int(holders["supply"]), decimals)
-    total = units_text(sum(int(holder["amount"]) for holder in holders["items"]), decimals)
+    supply = grouped_units_text(int(holders["supply"]), decimals)
+    total = grouped_units_text(sum(int(holder["amount"]) for holder in holders["items"]), decimals)
     if total != supply:
         raise IntegrityViolation(
             f"the node's holders add up to {total}, but its supply is {supply}; ask another node"
@@ -201,7 +201,7 @@ def asset_holders(session: Session, asset: str, **query: str | int | None) -> No
     amount_fields = ("amount", "available", "locked")
     rows = []
     for holder in holders["items"]:
-        amounts = [units_text(int(holder[name]), decimals) for name in amount_fields]
+        amounts = [grouped_units_text(int(holder[name]), decimals) for name in amount_fields]
         rows.append([holder["account"], holder["name"], holder["organisation"], *amounts])
     session.output.table(("account", "name", "organisation", *amount_fields), rows)
 

@@ -23,7 +23,7 @@ from ledger.instruments.settlements import AffirmSettlement, CancelSettlement, s
 from ledger.json_codec import parse_hex
 from ledger.operation import Operation
 from ledger.records import VALIDITY_WINDOW_MS_MAX
-from ledger.values import DIGEST_BYTES, TITLE_SEPARATOR, Address, Digest, units_text
+from ledger.values import DIGEST_BYTES, TITLE_SEPARATOR, Address, Digest, grouped_units_text
 from mbi.errors import ApiProblem, OperationFailed, Unreachable, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
@@ -212,7 +212,7 @@ class NodeView:
         decimals = self.decimals(asset)
         if decimals is None:
             return f"{amount} minor units of {asset} (its decimals are unknown)"
-        text = f"{units_text(amount, decimals)} {asset}"
+        text = f"{grouped_units_text(amount, decimals)} {asset}"
         if self._chain_decimals(asset) is None:
             return f"{text} ({amount} minor units, assuming {decimals} decimals)"
         return f"{text} ({amount} minor units)"
