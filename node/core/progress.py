@@ -36,11 +36,10 @@ class BlockTimes:
 
 @dataclass(slots=True)
 class Sample:
-    """The blocks and transactions that this node executed in one interval."""
+    """The transactions that this node executed in one interval."""
 
     time_ms: TimeMs
     """Start of the interval."""
-    blocks: int = 0
     transactions: int = 0
     latency_sum_s: float = 0.0
     """Sum of the times from arrival to execution, for transactions from this node's mempool."""
@@ -108,7 +107,6 @@ class Progress:
         if times is not None:
             times.executed_ms = time_ms
         sample = self.samples(time_ms)[-1]
-        sample.blocks += 1
         sample.transactions += len(transactions)
         sample.latency_sum_s += sum(latencies_s)
         sample.latency_count += len(latencies_s)

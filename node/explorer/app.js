@@ -20,9 +20,12 @@ import { Search } from "./search.js";
 const PAGE_MODULES = {
   "": "overview",
   tx: "transaction",
+  transactions: "transactions",
   account: "account",
   block: "block",
+  blocks: "blocks",
   asset: "asset",
+  assets: "assets",
   title: "asset",
   settlement: "settlement",
   orders: "orders",
@@ -37,6 +40,9 @@ const PAGE_MODULES = {
 
 const MENU = [
   { href: "", label: "Overview" },
+  { href: "assets", label: "Assets" },
+  { href: "transactions", label: "Transactions" },
+  { href: "blocks", label: "Blocks" },
   { href: "organisations", label: "Organisations" },
   { href: "orders", label: "Orders" },
   { href: "verify", label: "Verify" },
@@ -106,10 +112,10 @@ function Header({ path }) {
     <header class="site-header">
       <div>
         <${Brand} status=${state.status} />
-        <nav class="menu" aria-label="Main">${MENU.map(renderMenuItem)}</nav>
         <${Search} navigate=${navigate} />
         <div role="status"><p class="state ${tone}">${label}</p></div>
         ${latestBlock && html`<${LatestHeight} height=${latestBlock.height} />`}
+        <nav class="menu" aria-label="Main">${MENU.map(renderMenuItem)}</nav>
       </div>
       ${reason && html`<p class="reason ${tone}">${reason}</p>`}
       ${isClockMoved && html`<p class="reason">${clockNotice}</p>`}

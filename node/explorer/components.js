@@ -19,14 +19,15 @@ import { useLive } from "./live.js";
 // --- Values and links ----------------------------------------------------------------------------
 
 /**
- * An amount with the whole id of its asset. For a title (unique property), the amount is a number
- * of shares. `decimals` maps asset ids to their decimal places, as in API responses.
+ * An amount with the whole id of its asset, such as "1,000.00 issuer/MYR". For a title (unique
+ * property), the amount is a number of shares. `decimals` maps asset ids to their decimal places,
+ * as in API responses.
  */
 export function Amount({ amount, asset, decimals }) {
   // Without the decimal places, a plain "700" could be taken for 700.00 when it means 7.00.
-  let text = formatCount(amount, isTitle(asset) ? "share" : "minor unit");
+  let text = `${formatCount(amount, isTitle(asset) ? "share" : "minor unit")} of`;
   if (!isTitle(asset) && asset in decimals) text = formatAmount(amount, decimals[asset]);
-  return html`<span class="amount"><span class="asset">${asset}</span> <span>${text}</span></span>`;
+  return html`<span class="amount"><span>${text}</span> <${AssetLink} id=${asset} /></span>`;
 }
 
 /** A link to an asset or a title. It shows the whole id, which starts with the issuer. */
@@ -150,15 +151,16 @@ export function Facts({ rows }) {
 
 /**
  * A table. Each row is `{ cells, id }`, where the optional `id` is a target for links.
+ * The last `numberColumns` columns are aligned to the right.
  * On a narrow screen the cells are stacked, and each one shows its column name from `data-label`.
  */
 export function Table({
   columns,
   rows,
-  alignLastRight = columns.length > 2,
+  numberColumns = columns.length > 2 ? 1 : 0,
   emptyText = "There are no entries yet.",
 }) {
-  const cellClass = (index) => (alignLastRight && index === columns.length - 1 ? "number" : "");
+  const cellClass = (index) => (index >= columns.length - numberColumns ? "number" : "");
   const renderHeading = (name, index) =>
     html`<th scope="col" class=${cellClass(index)}>${name}</th>`;
   const renderCell = (cell, index) =>

@@ -26,6 +26,9 @@ export function asSentence(text) {
 /** The asset classes of registers. A register lists unique items (titles), such as land plots. */
 export const REGISTER_CLASSES = ["land", "property", "receivable", "goods"];
 
+/** Format the class of an asset or a licence: "e_money" becomes "e-money". */
+export const formatClass = (name) => name.replaceAll("_", "-");
+
 /** Return whether an asset id names a title. Title ids have the form REGISTER:REFERENCE. */
 export const isTitle = (assetId) => assetId.includes(":");
 

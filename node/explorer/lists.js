@@ -1,7 +1,7 @@
 // Lists of transactions and blocks, with one clickable row per item.
 import { html } from "./vendor/preact-htm.js";
 import { formatAge, formatCount, formatDate, formatNumber } from "./format.js";
-import { MainAmount, Sentence } from "./sentences.js";
+import { Sentence } from "./sentences.js";
 import { SignerSeats } from "./validators.js";
 
 /** The default `lastColumn` of TransactionList: the age of the block, or the time spent pending. */
@@ -19,7 +19,6 @@ export function TransactionList({ transactions = [], lastColumn = ageColumn }) {
   const renderRow = (transaction) => html`
     <li key=${transaction.id}>
       <span><${Sentence} transaction=${transaction} isRow /></span>${" "}
-      <span><${MainAmount} transaction=${transaction} /></span>
       <span>${lastColumn(transaction)}</span>
     </li>`;
   return html`<ol class="rows transactions">${transactions.map(renderRow)}</ol>`;

@@ -1,7 +1,7 @@
 // The programs under "Your first payment" on the developers page. tests/web runs all of them.
 //
 // Each program creates a key, funds its account from the faucet of a development network, and pays
-// RM 12.50 with an idempotency key. It needs no file and no setting from the machine of the node.
+// 12.50 issuer/MYR with an idempotency key. It needs no file and no setting from the machine of the node.
 
 const curl = (url, recipient) => `\
 openssl genpkey -algorithm ed25519 -out key.pem

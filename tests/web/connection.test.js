@@ -82,7 +82,7 @@ test("a page says that it is stale while a proxy returns 502, and then recovers"
   await assertAccessible(page);
   await pay(nodeUrl, accounts, "50201");
   // The module of this page has not been downloaded yet.
-  await page.getByRole("link", { name: "Orders" }).click();
+  await page.getByRole("link", { name: "Orders", exact: true }).click();
   await waitForText(page, /could not be loaded/);
 
   proxy.intercept = null;

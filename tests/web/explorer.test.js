@@ -26,7 +26,7 @@ test("a test payment can be sent from the overview and is shown as final", async
   await page.getByRole("button", { name: "Send a test payment" }).click();
   await page.getByRole("link", { name: "paid", exact: true }).click();
   await page.getByText("Final", { exact: true }).waitFor();
-  assert.match(await page.locator("h1").textContent(), /paid bob issuer\/MYR 1\.00/);
+  assert.match(await page.locator("h1").textContent(), /paid bob 1\.00 issuer\/MYR/);
   await page.keyboard.press("/");
   await page.keyboard.type("ali");
   await page.getByRole("option", { name: "alice" }).waitFor();
@@ -181,7 +181,7 @@ test("assets returned by a cancelled settlement are shown as returned, not as de
   await account.close();
   const page = await openPage(`${nodeUrl}/tx/${id}`);
   await page.locator("h1").waitFor();
-  assert.match(await page.locator("h1").textContent(), /alice got back +issuer\/MYR 1\.00/);
+  assert.match(await page.locator("h1").textContent(), /alice got back +1\.00 issuer\/MYR/);
   await page.close();
 });
 
@@ -209,8 +209,8 @@ test("a title in an open settlement is not shown as free, and the settlement lis
   await assertAccessible(page);
   await send(bob, { type: "affirm_settlement", settlement, secret: null });
   const text = await waitForText(page, /Completed transfers/);
-  assert.match(text, /bob issuer\/MYR 7\.00 alice/);
-  assert.match(text, /alice delivered to bob gov-2\/LAND:GRN-1024 1 share and 1 more/);
+  assert.match(text, /bob 7\.00 issuer\/MYR alice/);
+  assert.match(text, /bob bought 1 share of gov-2\/LAND:GRN-1024 from alice for 7\.00 issuer\/MYR/);
   await page.close();
 });
 
@@ -232,8 +232,8 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   await waitForText(page, /Act-613.*Lifting\s*either agency/is);
   const id = page.url().split("/").at(-1);
   sendOperation(`affirm_settlement --from gov-2-admin --settlement ${id} --yes`);
-  await page.getByRole("link", { name: "Orders" }).click();
-  assert.match(await waitForText(page, /paid out/), /bob Hold of issuer\/MYR 50\.00 Act-613 paid out/);
+  await page.getByRole("link", { name: "Orders", exact: true }).click();
+  assert.match(await waitForText(page, /paid out/), /bob Hold of 50\.00 issuer\/MYR Act-613 paid out/);
   await page.close();
 });
 
@@ -250,7 +250,7 @@ test("freezes and recoveries are shown on the account's page and in the log of o
   await waitForText(page, /lifted the freeze of dave.*ordered new keys for dave/s);
   // The notice and the list come from separate requests, so either can change first.
   await page.getByText("Frozen by order").waitFor({ state: "detached" });
-  await page.getByRole("link", { name: "Orders" }).click();
+  await page.getByRole("link", { name: "Orders", exact: true }).click();
   assert.match(
     await waitForText(page, /Freeze lifted/),
     /Freeze lifted Paid.*Keys replaced.*dave Account frozen Act-44 ended or replaced/,
@@ -336,7 +336,10 @@ test("every page is accessible on a phone and on a desktop", async () => {
     [`/block/${paid.height}`]: /paid/,
     "/asset/issuer/MYR": /Holders.*paid/s,
     "/asset/gov-2/LAND": /GRN-1024/,
-    "/title/issuer/LOTS:H.S.(D) 2/A": /Owners.*created/s,
+    "/title/issuer/LOTS:H.S.(D) 2/A": /Owners.*registered/s,
+    "/assets": /GRN-1024/,
+    "/transactions": /paid/,
+    "/blocks": /transaction/,
     "/validators": /Licences/,
     "/orders": /Act-613/,
     "/problems": /expired/,

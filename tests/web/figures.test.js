@@ -61,7 +61,7 @@ test("a shop's voucher called Ringgit never appears without its issuer", async (
 
   const page = await openPage(nodeUrl);
   const paths = [`/account/${carol.address}`, `/tx/${id}`, `/block/${height}`, `/asset/${asset}`];
-  for (const path of ["/", "/organisations", ...paths]) {
+  for (const path of ["/", "/assets", ...paths]) {
     await page.goto(nodeUrl + path);
     assert.doesNotMatch(await waitForText(page, /shop\/MYR/), /(?<!\/)MYR/, path);
   }
@@ -115,9 +115,9 @@ test("a register lists all its titles with whole ids, and they do not hide asset
   }));
   while (titles.length > 0) await send(issuer, titles.splice(0, 21));
 
-  const page = await openPage(`${nodeUrl}/organisations`);
+  const page = await openPage(`${nodeUrl}/assets`);
   await waitForText(page, /Assets and registers.*issuer\/MYR/s);
-  await page.getByRole("link", { name: "Grants" }).click();
+  await page.getByRole("link", { name: "Grants", exact: true }).click();
   await page.getByRole("button", { name: "Show more titles" }).click();
   await page.getByRole("link", { name: `${register}:GRN40094/M1/12/305` }).click();
   await page.getByRole("heading", { name: "GRN40094/M1/12/305" }).waitFor();
@@ -137,7 +137,7 @@ test("a payment with a key and several recipients is summarized as part of the w
   const { weight } = await client.request(`/v1/transactions/${id}`);
   const page = await openPage(`${nodeUrl}/tx/${id}`);
   const text = await waitForText(page, /in its block/);
-  assert.match(text, /alice paid bob issuer\/MYR 1\.00 and 2 more/);
+  assert.match(text, /alice paid bob 1\.00 issuer\/MYR \(and 2 more operations\)/);
   assert.ok(text.includes(`Weight ${weight.toLocaleString("en")}`), text);
   await page.close();
 });
@@ -149,7 +149,7 @@ test("a time that means never is shown as never, and minor units are labelled", 
   const page = await openPage(`${nodeUrl}/tx/${transactionId}`);
   await page.locator("summary", { hasText: "Propose settlement" }).click();
   const text = await waitForText(page, /never/);
-  assert.match(text, /issuer\/MYR (700 minor units|7\.00)/);
+  assert.match(text, /(700 minor units of|7\.00) issuer\/MYR/);
   assert.doesNotMatch(text, /Invalid Date/);
   await page.close();
 });

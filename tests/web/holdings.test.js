@@ -60,7 +60,7 @@ test("an account with many titles shows its money, and offers the rest of its ti
     await send(issuer, ...titles);
   }
   const page = await openPage(`${nodeUrl}/account/${carol.address}`);
-  await page.locator(".figures", { hasText: /issuer\/MYR [\d,]+\.\d\d/ }).waitFor();
+  await page.locator(".figures", { hasText: /[\d,]+\.\d\d issuer\/MYR/ }).waitFor();
   await page.getByRole("button", { name: "Show more titles" }).click();
   await page.locator("aside .asset", { hasText: register }).nth(39).waitFor();
   await page.getByLabel("Asset").selectOption({ label: "All assets" });

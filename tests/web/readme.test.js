@@ -72,7 +72,7 @@ test("the four quick-start commands make a payment that appears in the explorer"
   const page = await openPage(section.match(/<(http.*?)>/)[1]);
   await page
     .getByRole("listitem")
-    .filter({ hasText: /paid bob\s+issuer\/MYR 12\.50/ })
+    .filter({ hasText: /paid bob\s+12\.50 issuer\/MYR/ })
     .getByRole("link", { name: "paid" })
     .click();
   await page.getByText("Final", { exact: true }).waitFor();

@@ -12,7 +12,7 @@ import {
   LoadingOrError,
   Section,
 } from "../components.js";
-import { formatCount, formatNumber, isTitle } from "../format.js";
+import { formatCount, formatNumber, isTitle, shortAddress } from "../format.js";
 import { useRefreshKey } from "../live.js";
 import { Statement } from "../statement.js";
 
@@ -43,7 +43,7 @@ export default function AccountPage({ id }) {
   return html`
     <div class="halves">
       <div>
-        <h1>${data.name ?? "Account"}</h1>
+        <h1>${data.name ?? `Account ${shortAddress(id)}`}</h1>
         <p class="address"><${Id} value=${id} label="address" showAll /></p>
         ${isSuspended && html`<p class="state bad">Suspended by its organisation</p>`}
         ${data.is_frozen && html`<${FreezeNotice} account=${account} />`}

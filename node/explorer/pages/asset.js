@@ -23,6 +23,7 @@ import {
   REGISTER_CLASSES,
   capitalize,
   formatAmount,
+  formatClass,
   formatDate,
   formatNumber,
   isNever,
@@ -52,7 +53,7 @@ export default function AssetPage({ id }) {
     ({ until_ms: untilMs }) => untilMs === null || untilMs >= nowMs(),
   );
 
-  let introduction = `${capitalize(asset.asset_class.replace("_", "-"))}, issued by`;
+  let introduction = `${capitalize(formatClass(asset.asset_class))}, issued by`;
   if (isTitle) introduction = `A title in “${asset.name}” (${id.split(":")[0]}), registered by`;
   if (isRegister) introduction = "A register of titles, kept by";
   const emptyHistory = isRegister ? "Each title has its own history." : "No transactions found.";
@@ -130,7 +131,12 @@ function Holders({ asset, isTitle, holders }) {
   const { height, supply } = holders.firstPage;
   if (supply === "0") return null;
 
+  // The node lists holders by address. Sorting a part of them would suggest that it has the largest.
+  const isComplete = !holders.loadMore;
+  const items = isComplete ? holders.items.toSorted(byAmountDescending) : holders.items;
+  const showsPercentage = isComplete && !isTitle;
   const columns = isTitle ? ["Owner", "Share"] : ["Account", asset.id];
+  if (showsPercentage) columns.push("Share of supply");
   const format = (amount) =>
     isTitle ? formatShare(amount, supply) : formatAmount(amount, asset.decimals);
   function renderAmount({ amount, available, locked }) {
@@ -139,26 +145,40 @@ function Holders({ asset, isTitle, holders }) {
       ${format(amount)} ${locked !== "0" && html`<span class="memo">${note}</span>`}
     </span>`;
   }
-  const rows = holders.items.map((holder) => ({
+  const rows = items.map((holder) => ({
     cells: [
       html`<span>
         <${Account} address=${holder.account} parties=${{ [holder.account]: holder }} />
-        <span class="memo">${holder.organisation_name}</span>
+        ${holder.name !== holder.organisation_name &&
+        html`<span class="memo">${holder.organisation_name}</span>`}
       </span>`,
       renderAmount(holder),
+      ...(showsPercentage ? [formatPercentage(holder.amount, supply)] : []),
     ],
   }));
   const listed = holders.items.reduce((sum, holder) => sum + BigInt(holder.amount), 0n);
   const totalText = holders.loadMore
-    ? `The holders listed so far have ${format(listed)} of ${format(supply)}.`
-    : `These are all holders. Together they have the supply of ${format(listed)}.`;
+    ? `The holders listed so far have ${format(listed)} of ${format(supply)} ${asset.id}.`
+    : `These are all holders. Together they have the supply of ${format(listed)} ${asset.id}.`;
 
   return html`<${Section} title=${title} note=${html`as of <${BlockLink} height=${height} />`}>
-    ${isTitle && html`<${ShareBar} owners=${holders.items} supply=${supply} />`}
-    ${rows.length > 0 && html`<${Table} columns=${columns} rows=${rows} alignLastRight />`}
+    ${isTitle && html`<${ShareBar} owners=${items} supply=${supply} />`}
+    ${rows.length > 0 && html`<${Table} columns=${columns} rows=${rows} numberColumns=${columns.length - 1} />`}
     ${!isTitle && html`<p class="muted">${totalText}</p>`}
     ${listEnd}
   <//>`;
+}
+
+const byAmountDescending = (a, b) => Number(BigInt(b.amount) - BigInt(a.amount));
+
+/** Return an amount as a percentage of the supply, rounded down to two decimal places. */
+function percentage(amount, supply) {
+  return Number((10_000n * BigInt(amount)) / BigInt(supply)) / 100;
+}
+
+function formatPercentage(amount, supply) {
+  const percent = percentage(amount, supply);
+  return percent === 0 && amount !== "0" ? "< 0.01%" : `${percent.toFixed(2)}%`;
 }
 
 /** A horizontal bar with one segment per owner, in proportion to the owner's shares. */
@@ -166,8 +186,7 @@ function ShareBar({ owners, supply }) {
   const segments = [];
   let x = 0;
   for (const owner of owners) {
-    // BigInt division truncates, so divide in hundredths of a percent to keep two decimals.
-    const percent = Number((10_000n * BigInt(owner.amount)) / BigInt(supply)) / 100;
+    const percent = percentage(owner.amount, supply);
     const widthWithoutGap = Math.max(percent - 0.5, 0.1);
     segments.push(html`<rect x=${x} width=${widthWithoutGap} height="8" />`);
     x += percent;
@@ -244,17 +263,15 @@ function titleFacts(title) {
 }
 
 function assetFacts({ id, supply, decimals, policy, terms }, isRegister) {
+  const money = (amount) => `${formatAmount(amount, decimals)} ${id}`;
   // `Facts` skips the rows whose condition is false.
   return [
     ["Id", html`<${Id} value=${id} label="asset id" showAll />`],
-    !isRegister && ["Total supply", formatAmount(supply, decimals)],
+    !isRegister && ["Total supply", money(supply)],
     !isRegister && ["Decimals", decimals],
     policy.holder_authorisation && ["Holders", "must be authorised by the issuer"],
-    policy.transfer_max && [
-      "Per payment",
-      `at most ${formatAmount(policy.transfer_max, decimals)}`,
-    ],
-    policy.day_max && ["Per day", `at most ${formatAmount(policy.day_max, decimals)}`],
+    policy.transfer_max && ["Per payment", `at most ${money(policy.transfer_max)}`],
+    policy.day_max && ["Per day", `at most ${money(policy.day_max)}`],
     policy.memo_required && ["Memo", "required"],
     terms && ["Terms", html`<${Id} value=${terms} label="hash of the terms" />`],
   ];

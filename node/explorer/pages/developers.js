@@ -12,8 +12,8 @@ const FAUCET_AMOUNT = "10000";
 /** A response to "Try it" is cut off after this many characters. */
 const RESPONSE_CHARACTERS_MAX = 20_000;
 
-/** Remove the Markdown backticks from an OpenAPI description. */
-const plainText = (markdown = "") => markdown.replaceAll("`", "");
+/** Remove the Markdown marks for code and bold text from an OpenAPI description. */
+const plainText = (markdown = "") => markdown.replaceAll(/`|\*\*/g, "");
 
 export default function DevelopersPage() {
   const { status } = useLive();
@@ -69,7 +69,7 @@ function FirstPayment({ recipient }) {
   </p>`;
   return html`<${Section} title="Your first payment" note=${choices}>
     <p>
-      This program creates a key, gets test money from the faucet, and pays bob 12.50 of
+      This program creates a key, gets test money from the faucet, and pays bob 12.50
       issuer/MYR. The idempotency key ensures that the account pays this invoice only once.
     </p>
     ${!recipient && otherNetworkNote}

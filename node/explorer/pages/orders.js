@@ -2,9 +2,10 @@
 import { html } from "../vendor/preact-htm.js";
 import { usePagedList } from "../api.js";
 import { Account, Amount, Expiry, ListEnd, LoadingOrError, Section, Table } from "../components.js";
+import { formatDate } from "../format.js";
 import { useRefreshKey } from "../live.js";
 
-const COLUMNS = ["Ordered by", "Account", "Order", "Legal basis", "Expiry"];
+const COLUMNS = ["Date", "Ordered by", "Second agency", "Account", "Order", "Legal basis", "Expiry"];
 /** Maps each event type in the log to the type of the operation that emits it. */
 const OPERATION_TYPES = {
   hold_ordered: "order_hold",
@@ -52,11 +53,13 @@ export default function OrdersPage() {
 
 function orderRow(order, transaction) {
   const { parties } = transaction;
-  const agency = parties[order.agency].organisation_name;
+  const agencyName = (address) => parties[address].organisation_name;
   const { href, summary, expiry } = describeOrder(order, transaction);
   return {
     cells: [
-      html`<a class="row-link" href=${href}>${agency}</a>`,
+      html`<a class="row-link" href=${href}><time>${formatDate(transaction.time_ms)}</time></a>`,
+      agencyName(order.agency),
+      order.second ? agencyName(order.second) : "none",
       html`<${Account} address=${order.owner ?? order.account} parties=${parties} />`,
       summary,
       order.basis,

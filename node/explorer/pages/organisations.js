@@ -1,8 +1,8 @@
-// The governance page: validators, member organisations, licences, assets and past epochs.
+// The governance page: validators, member organisations, licences and past epochs.
 import { html, useEffect } from "../vendor/preact-htm.js";
 import { requestAll, usePagedList, useResource } from "../api.js";
 import { BlockLink, Expiry, ListEnd, Section, Table } from "../components.js";
-import { REGISTER_CLASSES, assetPath, formatAmount, formatCount, formatDate } from "../format.js";
+import { REGISTER_CLASSES, formatClass, formatCount, formatDate } from "../format.js";
 import { useLive, useRefreshKey } from "../live.js";
 import { CHAMBERS, PARTICIPATION_LEGEND, ValidatorTable } from "../validators.js";
 
@@ -18,8 +18,7 @@ export default function OrganisationsPage() {
   const organisations = useCompleteList("/v1/organisations?limit=100");
   const licences = useCompleteList("/v1/licences?limit=100");
   const epochs = usePagedList("/v1/epochs?order=desc", refreshKey);
-  const assets = usePagedList("/v1/assets?titles=exclude&limit=100", refreshKey);
-  const isLoaded = Boolean(network && organisations && licences && epochs.items && assets.items);
+  const isLoaded = Boolean(network && organisations && licences && epochs.items);
   // The browser cannot scroll to /organisations#ID by itself, because the row does not exist yet.
   useEffect(() => {
     if (isLoaded) document.getElementById(location.hash.slice(1))?.scrollIntoView();
@@ -45,13 +44,12 @@ export default function OrganisationsPage() {
       <div>
         <${Organisations} organisations=${organisations} />
         <${Licences} licences=${licences} nameOf=${nameOf} />
-        <${Assets} assets=${assets} nameOf=${nameOf} />
       </div>
       <aside><${Epochs} epochs=${epochs} /></aside>
     </div>`;
 }
 
-const formatClasses = (names) => names.map((name) => name.replaceAll("_", "-")).join(", ");
+const formatClasses = (names) => names.map(formatClass).join(", ");
 
 /** The classes of licences (protocol section 4). The only other power is enforcement. */
 const LICENCE_CLASSES = [
@@ -114,27 +112,6 @@ function Licences({ licences, nameOf }) {
   }));
   return html`<${Section} title="Licences">
     <${Table} columns=${["Organisation", "Licensed for", "Valid until"]} rows=${rows} />
-  <//>`;
-}
-
-function Assets({ assets, nameOf }) {
-  function assetRow({ id, name, asset_class: assetClass, supply, decimals }) {
-    const [organisationId] = id.split("/");
-    const link = html`<a href=${assetPath(id)}>${name}</a>`;
-    return {
-      cells: [
-        html`<span>${link} <span class="asset muted">${id}</span></span>`,
-        nameOf(organisationId),
-        REGISTER_CLASSES.includes(assetClass)
-          ? "register of titles"
-          : formatAmount(supply, decimals),
-      ],
-    };
-  }
-  const rows = assets.items.map(assetRow);
-  return html`<${Section} title="Assets and registers">
-    <${Table} columns=${["Name", "Issued by", "Total supply"]} rows=${rows} />
-    <${ListEnd} list=${assets} />
   <//>`;
 }
 

@@ -5,6 +5,7 @@ import { Command, LoadingOrError, Section } from "../components.js";
 import { asSentence, capitalize, formatCount, formatNumber } from "../format.js";
 import { BlockList, TransactionList } from "../lists.js";
 import { useLive, useThrottled } from "../live.js";
+import { Uses } from "../uses.js";
 import {
   CHAMBERS,
   PARTICIPATION_LEGEND,
@@ -56,9 +57,10 @@ export default function OverviewPage() {
         <p class="lead">${lead}</p>
         ${offersTestPayment && html`<p class="actions"><${TestPayment} /></p>`}
       </div>
-      ${!isNewNetwork && stats && html`<${Statistics} stats=${stats} isStalled=${isStalled} />`}
+      ${!isNewNetwork && stats && html`<${Statistics} stats=${stats} />`}
     </section>
     ${isNewNetwork && html`<${GettingStarted} isDevelopment=${status.dev} />`}
+    ${!isNewNetwork && html`<${Uses} />`}
     <${Validators} network=${network} blocks=${blocks} />
     ${!isNewNetwork && activity}`;
 }
@@ -113,36 +115,26 @@ function headline({ network, status, isNewNetwork, height }) {
 
 // --- Statistics ----------------------------------------------------------------------------------
 
-function Statistics({ stats, isStalled }) {
+function Statistics({ stats }) {
   // The last point covers an interval that has not ended, so it is used only if there is no other.
   const points = stats.points.length > 1 ? stats.points.slice(0, -1) : stats.points;
   const series = (field) => points.map((point) => point[field]).filter((value) => value !== null);
   const throughput = series("transactions_per_second");
-  const blockIntervals = series("block_interval_ms").map((ms) => ms / 1000);
-  const pending = html`<div>
-    <dt>Pending</dt>
-    <dd><strong>${formatNumber(stats.pending)}</strong> waiting for a block</dd>
-  </div>`;
-  const finality = html`<${Statistic}
-    name="Time to finality"
-    unit="milliseconds"
-    values=${series("finality_ms")}
-  />`;
   return html`<dl class="figures">
     <${Statistic} name="Transactions" unit="per second" values=${throughput} />
-    <${Statistic} name="Block interval" unit="seconds" values=${blockIntervals} />
-    ${isStalled ? pending : finality}
+    <${Statistic} name="Time to finality" unit="milliseconds" values=${series("finality_ms")} />
+    <div>
+      <dt>Pending</dt>
+      <dd><strong>${formatNumber(stats.pending)}</strong> waiting for a block</dd>
+    </div>
   </dl>`;
 }
 
 /** The latest value of a series, with a chart and the range of the last five minutes. */
 function Statistic({ name, unit, values }) {
-  const decimalPlaces = Math.max(...values) < 10 ? 1 : 0;
+  // A small value keeps its decimal place, so that one payment in an interval is not shown as 0.
   const format = (value) =>
-    value.toLocaleString("en-MY", {
-      minimumFractionDigits: decimalPlaces,
-      maximumFractionDigits: decimalPlaces,
-    });
+    value.toLocaleString("en-MY", { maximumFractionDigits: value < 10 ? 1 : 0 });
   let latest = "–";
   let range = "Last 5 min: no data";
   if (values.length > 0) {

@@ -98,10 +98,13 @@ function describeStatus(settlement) {
       status: "Cancelled",
       lead: "All locked assets were returned to their owners.",
     };
+  const progress = settlement.is_order
+    ? "Assets on hold"
+    : `${settlement.waiting.length} of ${approvers(settlement).length} still to agree`;
   const status =
     settlement.until_ms < nowMs()
       ? "Expired: anyone can now cancel it to return the assets"
-      : `${settlement.waiting.length} of ${approvers(settlement).length} still to agree`;
+      : progress;
   const lead = settlement.is_order
     ? "The assets are locked until a second agency approves the payout or the order is lifted."
     : "All transfers are made together once every party has agreed. If the settlement is " +

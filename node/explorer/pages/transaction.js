@@ -25,7 +25,7 @@ import {
   formatPreciseTime,
 } from "../format.js";
 import { useLive, useRefreshKey } from "../live.js";
-import { MainAmount, Sentence } from "../sentences.js";
+import { Sentence } from "../sentences.js";
 import { SignerSeats } from "../validators.js";
 
 /** The label and the CSS class (`tone`) for each transaction status. */
@@ -66,7 +66,7 @@ export default function TransactionPage({ id }) {
 
   return html`
     <p class="status-line ${tone}">${label}</p>
-    <h1>${heading} <${MainAmount} transaction=${transaction} /></h1>
+    <h1>${heading}</h1>
     <p class="lead">${explainStatus(transaction, problem, network)}</p>
     ${(isInBlock || transaction.status === "pending") && timeline}
     <div class="columns">

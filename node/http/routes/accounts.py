@@ -58,9 +58,9 @@ from node.http.routing import (
 )
 from node.http.transaction_models import (
     Transaction,
+    describe_parties,
     final_transaction,
     is_page_full,
-    organisation_name,
 )
 from node.node import Node
 from storage.relations import related_ids
@@ -113,7 +113,8 @@ class AccountDetail(ResponseModel):
 
     address: Address
     name: str | None
-    """The display name that this node's operator has given the account (`http.names`), or null."""
+    """The display name that this node's operator has given the account (`http.names`). The default
+    is the organisation's name for an admin account, and null for any other account."""
     organisation_name: str
     """The name of the organisation that sponsors the account."""
     height: Height
@@ -169,10 +170,11 @@ async def account(node: Node, address: Address) -> AccountDetail:
         asset_ids = list(dict.fromkeys(fungible_ids + asset_ids))  # This removes duplicates.
     asset_ids.sort(key=lambda asset_id: TITLE_SEPARATOR in asset_id)  # Titles go last.
     balances = await _read_balances(node, address, asset_ids[:PAGE_ITEMS_MAX], height)
+    (party,) = describe_parties(node, [address]).values()
     return AccountDetail(
         address=address,
-        name=node.home.config.http.names.get(format_address(address)),
-        organisation_name=organisation_name(node, record.organisation),
+        name=party.name,
+        organisation_name=party.organisation_name,
         height=height,
         account=record,
         is_frozen=record.is_frozen(now_ms()),

@@ -30,9 +30,12 @@ MEDIA_TYPES: Final = {
 }
 PAGE_NAMES: Final = (
     "tx",
+    "transactions",
     "account",
     "block",
+    "blocks",
     "asset",
+    "assets",
     "title",
     "settlement",
     "orders",

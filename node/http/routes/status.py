@@ -285,8 +285,6 @@ class StatisticsPoint(ResponseModel):
     time_ms: TimeMs
     """The start of the interval."""
     transactions_per_second: float
-    block_interval_ms: int | None
-    """The mean time between blocks, or null if the interval had no block."""
     finality_ms: int | None
     """The mean time from a transaction's arrival at this node to its execution. It is null if
     none of the transactions executed in the interval had been pending on this node."""
@@ -319,6 +317,5 @@ def _statistics_point(sample: Sample, current_time_ms: TimeMs) -> StatisticsPoin
     return StatisticsPoint(
         time_ms=sample.time_ms,
         transactions_per_second=round(1000 * sample.transactions / elapsed_ms, 1),
-        block_interval_ms=round(elapsed_ms / sample.blocks) if sample.blocks else None,
         finality_ms=finality_ms,
     )

@@ -33,8 +33,6 @@ def test_the_history_includes_intervals_without_a_block() -> None:
     progress = Progress(Chain().chain)
     for height, later_ms in enumerate([0, 1, 2 * SAMPLE_INTERVAL_MS], 1):
         progress.on_executed(Height(height), [], TimeMs(NOW + later_ms), [0.5, 1.0])
-    found = [
-        (step.blocks, step.latency_sum_s, step.latency_count) for step in progress.samples(NOW)
-    ]
-    assert found == [(2, 3.0, 4), (0, 0.0, 0), (1, 1.5, 2)]
+    found = [(step.latency_sum_s, step.latency_count) for step in progress.samples(NOW)]
+    assert found == [(3.0, 4), (0.0, 0), (1.5, 2)]
     assert len(progress.samples(TimeMs(NOW + 10**9))) == SAMPLES_MAX

@@ -1,0 +1,22 @@
+// The list of all final blocks.
+import { html } from "../vendor/preact-htm.js";
+import { usePagedList } from "../api.js";
+import { ListEnd, LoadingOrError, Section } from "../components.js";
+import { BlockList } from "../lists.js";
+import { useLive, useRefreshKey } from "../live.js";
+
+export default function BlocksPage() {
+  const { network } = useLive();
+  const list = usePagedList("/v1/blocks?limit=25", useRefreshKey());
+  if (!list.items || !network) return html`<${LoadingOrError} error=${list.error} />`;
+  return html`
+    <h1>Blocks</h1>
+    <p class="lead">
+      Every block is final and cannot be changed. An idle network creates only an occasional empty
+      block.
+    </p>
+    <${Section} title="Newest first" note="filled marker: signed the certificate">
+      <${BlockList} blocks=${list.items} validators=${network.validators} />
+      <${ListEnd} list=${list} label="Show earlier" isHistory />
+    <//>`;
+}

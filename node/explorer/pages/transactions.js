@@ -1,0 +1,19 @@
+// The list of all transactions in final blocks.
+import { html } from "../vendor/preact-htm.js";
+import { usePagedList } from "../api.js";
+import { ListEnd, LoadingOrError, Section } from "../components.js";
+import { TransactionList } from "../lists.js";
+import { useRefreshKey } from "../live.js";
+
+export default function TransactionsPage() {
+  const list = usePagedList("/v1/transactions?limit=25", useRefreshKey());
+  if (!list.items) return html`<${LoadingOrError} error=${list.error} />`;
+  return html`
+    <h1>Transactions</h1>
+    <p class="lead">Every transaction in a final block is listed, including those that failed.</p>
+    <${Section} title="Newest first">
+      <${TransactionList} transactions=${list.items} />
+      ${list.items.length === 0 && html`<p>No transactions were found.</p>`}
+      <${ListEnd} list=${list} label="Show earlier" isHistory />
+    <//>`;
+}

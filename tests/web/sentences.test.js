@@ -1,0 +1,79 @@
+// Tests the sentence of every event type, and that every operation has one when it fails.
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { closeBrowser, nodeUrl, openPage } from "./browser.js";
+
+after(closeBrowser);
+
+const schema = await (await fetch(`${nodeUrl}/v1/schema`)).json();
+const page = await openPage(nodeUrl);
+
+/** The value of each field of an event or operation. Any other text field holds its own name. */
+const VALUES = { asset: "bank/MYR", amount: "100000", licence_class: "land", outcome: "cancelled" };
+const SENTENCES = {
+  account_registered: "admin opened an account for account",
+  keys_changed: "account got new keys",
+  status_changed: "admin suspended account",
+  asset_created: "admin created bank/MYR",
+  asset_changed: "admin updated and paused bank/MYR",
+  minted: "issuer issued 1,000.00 bank/MYR to to",
+  burned: "issuer burned 1,000.00 bank/MYR",
+  transferred: "source paid to 1,000.00 bank/MYR",
+  holder_authorised: "issuer authorised holder to hold bank/MYR",
+  network_changed: "The validators scheduled a change to the network",
+  organisation_changed: "The validators updated organisation",
+  document_attested: "admin attested a document",
+  document_revoked: "admin revoked its attestation of a document",
+  leg_proposed: "source proposed a settlement of 1,000.00 bank/MYR from giver to receiver",
+  witnessed: "witness agreed to a settlement",
+  locked: "giver locked 1,000.00 bank/MYR for a settlement",
+  delivered: "to received 1,000.00 bank/MYR from giver",
+  settlement_ended: "A settlement was cancelled",
+  freeze_ordered: "agency froze the account of account",
+  account_recovered: "agency ordered new keys for account",
+  organisation_registered: "regulator admitted admin",
+  licence_set: "regulator granted a licence (land) to organisation",
+  title_registered: "registrar registered the title bank/MYR",
+  title_encumbered: "holder took a charge on bank/MYR",
+  title_discharged: "A charge or caveat was removed from bank/MYR",
+  anchored: "account recorded the document “reference”",
+  hold_ordered: "agency ordered a hold on assets of owner",
+};
+
+function example(kind, type) {
+  const fields = schema[kind][type].fields.map(({ name }) => [name, VALUES[name] ?? name]);
+  return { ...Object.fromEntries(fields), type };
+}
+
+/** Render the summary of a transaction in the browser. Every account is named by its address. */
+function summarize(events, operation = "propose_settlement") {
+  const operations = [example("operations", operation)];
+  const decimals = { "bank/MYR": 2, "bank/BOND": 0 };
+  const status = events.length > 0 ? "finalized" : "failed";
+  return page.evaluate(async (transaction) => {
+    const { html, render } = await import("/explorer/vendor/preact-htm.js");
+    const { Sentence } = await import("/explorer/sentences.js");
+    transaction.parties = new Proxy({}, { get: (_, name) => ({ name }) });
+    const element = document.createElement("p");
+    render(html`<${Sentence} transaction=${transaction} />`, element);
+    return element.textContent;
+  }, { status, operations, events, decimals });
+}
+
+test("every event type has its sentence", async () => {
+  for (const type of Object.keys(schema.events))
+    assert.equal(await summarize([example("events", type)]), SENTENCES[type]);
+});
+
+test("every operation has a sentence when it fails", async () => {
+  for (const type of Object.keys(schema.operations))
+    assert.match(await summarize([], type), /^source could not (?!.*undefined)/);
+});
+
+test("a sale names the buyer and the price, whichever leg comes first", async () => {
+  const payment = { ...example("events", "delivered"), giver: "alice", to: "bob" };
+  const bonds = { ...payment, giver: "bob", to: "alice", asset: "bank/BOND", amount: "10" };
+  const sentence = "alice bought 10 bank/BOND from bob for 1,000.00 bank/MYR";
+  assert.equal(await summarize([bonds, payment]), sentence);
+  assert.equal(await summarize([payment, bonds]), sentence);
+});
