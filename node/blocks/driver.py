@@ -285,7 +285,9 @@ class Driver:
         if block.is_boundary or outcome.schedule is not None:
             core.epochs.reload()
         self._pool.prune(header.height)
-        core.progress.on_executed(header.height, block.transactions, now_ms, latencies_s)
+        core.progress.on_executed(
+            header.height, header.time_ms, block.transactions, now_ms, latencies_s
+        )
         core.progress.wake_waiters(expired_ids)
         core.post(ports.Executed(header.height))
         if block.is_boundary and certificate is not None:

@@ -36,11 +36,12 @@ class BlockTimes:
 
 @dataclass(slots=True)
 class Sample:
-    """The transactions that this node executed in one interval."""
+    """The throughput and latency of one interval."""
 
     time_ms: TimeMs
     """Start of the interval."""
     transactions: int = 0
+    """Number of transactions in the executed blocks whose block time is in the interval."""
     latency_sum_s: float = 0.0
     """Sum of the times from arrival to execution, for transactions from this node's mempool."""
     latency_count: int = 0
@@ -88,6 +89,7 @@ class Progress:
     def on_executed(
         self,
         height: Height,
+        block_time_ms: TimeMs,
         transactions: Sequence[DecodedTransaction],
         time_ms: TimeMs,
         latencies_s: Sequence[float],
@@ -96,6 +98,7 @@ class Progress:
 
         Args:
             height: The height of the block.
+            block_time_ms: The time in the block's header.
             transactions: The transactions of the block.
             time_ms: The current wall-clock time.
             latencies_s: Seconds from arrival to execution, for the transactions that were pending
@@ -106,10 +109,14 @@ class Progress:
         times = self._times.get(height)
         if times is not None:
             times.executed_ms = time_ms
-        sample = self.samples(time_ms)[-1]
-        sample.transactions += len(transactions)
-        sample.latency_sum_s += sum(latencies_s)
-        sample.latency_count += len(latencies_s)
+        samples = self.samples(time_ms)
+        samples[-1].latency_sum_s += sum(latencies_s)
+        samples[-1].latency_count += len(latencies_s)
+        # Transactions count at their block's time, so that catching up does not look like a burst.
+        for sample in reversed(samples):
+            if sample.time_ms <= block_time_ms:
+                sample.transactions += len(transactions)
+                break
         self._block_executed.set()
         self._block_executed = asyncio.Event()
         self.wake_waiters(transaction.id for transaction in transactions)

@@ -23,7 +23,7 @@ async def test_waiters_are_woken_by_a_new_block_or_a_dropped_transaction() -> No
     await waiting[2]
     assert progress.awaited_transactions == 1
     progress.wake_waiters([Digest(b"a")])
-    progress.on_executed(Height(1), [], NOW, [])
+    progress.on_executed(Height(1), NOW, [], NOW, [])
     async with asyncio.timeout(DEADLINE_S):
         await asyncio.gather(*waiting)
     assert (progress.height, progress.awaited_transactions) == (1, 0)
@@ -32,7 +32,19 @@ async def test_waiters_are_woken_by_a_new_block_or_a_dropped_transaction() -> No
 def test_the_history_includes_intervals_without_a_block() -> None:
     progress = Progress(Chain().chain)
     for height, later_ms in enumerate([0, 1, 2 * SAMPLE_INTERVAL_MS], 1):
-        progress.on_executed(Height(height), [], TimeMs(NOW + later_ms), [0.5, 1.0])
+        progress.on_executed(Height(height), NOW, [], TimeMs(NOW + later_ms), [0.5, 1.0])
     found = [(step.latency_sum_s, step.latency_count) for step in progress.samples(NOW)]
     assert found == [(3.0, 4), (0.0, 0), (1.5, 2)]
     assert len(progress.samples(TimeMs(NOW + 10**9))) == SAMPLES_MAX
+
+
+def test_transactions_count_at_the_time_of_their_block() -> None:
+    chain = Chain()
+    progress = Progress(chain.chain)
+    transactions = chain.decoded([chain.anchor()])
+    progress.samples(NOW)
+    later_ms = TimeMs(NOW + 2 * SAMPLE_INTERVAL_MS)
+    # The first block is older than the history, and the last is ahead of this node's clock.
+    for height, block_time_ms in enumerate([NOW - 1, NOW, NOW, later_ms + SAMPLE_INTERVAL_MS], 1):
+        progress.on_executed(Height(height), TimeMs(block_time_ms), transactions, later_ms, [])
+    assert [sample.transactions for sample in progress.samples(later_ms)] == [2, 0, 1]
