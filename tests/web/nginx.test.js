@@ -139,10 +139,13 @@ test("a stranger verifies a document without a password or a false banner", asyn
   const attest = `tx op attest_document --organisation gov-1 --document ${hash} --from gov-1-admin`;
   const env = { ...process.env, MBI_KEYS: nginx.keyDirectory, MBI_NODE: validator.http };
   execFileSync(process.env.MBI, [...attest.split(" "), "--wait"], { env, stdio: "pipe" });
+  const attestSample = attest.replace(hash, "../../node/explorer/sample-certificate.txt");
+  execFileSync(process.env.MBI, [...attestSample.split(" "), "--wait"], { env, stdio: "pipe" });
 
   // A response of 401 would count as a page error.
   const page = await openPage(`${subPathUrl}/verify`, { ignoreHTTPSErrors: true });
   await page.getByText(/^(Ready|Finalizing)$/).waitFor();
+  await page.getByRole("link", { name: "download the sample certificate" }).waitFor();
   await page.locator("#file").setInputFiles(file);
   await page.getByRole("heading", { name: /^Valid: attested by/ }).waitFor();
 

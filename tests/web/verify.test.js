@@ -166,7 +166,7 @@ test("the sample certificate is offered only where it is attested, and is valid"
 
   // A file with other content stands for a network on which the certificate is not attested.
   await page.route("**/sample-certificate.txt", (route) => route.fulfill({ body: "unattested" }));
-  const lookup = page.waitForResponse(`**/v1/attestations/${hashOf("unattested")}`);
+  const lookup = page.waitForResponse(`**/v1/state/0e${hashOf("unattested")}/proof`);
   await page.reload();
   await lookup;
   assert.deepEqual(await verdicts(page, "unattested"), ["Unknown document"]);

@@ -1,7 +1,7 @@
 // The page on which anyone can check a document, such as a degree. It shows which organisations
 // have attested the file (declared it genuine), and whether their attestations are still valid.
 import { html, useRef, useState } from "../vendor/preact-htm.js";
-import { NODE_URL, request, useResource } from "../api.js";
+import { NODE_URL, useResource } from "../api.js";
 import { verifyDocument } from "../client/attestations.js";
 import { Client, hashFile } from "../client/mbi.js";
 import { BlockLink, Command, Expiry, Facts, Id, Section } from "../components.js";
@@ -73,9 +73,9 @@ export default function VerifyPage() {
 
 /** Return whether any organisation has attested the file at a path of this node. */
 async function isAttested(path) {
-  const hash = await hashFile(await (await fetch(path)).blob());
-  const { items } = await request(`/v1/attestations/${hash}`);
-  return items.length > 0;
+  // This uses proofs, because a members-only proxy lets strangers read nothing else.
+  const { attestations } = await checkFile(await (await fetch(path)).blob());
+  return attestations.length > 0;
 }
 
 /** Offer the certificate of the sample economy, on a development network that has it. */
