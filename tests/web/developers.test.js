@@ -48,6 +48,7 @@ test("every route is listed under its resource, with an example or as a binary f
   const { paths } = await client.request("/openapi.json");
   const routeCount = Object.values(paths).flatMap(Object.keys).length;
   assert.equal(await page.locator(".route").count(), routeCount);
+  assert.doesNotMatch(await page.locator("main").textContent(), /\*\*/);
 
   const blocks = page.locator("section", { has: page.getByRole("heading", { name: /^Blocks/ }) });
   await blocks.getByText("GET /v1/blocks/{block}", { exact: true }).click();

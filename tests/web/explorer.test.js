@@ -32,6 +32,7 @@ test("a test payment can be sent from the overview and is shown as final", async
   await page.getByRole("option", { name: "alice" }).waitFor();
   await page.keyboard.press("Enter");
   await page.getByRole("heading", { name: /^alice/ }).waitFor();
+  await page.waitForFunction(() => document.title.startsWith("alice"));
   await page.locator("header.site-header").getByRole("link", { name: "Overview" }).click();
   // The button is still offered after the network has had its first payment.
   await page.getByRole("button", { name: "Send a test payment" }).click();
@@ -234,6 +235,11 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   sendOperation(`affirm_settlement --from gov-2-admin --settlement ${id} --yes`);
   await page.getByRole("link", { name: "Orders", exact: true }).click();
   assert.match(await waitForText(page, /paid out/), /bob Hold of 50\.00 issuer\/MYR Act-613 paid out/);
+  const cells = page.getByRole("row", { name: /Act-613/ }).locator("td");
+  const [date, agency, second] = await cells.allTextContents();
+  const nameOf = async (id) => (await new Client(nodeUrl).request(`/v1/organisations/${id}`)).name;
+  assert.match(date, /^\d+ \w+ \d{4}$/);
+  assert.deepEqual([agency, second], [await nameOf("gov-1"), await nameOf("gov-2")]);
   await page.close();
 });
 

@@ -96,6 +96,23 @@ test("the links that make dev prints lead to the sample economy", async () => {
   }
 });
 
+test("the overview has a card for each use, and holders are listed by amount", async () => {
+  const page = await openPage(env.MBI_NODE);
+  const cards = page.locator(".uses li");
+  await cards.nth(7).waitFor();
+  const bondCard = cards.filter({ hasText: "Bonds and other securities" });
+  assert.match(await bondCard.innerText(), /Sample Pension Fund bought 5,000 .* for 5,000,000\.00/s);
+
+  await page.goto(`${env.MBI_NODE}/asset/sample-railway/BOND`);
+  await page.getByText("These are all holders").waitFor();
+  const amounts = await page.locator("td.number").allTextContents();
+  assert.deepEqual(
+    amounts.map((text) => text.trim()),
+    ["5,000", "62.50%", "3,000", "37.50%"],
+  );
+  await page.close();
+});
+
 test("the HTTP example makes a payment", () =>
   assert.match(runInTerminal(overHttp), /"status":"finalized"/));
 
