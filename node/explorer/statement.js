@@ -15,7 +15,7 @@ const ALL_TRANSACTIONS = "transactions";
 const KIND_LABELS = {
   mint: "Issued",
   burn: "Burned",
-  lock: "Locked for delivery",
+  lock: "Moved to a settlement or an order",
   delivery: "Delivered",
   release: "Released from a settlement or an order",
 };

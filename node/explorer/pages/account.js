@@ -60,7 +60,7 @@ export default function AccountPage({ id }) {
           ${lockedAmounts.map(renderLockedAmount)}
         <//>
         <${SideList} title="Other balances" list=${balanceList} isEmpty=${!otherBalances.length}>
-          <${Facts} rows=${otherBalances.map((balance) => [balance.name, renderAmount(balance)])} />
+          ${otherBalances.map(renderBalance)}
         <//>
         <${SideList} title="Titles" list=${titleList} isEmpty=${!titles.length}>
           ${titles.map(renderTitle)}
@@ -114,6 +114,10 @@ function SideList({ title, list, isEmpty, children }) {
     ${children}
     <${ListEnd} list=${list} label="Show more ${title.toLowerCase()}" />
   <//>`;
+}
+
+function renderBalance(balance) {
+  return html`<p>${renderAmount(balance)} <span class="memo">${balance.name}</span></p>`;
 }
 
 function renderLockedAmount(locked) {

@@ -195,7 +195,7 @@ function BalanceChanges({ transaction }) {
       html`<b>${formatChange(amount, decimals[asset])}</b>`,
     ],
   }));
-  return html`<${Section} title="Balance changes">
+  return html`<${Section} title="Balance changes" note="locked amounts are deducted when they are locked">
     <${Table} columns=${["Account", "Asset", "Change"]} rows=${rows} />
   <//>`;
 }
