@@ -143,7 +143,7 @@ test("a node that is not ready gives no verdict", async () => {
 });
 
 test("attestations and revocations appear as sentences", async () => {
-  const sentences = { document_attested: /attested a document/, document_revoked: /revoked a doc/ };
+  const sentences = { document_attested: /attested a document/, document_revoked: /revoked its/ };
   for (const [type, sentence] of Object.entries(sentences)) {
     const [{ id }] = (await (await fetch(`${nodeUrl}/v1/history/event/${type}`)).json()).items;
     const page = await openPage(`${nodeUrl}/tx/${id}`);
