@@ -2,8 +2,9 @@
 
 Usage: trade.py   It needs `make dev`, and the `export` line that this prints.
 
-Batches and bills of lading are titles. Each run creates its own accounts and registers. The
-program holds every key, so that it can play all parties.
+Batches and bills of lading are titles. Each run creates its own accounts and registers in the
+organisation `issuer`, whose account gives the parties their ringgit. The program holds every key,
+so that it can play all parties.
 """
 
 import os
@@ -38,7 +39,7 @@ def set_up() -> None:
             )
         )
     sponsor.send(
-        *(ops.Mint(asset=MYR, to=key.address, amount="100000") for key in (mill, bank, buyer))
+        *(ops.Transfer(asset=MYR, to=key.address, amount="100000") for key in (mill, bank, buyer))
     )
 
 
