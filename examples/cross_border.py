@@ -6,14 +6,21 @@ Alice locks ringgit under the hash of her secret, and Bob locks dollars under th
 claims the dollars, which publishes the secret, and Bob claims the ringgit with it. If either walks
 away, the other is refunded after the expiry. Tutorial 2 lists the risks that remain.
 
-Each party stores the deal, and Alice her secret, before the first step. All other state is on the
-ledgers, so after a crash or an error a party just calls `step` again, until both payments end.
+Before its first step, each party saves the deal in a file, and Alice saves her secret with it. All
+other state is on the ledgers. After a crash or an error, a party loads its file and calls `step`
+again, until both payments end. It must never make up a new secret or new expiry times.
 """
 
+import json
+import os
 import secrets
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import partial
 from hashlib import sha256
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Self
 
 import mbi
 from mbi import ops
@@ -31,8 +38,39 @@ class Payment:
     """A node of this payment's network. Each party uses one that it runs or trusts."""
     reference: str
     leg: ops.Leg
+    """Its amount is in `MinorUnits`, as in the settlement that it is compared with."""
     lock: bytes
     until: datetime
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the terms, without the client."""
+        assert isinstance(self.leg.amount, mbi.MinorUnits)
+        return {
+            "reference": self.reference,
+            "giver": self.leg.giver,
+            "receiver": self.leg.receiver,
+            "asset": self.leg.asset,
+            "minor_units": self.leg.amount.value,
+            "lock": self.lock.hex(),
+            "until": self.until.isoformat(),
+        }
+
+    @classmethod
+    def from_json(cls, client: mbi.Client, terms: dict[str, Any]) -> Self:
+        """Restore the terms that `to_json` returned."""
+        leg = ops.Leg(
+            giver=terms["giver"],
+            receiver=terms["receiver"],
+            asset=terms["asset"],
+            amount=mbi.MinorUnits(terms["minor_units"]),
+        )
+        return cls(
+            client=client,
+            reference=terms["reference"],
+            leg=leg,
+            lock=bytes.fromhex(terms["lock"]),
+            until=datetime.fromisoformat(terms["until"]),
+        )
 
     def find(self) -> mbi.Settlement | None:
         """Find the settlement by the giver's idempotency key. Ignore one with other terms."""
@@ -77,6 +115,22 @@ class Payment:
                 if sha256(secret).digest() == self.lock:
                     return secret
         raise LookupError(f"this node does not have the claim of {settlement_id}; ask another")
+
+
+def save(path: Path, own: Payment, other: Payment, secret: bytes | None = None) -> None:
+    """Write a party's side of the deal to a new file, which only its owner can read."""
+    deal = {"own": own.to_json(), "other": other.to_json(), "secret": secret and secret.hex()}
+    with open(path, "x", opener=partial(os.open, mode=0o600)) as file:
+        json.dump(deal, file)
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def load(path: Path, home: mbi.Client, abroad: mbi.Client) -> tuple[Payment, Payment, bytes | None]:
+    """Read what `save` wrote. The party pays on the network `home`, and is paid `abroad`."""
+    deal = json.loads(path.read_text())
+    secret = bytes.fromhex(deal["secret"]) if deal["secret"] else None
+    return Payment.from_json(home, deal["own"]), Payment.from_json(abroad, deal["other"]), secret
 
 
 def step(key: mbi.Key, own: Payment, other: Payment, secret: bytes | None = None) -> str:
@@ -155,13 +209,17 @@ def set_up(malaysia: Devnet, singapore: Devnet) -> tuple[mbi.Key, mbi.Key]:
 
 
 def main() -> None:
-    with Devnet() as malaysia, Devnet() as singapore:
+    with Devnet() as malaysia, Devnet() as singapore, TemporaryDirectory() as directory:
         alice, bob = set_up(malaysia, singapore)
         secret = secrets.token_bytes(32)
         ringgit, dollars = agree(malaysia, singapore, sha256(secret).digest())
+        alice_file, bob_file = Path(directory, "alice.json"), Path(directory, "bob.json")
+        save(alice_file, ringgit, dollars, secret)
+        save(bob_file, dollars, ringgit)
+        # Each step starts from the party's file, as it would after a crash.
         for _ in range(2):
-            print("Alice", step(alice, ringgit, dollars, secret))
-            print("Bob", step(bob, dollars, ringgit))
+            print("Alice", step(alice, *load(alice_file, malaysia.client, singapore.client)))
+            print("Bob", step(bob, *load(bob_file, singapore.client, malaysia.client)))
         print("Alice has", singapore.client.balance(alice.address, "issuer/SGD"), "issuer/SGD")
         print("Bob has", malaysia.client.balance(bob.address, "issuer/MYR"), "issuer/MYR")
 

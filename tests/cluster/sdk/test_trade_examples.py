@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import runpy
 import secrets
+import signal
 import sys
-from dataclasses import replace
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from decimal import Decimal
 from hashlib import sha256
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -19,61 +23,156 @@ from tests.cluster.programs import run
 pytestmark = pytest.mark.cluster
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
+CROSS_BORDER = EXAMPLES / "cross_border.py"
+EXAMPLE = runpy.run_path(str(CROSS_BORDER))
+step = EXAMPLE["step"]
+
+STEP_AND_DIE = """
+import os, pathlib, runpy, signal, sys
+import mbi
+program, key, deal, home, abroad = sys.argv[1:]
+example = runpy.run_path(program)
+side = example["load"](pathlib.Path(deal), mbi.Client(home), mbi.Client(abroad))
+print(example["step"](mbi.Key.load(key), *side), flush=True)
+os.kill(os.getpid(), signal.SIGKILL)
+"""
+"""Takes one step with nothing but a party's key and saved deal, and is then killed."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Border:
+    """The two networks and the two parties of the cross-border example."""
+
+    malaysia: Devnet
+    singapore: Devnet
+    alice: mbi.Key
+    bob: mbi.Key
+
+    def new_deal(self) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
+        """Return Alice's and Bob's arguments for ``step``."""
+        secret = secrets.token_bytes(32)
+        ringgit, dollars = EXAMPLE["agree"](self.malaysia, self.singapore, sha256(secret).digest())
+        return (self.alice, ringgit, dollars, secret), (self.bob, dollars, ringgit)
+
+    def advance(self, hours: int) -> None:
+        self.malaysia.advance(hours=hours)
+        self.singapore.advance(hours=hours)
+
+    def balances(self) -> list[Decimal]:
+        """Return Alice's ringgit and dollars, and then Bob's."""
+        return [
+            network.client.balance(key.address, asset)
+            for key in (self.alice, self.bob)
+            for network, asset in ((self.malaysia, "issuer/MYR"), (self.singapore, "issuer/SGD"))
+        ]
+
+    def changes(self, before: list[Decimal]) -> list[Decimal]:
+        return [new - old for new, old in zip(self.balances(), before, strict=True)]
+
+
+@pytest.fixture(scope="module")
+def border() -> Iterator[Border]:
+    with Devnet() as malaysia, Devnet() as singapore:
+        alice, bob = EXAMPLE["set_up"](malaysia, singapore)
+        yield Border(malaysia=malaysia, singapore=singapore, alice=alice, bob=bob)
 
 
 def test_trade_repays_the_loan_and_delivers_the_oil(net: Devnet) -> None:
     settings = {"MBI_KEYS": str(net.network.accounts_directory), "MBI_NODE": net.urls[0]}
+    supply = net.client.get("/v1/assets/issuer/MYR")["asset"]["supply"]
     done = run(sys.executable, str(EXAMPLES / "trade.py"), settings=settings)
     assert (done.returncode, done.stderr) == (0, "")
     for text in ("OIL-1 comes from issuer/PALM", "got 71,000.00", "20,000 kg"):
         assert text in done.stdout
+    assert net.client.get("/v1/assets/issuer/MYR")["asset"]["supply"] == supply
 
 
 def test_cross_border_pays_both_parties() -> None:
-    done = run(sys.executable, str(EXAMPLES / "cross_border.py"))
+    done = run(sys.executable, str(CROSS_BORDER))
     assert done.stdout.endswith("100.00 issuer/SGD\nBob has 330.00 issuer/MYR\n"), done.stderr
 
 
-def test_cross_border_checks_terms_resumes_and_refunds() -> None:
-    example = runpy.run_path(str(EXAMPLES / "cross_border.py"))
-    step = example["step"]
-    with Devnet() as malaysia, Devnet() as singapore:
-        alice, bob = example["set_up"](malaysia, singapore)
-        # A party that crashes after any step calls `step` again, which must not repeat it.
-        secret = secrets.token_bytes(32)
-        ringgit, dollars = example["agree"](malaysia, singapore, sha256(secret).digest())
-        for action in ("locked", "claimed"):
-            for party in ((alice, ringgit, dollars, secret), (bob, dollars, ringgit)):
-                assert [step(*party), step(*party)] == [action, "waited"]
+def test_cross_border_resumes_in_a_new_process_after_each_step(
+    border: Border, tmp_path: Path
+) -> None:
+    alice, bob = border.new_deal()
+    before = border.balances()
+    sides = (
+        ("alice", alice, border.malaysia, border.singapore),
+        ("bob", bob, border.singapore, border.malaysia),
+    )
+    for name, party, _, _ in sides:
+        EXAMPLE["save"](tmp_path / name, *party[1:])
+    assert (tmp_path / "alice").stat().st_mode & 0o077 == 0
+    with pytest.raises(FileExistsError):
+        EXAMPLE["save"](tmp_path / "alice", *bob[1:])
 
-        secret = secrets.token_bytes(32)
-        ringgit, dollars = example["agree"](malaysia, singapore, sha256(secret).digest())
-        assert step(bob, dollars, ringgit) == "waited"
-        assert step(alice, ringgit, dollars, secret) == "locked"
-        more = replace(ringgit, leg=replace(ringgit.leg, amount=mbi.MinorUnits(33_001)))
-        assert step(bob, dollars, more) == "waited"
-        issuer = malaysia.account("issuer")
+    for action in ("locked", "claimed"):
+        for name, party, home, abroad in sides:
+            key = home.network.accounts_directory / f"{name}.pem"
+            arguments = (CROSS_BORDER, key, tmp_path / name, home.urls[0], abroad.urls[0])
+            done = run(sys.executable, "-c", STEP_AND_DIE, *map(str, arguments))
+            assert (done.returncode, done.stdout) == (-signal.SIGKILL, f"{action}\n"), done.stderr
+            assert step(*party) == "waited"
+    assert border.changes(before) == [-330, 100, 330, -100]
+
+
+def test_cross_border_locks_only_against_a_payment_that_can_be_claimed(border: Border) -> None:
+    alice, bob = border.new_deal()
+    bob_key, dollars, ringgit = bob
+    assert step(*bob) == "waited"
+    assert step(*alice) == "locked"
+    more = replace(ringgit, leg=replace(ringgit.leg, amount=mbi.MinorUnits(33_001)))
+    assert step(bob_key, dollars, more) == "waited"
+    issuer = border.malaysia.account("issuer")
+    issuer.send(
+        ops.AuthoriseHolder(asset="issuer/MYR", holder=border.alice.address, is_authorised=False)
+    )
+    for is_paused, is_restricted in ((True, False), (False, True), (False, False)):
+        assert dollars.find() is None
         issuer.send(
-            ops.AuthoriseHolder(asset="issuer/MYR", holder=alice.address, is_authorised=False)
-        )
-        for is_paused, is_restricted in ((True, False), (False, True), (False, False)):
-            assert dollars.find() is None
-            policy = ops.AssetPolicy(holder_authorisation=is_restricted)
-            issuer.send(
-                ops.SetAsset(
-                    asset="issuer/MYR",
-                    issuer=issuer.address,
-                    policy=policy,
-                    is_paused=is_paused,
-                    terms=None,
-                )
+            ops.SetAsset(
+                asset="issuer/MYR",
+                issuer=issuer.address,
+                policy=ops.AssetPolicy(holder_authorisation=is_restricted),
+                is_paused=is_paused,
+                terms=None,
             )
-            step(bob, dollars, ringgit)
-        assert dollars.find().outcome == "open"
-        # Neither party claims.
-        for network in (malaysia, singapore):
-            network.advance(days=3)
-        assert [step(bob, dollars, ringgit) for _ in "12"] == ["refunded", "waited"]
-        assert step(alice, ringgit, dollars, secret) == "refunded"
-        assert singapore.client.balance(bob.address, "issuer/SGD") == 900
-        assert malaysia.client.balance(alice.address, "issuer/MYR") == 999_670
+        )
+        step(*bob)
+    assert dollars.find().outcome == "open"
+
+
+def test_cross_border_refunds_alice_if_bob_never_locks(border: Border) -> None:
+    alice, bob = border.new_deal()
+    before = border.balances()
+    assert step(*alice) == "locked"
+    border.advance(hours=25)
+    assert [step(*alice), step(*bob)] == ["waited", "waited"]
+    border.advance(hours=24)
+    assert [step(*alice), step(*alice)] == ["refunded", "waited"]
+    assert border.changes(before) == [0, 0, 0, 0]
+
+
+def test_cross_border_refunds_bob_if_alice_walks_away(border: Border) -> None:
+    alice, bob = border.new_deal()
+    before = border.balances()
+    assert [step(*alice), step(*bob)] == ["locked", "locked"]
+    border.advance(hours=19)
+    # Alice no longer reveals her secret, because her claim could come too late.
+    assert [step(*alice), step(*bob)] == ["waited", "waited"]
+    border.advance(hours=6)
+    assert [step(*bob), step(*bob)] == ["refunded", "waited"]
+    assert border.changes(before) == [-330, 0, 0, 0]
+    border.advance(hours=24)
+    assert step(*alice) == "refunded"
+    assert border.changes(before) == [0, 0, 0, 0]
+
+
+def test_cross_border_costs_only_bob_if_he_locks_and_walks_away(border: Border) -> None:
+    alice, bob = border.new_deal()
+    before = border.balances()
+    assert [step(*alice), step(*bob), step(*alice)] == ["locked", "locked", "claimed"]
+    border.advance(hours=49)
+    assert [step(*bob), step(*alice)] == ["waited", "refunded"]
+    assert border.changes(before) == [0, 100, 0, -100]
