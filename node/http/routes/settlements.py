@@ -176,6 +176,14 @@ def _describe(node: Node, id_: Digest, creation: Transaction | None = None) -> S
     return SettlementState(**fields)
 
 
+def creation_memo(node: Node, id_: Digest) -> str | None:
+    """Return the memo with which a settlement was created, or None if that block is pruned."""
+    transaction = _first_transaction(node, id_)
+    if transaction is None or not _original_fields(id_, transaction):
+        return None
+    return transaction.memo
+
+
 def _first_transaction(node: Node, id_: Digest) -> Transaction | None:
     """Return the oldest transaction of a settlement that the node has not pruned."""
     topic = Topic.object(f"settlement:{id_.hex()}")

@@ -37,6 +37,7 @@ from node.http.periods import (
 )
 from node.http.problems import COMMON_HEADERS, InvalidCursor
 from node.http.routes.accounts import history_topic, require_asset
+from node.http.routes.settlements import creation_memo
 from node.http.routing import (
     INVALID_CURSOR_DETAIL,
     PAGE_ITEMS_MAX,
@@ -85,7 +86,8 @@ class StatementLine(ResponseModel):
     counterparty_name: str | None
     """The counterparty's display name, if it has one."""
     memo: str | None
-    """The memo of the transaction."""
+    """The memo of the transaction. A `delivery` or a `release` instead has the memo of the
+    transaction that created the settlement or court order, or null if the node lacks that block."""
     settlement: Digest | None
     """The id of the settlement or court order, in a `lock`, a `delivery` or a `release`."""
 
@@ -247,6 +249,8 @@ async def _read_lines(
                 return lines, end
             lines.append(line)
             end = _Position(location, line.line)
+            if line.settlement is not None:
+                await asyncio.sleep(0)  # Its memo may have come from another large transaction.
         if end is None or end.location != location:
             # This transaction has no lines. The next page must nevertheless start after it.
             end = _Position(location, line=0)
@@ -269,12 +273,16 @@ def _transaction_lines(
         numbers = numbers[:after_line][::-1]
     elif after_line is not None:
         numbers = numbers[after_line + 1 :]
-    memo = decode_transaction(node.chain_id, wire, validate_keys=False).transaction.memo
+    transaction = decode_transaction(node.chain_id, wire, validate_keys=False).transaction
     for number in numbers:
         movement = all_movements[number]
         is_selected_asset = statement.asset is None or movement.asset == statement.asset
         if movement.account != statement.address or not is_selected_asset:
             continue
+        memo: str | None = transaction.memo
+        if movement.settlement is not None and movement.kind != "lock":
+            # Whoever ends a settlement chooses that memo, and any account may open a hash lock.
+            memo = creation_memo(node, movement.settlement)
         yield StatementLine(
             height=location.height,
             index=location.index,

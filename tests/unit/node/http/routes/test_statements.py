@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from ledger.values import DAY_MS, Height, format_address, time_text
+from ledger.values import DAY_MS, Digest, Height, format_address, time_text
 from mbi.cli import run
 from node.home.config import HttpConfig, NodeConfig
 from node.http import server, statement_csv
@@ -128,6 +128,31 @@ def test_the_lines_of_a_settlement_name_it_and_the_other_party(ledger: Ledger) -
         ("lock", "-10", DAVE, delivered.hex()),
         ("delivery", "70", DAVE, delivered.hex()),
     ]
+
+
+def test_a_delivery_or_release_has_the_memo_of_the_proposal(ledger: Ledger) -> None:
+    chain = ledger.chain
+    legs = (leg("alice", "dave", MYR, 10), leg("dave", "alice", THB, 70))
+    for days in (1, 2):
+        chain.expect_ok("alice", propose_settlement(chain.until(days), *legs), memo=f"deal {days}")
+        lock = ledger.get(f"accounts/{ALICE}/statement")["items"][0]
+        id_ = Digest(bytes.fromhex(lock["settlement"]))
+        chain.expect_ok("dave", cancel(id_) if days == 1 else affirm(id_), memo="by dave")
+
+    def memos(account: str) -> list[tuple[str, str | None]]:
+        lines = ledger.items(f"accounts/{account}/statement?order=asc")
+        return [(line["kind"], line["memo"]) for line in lines]
+
+    assert memos(ALICE)[1::2] == [("release", "deal 1"), ("delivery", "deal 2")]
+    assert memos(DAVE) == [("lock", "by dave"), ("delivery", "deal 2")]
+
+    chain.expect_ok("alice", propose_settlement(chain.until(3), *legs), memo="pruned")
+    lock = ledger.get(f"accounts/{ALICE}/statement")["items"][0]
+    chain.blocks(SPAN_HEIGHTS)
+    chain.expect_ok("dave", affirm(Digest(bytes.fromhex(lock["settlement"]))), memo="by dave")
+    with write_batch(chain.store) as batch:
+        chain.chain.set_first_height(batch, Height(SPAN_HEIGHTS))
+    assert memos(ALICE) == [("delivery", None)]
 
 
 def test_a_long_statement_is_complete_and_leaves_past_balances_available(ledger: Ledger) -> None:
@@ -342,7 +367,8 @@ def test_the_commands_read_every_page(
     assert file.read_bytes() == served.api.request("GET", path).body
     assert " 12.34 " in mbi(*statement).splitlines()[-1]
 
-    closing_balance = file.read_text().splitlines()[-2].split(",")[6]
+    last_line = file.read_text().splitlines()[-2].split(",")
+    closing_balance = f"{Decimal(last_line[6]):,}"
     assert closing_balance in mbi("account", "balances", served.bob, "--height", str(height))
     assert closing_balance not in mbi("account", "balances", served.bob, "--height", "0")
     assert closing_balance in mbi("asset", "holders", "issuer/MYR", "--height", str(height))
