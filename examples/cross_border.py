@@ -38,9 +38,13 @@ class Payment:
     """A node of this payment's network. Each party uses one that it runs or trusts."""
     reference: str
     leg: ops.Leg
-    """Its amount is in `MinorUnits`, as in the settlement that it is compared with."""
     lock: bytes
     until: datetime
+
+    def __post_init__(self) -> None:
+        # With terms in another form than the ledger's, a party would not find its own settlement.
+        if not isinstance(self.leg.amount, mbi.MinorUnits) or self.until.microsecond:
+            raise ValueError("give the amount as MinorUnits, and the expiry in whole seconds")
 
     def to_json(self) -> dict[str, Any]:
         """Return the terms, without the client."""
@@ -89,23 +93,21 @@ class Payment:
                     return found
         return None
 
-    def can_be_claimed(self) -> bool:
-        """Check that the money is locked for long enough, and that nothing blocks its delivery."""
+    def can_be_claimed(self, key: mbi.Key) -> bool:
+        """Check that the money is locked for long enough, and that a claim would succeed now."""
         settlement = self.find()
-        if settlement is None or settlement.outcome != "open":
-            return False
         now = self.client.now()
-        asset = self.client.get(f"/v1/assets/{self.leg.asset}")["asset"]
-        giver = f"/v1/accounts/{self.leg.giver}"
-        is_frozen = self.client.get(giver)["account"]["frozen_until_ms"] > now.timestamp() * 1000
-        # The ledger checked the receiver's authorisation when it locked the money.
-        (holding,) = self.client.items(f"{giver}/balances", asset=self.leg.asset)
-        is_restricted = (
-            asset["policy"]["holder_authorisation"] and self.leg.giver != asset["issuer"]
+        if settlement is None or self.until <= now + MARGIN:
+            return False
+        # In a simulation, a secret of zeros opens any lock.
+        claim = mbi.Transaction.build(
+            mbi.Request(ops.AffirmSettlement(settlement=settlement.id, secret=bytes(32))),
+            chain_id=self.client.chain_id(),
+            sender=key.address,
+            signers=[key.public_key],
+            until=now + timedelta(minutes=5),
         )
-        is_unauthorised = is_restricted and not holding["is_authorised"]
-        is_blocked = asset["is_paused"] or is_frozen or is_unauthorised
-        return not is_blocked and now + MARGIN < self.until
+        return bool(self.client.simulate(claim)["would_succeed"])
 
     def revealed_secret(self, settlement_id: str) -> bytes:
         """Read the secret of a delivered settlement. Its transaction may have other secrets too."""
@@ -143,7 +145,7 @@ def step(key: mbi.Key, own: Payment, other: Payment, secret: bytes | None = None
 
     if mine is None:
         is_in_time = second.client.now() + MARGIN < second.until
-        if is_in_time and (secret or other.can_be_claimed()):
+        if is_in_time and (secret or other.can_be_claimed(key)):
             offer = ops.ProposeSettlement(legs=[own.leg], lock=own.lock, until=own.until)
             payer.send(offer, memo=own.reference, idempotency_key=own.reference)
             return "locked"
@@ -155,7 +157,7 @@ def step(key: mbi.Key, own: Payment, other: Payment, secret: bytes | None = None
             claim = ops.AffirmSettlement(settlement=theirs.id, secret=own.revealed_secret(mine.id))
             payee.send(claim, secret_is_public=True)
             return "claimed"
-        if secret and other.can_be_claimed():
+        if secret and other.can_be_claimed(key):
             # The SDK sends the secret only if a simulation of the claim succeeds.
             payee.send(ops.AffirmSettlement(settlement=theirs.id, secret=secret))
             return "claimed"

@@ -112,8 +112,9 @@ class Client:
         """Return what a transaction would do if all its signers had signed and it ran now.
 
         The signatures are not sent, so the node cannot submit the transaction. The secret of a hash
-        lock is not sent either, but is compared with the lock by this client. The node does see the
-        validators' approvals in a ``ChangeNetwork``.
+        lock is not sent either, but is compared with the lock by this client. To try a claim
+        without knowing the secret, use 32 zero bytes. The node does see the validators' approvals
+        in a ``ChangeNetwork``.
 
         Returns:
             The response of ``POST /v1/transactions/simulate``, with the fields ``would_succeed``,

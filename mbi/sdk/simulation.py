@@ -84,7 +84,8 @@ def _correct_for_secrets(
         if terms is None:
             return _failed(simulation, SettlementClosed.code, _ENDED, operation_index=index)
         assert claim.secret is not None
-        if sha256(claim.secret) != terms.lock:
+        is_blank = not any(claim.secret)
+        if not is_blank and sha256(claim.secret) != terms.lock:
             detail = "the secret does not match the settlement's hash lock"
             return _failed(simulation, WrongSecret.code, detail, operation_index=index)
     return simulation

@@ -143,6 +143,24 @@ def test_cross_border_locks_only_against_a_payment_that_can_be_claimed(border: B
     assert dollars.find().outcome == "open"
 
 
+def test_cross_border_does_not_lock_while_bob_could_not_send_his_claim(border: Border) -> None:
+    alice, bob = border.new_deal()
+    assert step(*alice) == "locked"
+    sponsor = border.malaysia.account("issuer")
+    sponsor.send(ops.SetStatus(account=border.bob.address, status="suspended"))
+    assert step(*bob) == "waited"
+    sponsor.send(ops.SetStatus(account=border.bob.address, status="active"))
+    assert step(*bob) == "locked"
+
+
+def test_cross_border_rejects_terms_that_it_would_not_recognize(border: Border) -> None:
+    _, (_, dollars, _) = border.new_deal()
+    with pytest.raises(ValueError, match="MinorUnits"):
+        replace(dollars, leg=replace(dollars.leg, amount="100.00"))
+    with pytest.raises(ValueError, match="whole seconds"):
+        replace(dollars, until=dollars.until.replace(microsecond=1))
+
+
 def test_cross_border_refunds_alice_if_bob_never_locks(border: Border) -> None:
     alice, bob = border.new_deal()
     before = border.balances()
