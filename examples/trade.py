@@ -5,6 +5,9 @@ Usage: trade.py   It needs `make dev`, and the `export` line that this prints.
 Batches and bills of lading are titles. Each run creates its own accounts and registers in the
 organisation `issuer`, whose account gives the parties their ringgit. The program holds every key,
 so that it can play all parties.
+
+The lender and the buyer must trust the carrier, as they do with a paper bill. The ledger protects
+the bill, but cannot stop the carrier from issuing a second one or from releasing the oil.
 """
 
 import os
