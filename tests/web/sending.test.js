@@ -1,11 +1,11 @@
 // Tests that the JavaScript client signs exactly what it was given, and pays exactly once.
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFile, execFileSync } from "node:child_process";
 import { createHash, randomBytes, randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
-import { inspect } from "node:util";
+import { inspect, promisify } from "node:util";
 import * as mbi from "../../clients/js/mbi.js";
 import { verifyProof } from "../../clients/js/verify.js";
 import { badGateway, startProxy } from "./proxy.js";
@@ -58,11 +58,14 @@ function encodeOrReject(operation) {
   }
 }
 
-test("hostile values in any field are encoded or rejected exactly as the Python codec does", () => {
+test("hostile values in any field are encoded or rejected exactly as the Python codec does", async () => {
   const cases = vectors("encodings").operations.flatMap(({ json }) => [...mutations(json)]);
   const python = join(dirname(process.env.MBI), "python");
-  const options = { input: JSON.stringify(cases), maxBuffer: 2 ** 28, cwd: "../.." };
-  const expected = JSON.parse(execFileSync(python, ["tests/web/reference_codec.py"], options));
+  const options = { maxBuffer: 2 ** 28, cwd: "../.." };
+  // A blocked event loop would not notice that the node closes the client's idle connection.
+  const reference = promisify(execFile)(python, ["tests/web/reference_codec.py"], options);
+  reference.child.stdin.end(JSON.stringify(cases));
+  const expected = JSON.parse((await reference).stdout);
   const differing = cases.filter((each, index) => encodeOrReject(each) !== expected[index]);
   assert.deepEqual(differing.slice(0, 3), []);
   assert.ok(expected.filter((encoding) => encoding === null).length > 5000);
