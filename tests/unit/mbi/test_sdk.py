@@ -222,7 +222,8 @@ def test_asynchronous_classes_have_the_same_methods(name: str) -> None:
 def test_public_names_are_imported_only_when_they_are_used() -> None:
     script = (
         "import sys, mbi; assert 'ledger.values' not in sys.modules; "
-        "mbi.Client; assert not {'aiohttp', 'cryptography', 'node', 'mbi.ops'} & sys.modules.keys()"
+        "mbi.Client; slow = {'aiohttp', 'cryptography', 'node.home', 'node.node', 'mbi.ops'}; "
+        "assert not slow & sys.modules.keys()"
     )
     subprocess.run([sys.executable, "-c", script], check=True)
     assert all(getattr(mbi, name) for name in mbi.__all__)
