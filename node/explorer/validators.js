@@ -79,7 +79,8 @@ const BAR_HEIGHTS = { proposed: 14, signed: 7, neither: 2 };
  */
 export function ParticipationChart({ name, blocks }) {
   function barHeight(block) {
-    if (block.proposer === name) return BAR_HEIGHTS.proposed;
+    const isGenesis = block.height === 0;
+    if (!isGenesis && block.proposer === name) return BAR_HEIGHTS.proposed;
     return block.signers.includes(name) ? BAR_HEIGHTS.signed : BAR_HEIGHTS.neither;
   }
   const bars = [...blocks].reverse().map((block, index) => {
