@@ -194,10 +194,6 @@ mutation: setup ## check that unit tests notice broken rules; ARGS="assets signe
 bench: $(NATIVE_STAMP) ## start a temporary network and find its capacity, in about a minute
 	$(BIN)/mbi bench run $(ARGS)
 
-.PHONY: pipeline
-pipeline: setup ## measure the CPU time per transaction of the ledger and storage, without a network
-	$(BIN)/python -m tools.measure.pipeline $(ARGS)
-
 .PHONY: lock
 lock: ## resolve the dependencies again and rewrite both lock files
 	@set -eu; $(FIND_PYTHON); \

@@ -6,7 +6,7 @@ case. Each operation adds up its own weight from these constants in ``Operation.
 
 One unit is about a microsecond of CPU time on the machine described in ``docs/performance.md``. The
 constants are part of the protocol and stay the same on faster or slower hardware. To compare them
-with measured CPU time, run ``python -m tools.measure.pipeline.weights``.
+with measured CPU time, run ``python -m tools.measure.weights``.
 """
 
 from __future__ import annotations

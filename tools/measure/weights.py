@@ -1,6 +1,6 @@
 """Compare the weights of transactions with the CPU time that they cost.
 
-Run ``python -m tools.measure.pipeline.weights``. Each case builds the most expensive state for one
+Run ``python -m tools.measure.weights``. Each case builds the most expensive state for one
 operation: accounts have 16 keys, transactions have 32 signers, titles have 16 encumbrances,
 settlements have 16 legs, and records are new wherever they can be. It then times decoding,
 signature verification, execution, the state tree and the write to LevelDB, with empty caches.
