@@ -42,7 +42,13 @@ from ledger.validators import ValidatorSet, Value, Vote, VoteKind, vote_signing_
 from ledger.values import ZERO_DIGEST, Digest, Height, TimeMs, View, encode
 from mbi.localnet.builder import build_network
 from mbi.localnet.genesis import DEV_ASSET, KeySource
-from mbi.localnet.network import LocalNetwork, NodeEntry, load_network, plan_nodes
+from mbi.localnet.network import (
+    LocalNetwork,
+    NodeEntry,
+    load_network,
+    plan_nodes,
+    require_free_ports,
+)
 from mbi.localnet.processes import start_node, wait_ready
 from node.home.directory import DATA, MARKER, Database, read_genesis
 from node.process.tuning import tune_garbage_collector
@@ -78,6 +84,7 @@ def build_chain(directory: Path, validators: int, accounts: int, keys: int) -> L
 def copy_chain(original: LocalNetwork, directory: Path, port: int) -> LocalNetwork:
     """Create a network, with ports from ``port`` up, whose nodes all have the original's chain."""
     network = build_network(directory, plan_nodes(len(original.nodes), 0, port), SEED)
+    require_free_ports(network.nodes)
     source = original.nodes[0].home_path
 
     def link_or_copy(path: str, target: str) -> None:
