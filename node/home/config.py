@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Annotated, Final, Literal
 
 import msgspec
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 
-from ledger.state import ENCODED_CACHE_BYTES
 from node.errors import ConfigError
+from node.home.memory import default_state_cache_mib
 from node.home.settings import parse_settings, read_toml
 from p2p.addresses import PORT_MAX, split_host_port
 
@@ -168,7 +168,9 @@ class ConsensusConfig(Section, frozen=True):
 class StorageConfig(Section, frozen=True):
     """The size of the state cache, and the time for which blocks are kept."""
 
-    state_cache_mib: Annotated[int, Meta(ge=1, le=1_000_000)] = ENCODED_CACHE_BYTES // 2**20
+    state_cache_mib: Annotated[int, Meta(ge=1, le=1_000_000)] = field(
+        default_factory=default_state_cache_mib
+    )
     """Memory for the cache of state records. An account with one holding takes about 600 bytes."""
     retention_s: Annotated[int, Meta(ge=DEV_RETENTION_S_MIN, le=RETENTION_S_MAX)] | None = None
     """The age at which blocks are pruned. Without this setting, the node never prunes."""
@@ -223,7 +225,7 @@ class NodeConfig(Section, frozen=True):
     http: HttpConfig = HttpConfig()
     p2p: P2pConfig = P2pConfig()
     consensus: ConsensusConfig = ConsensusConfig()
-    storage: StorageConfig = StorageConfig()
+    storage: StorageConfig = field(default_factory=StorageConfig)
     log: LogConfig = LogConfig()
     keys: KeysConfig = KeysConfig()
     dev: DevConfig = DevConfig()

@@ -89,6 +89,7 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
             extra={"advice": "the native verifier is twice as fast; see `mbi version --help`"},
         )
     require_not_halted(home)
+    log.info("loading_state", extra={"state_cache_mib": config.storage.state_cache_mib})
     open_home = OpenHome(home, config)
     if config.dev.clock_file is not None:
         # `OpenHome` has already checked that the genesis allows a clock file.
