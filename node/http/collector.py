@@ -59,6 +59,7 @@ class NodeCollector(Collector):
         yield _gauge("chain_height", "Height of the latest executed block", head.height)
         yield _gauge("chain_head_age_seconds", "Age of the latest block by the local clock", age_s)
         yield _counter("chain_blocks", "Blocks in the chain", head.height)
+        yield _gauge("chain_state_records", "Records in the state", self._node.state.record_count)
 
     def _consensus_metrics(self) -> Iterable[Metric]:
         node = self._node

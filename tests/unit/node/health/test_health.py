@@ -93,6 +93,15 @@ def metrics(node: Node) -> dict[str, float]:
     return {":".join([item.name, *item.labels.values()]): item.value for item in samples}
 
 
+def test_the_metrics_count_the_records_in_the_state() -> None:
+    chain = Chain(make_network())
+    node = make_observer(chain)
+    before = metrics(node)["mbi_chain_state_records"]
+    assert before == len(list(chain.state.keys(b"")))
+    chain.add_anchor_block()
+    assert metrics(node)["mbi_chain_state_records"] == before + 1
+
+
 async def assert_state(node: Node, state: str, *, reads: bool, stalled: bool = False) -> None:
     """Assert that the probes, both status routes and the metrics show one state."""
     node.readiness.update()
