@@ -83,12 +83,13 @@ spec:
             - {name: p2p, containerPort: 26100}
             - {name: http, containerPort: 26101}
           resources: {{ toJson $values.resources }}
-          # A node with a large state needs minutes to start.
+          # After a crash, a node needs about 5 s per million records to start, and a restart would begin that work
+          # again. The probe therefore waits for a day.
           startupProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 5
             timeoutSeconds: 5
-            failureThreshold: 360
+            failureThreshold: 17280
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
