@@ -35,7 +35,6 @@ from mbi.bench.recording import Recording
 from mbi.bench.target import Target
 from mbi.bench.usage import sample_usage
 from mbi.errors import Unreachable
-from mbi.localnet.processes import READY_TIMEOUT_S, start_node, wait_ready
 from mbi.sdk.steps import JSON, MSGPACK
 from mbi.sdk.urls import NodeUrl
 
@@ -55,8 +54,6 @@ STALL_S: Final = 2.0
 """If no transaction is finalized for this long, the benchmark checks whether any are pending."""
 DRAIN_TIMEOUT_S: Final = 30.0
 """If no transaction is finalized for this long, the benchmark stops waiting for the rest."""
-DOWNTIME_S: Final = 5.0
-"""Time before a killed validator is restarted, long enough for it to miss many blocks."""
 PROOF_AGE_BLOCKS: Final = 8
 """Proofs are requested for transactions that are about this many blocks old, because a transaction
 can be proven only after a later block is final."""
@@ -137,7 +134,6 @@ class Generator:
         self._plan = plan
         self._load = load
         self._stage = stage
-        self._schedule_s = stage.schedule_s()
         self._numbers = range(load.sent, load.sent + stage.transactions)
         self._numbers_by_id = {load.ids[number]: number for number in self._numbers}
         self._next_number = load.sent
@@ -169,8 +165,7 @@ class Generator:
             on_tick: Called several times a second. The stage ends at once if it returns False.
 
         Raises:
-            MbiError: No node responds any more, or a killed validator did not restart. The
-                recording is valid up to that time.
+            Unreachable: No node responds any more. The recording is valid up to that time.
         """
         self._next_height = first_height
         usage_before = await sample_usage(self._target)
@@ -210,7 +205,7 @@ class Generator:
         senders = [
             self._send(index % len(urls)) for index in range(CONNECTIONS_PER_NODE * len(urls))
         ]
-        await asyncio.gather(self._kill_and_restart_validator(), *senders)
+        await asyncio.gather(*senders)
         # An open loop sends its last request before the stage ends. Keep observing until the end.
         await asyncio.sleep(self.recording.load_s - self.elapsed_s)
         await self._drain()
@@ -244,7 +239,7 @@ class Generator:
             return numbers
         due_s = self.elapsed_s
         if concurrency is None:
-            due_s = self._schedule_s[numbers.start - self._numbers.start]
+            due_s = self._stage.due_s(numbers.start - self._numbers.start)
             if due_s > self.elapsed_s:
                 await asyncio.sleep(due_s - self.elapsed_s)
         recording = self.recording
@@ -399,7 +394,8 @@ class Generator:
                     self._unavailable.add(url)
                 if is_responding != was_responding:
                     change = "responds again" if is_responding else "stopped responding"
-                    self._record_event(f"{self._target.node_name(url)} {change}")
+                    event = f"{self._target.node_name(url)} {change}"
+                    self.recording.events.append((self.elapsed_s, event))
                     if not is_responding:
                         self._abandon(url)
                 was_responding = is_responding
@@ -417,24 +413,6 @@ class Generator:
     def _close_connections(self, url: NodeUrl) -> None:
         for connection in self._connections[url]:
             connection.close()
-
-    def _record_event(self, description: str) -> None:
-        self.recording.events.append((self.elapsed_s, description))
-
-    async def _kill_and_restart_validator(self) -> None:
-        """Kill a validator at the planned time, if there is one, and restart it later."""
-        if self._plan.kill_at_s is None:
-            return
-        node = self._target.nodes[-1]
-        children = self._target.children
-        await asyncio.sleep(self._plan.kill_at_s)
-        children[node.name].kill()
-        self._record_event(f"{node.name} killed")
-        await asyncio.to_thread(children[node.name].wait)
-        await asyncio.sleep(DOWNTIME_S)
-        children[node.name] = start_node(node, exit_with_parent=True)
-        await asyncio.to_thread(wait_ready, [node], READY_TIMEOUT_S)
-        self._record_event(f"{node.name} recovered")
 
     async def _drain(self) -> None:
         """Wait until all outcomes are known, the mempools are empty, or the chain stalls."""

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 import msgspec
 
 from ledger.values import format_address
-from mbi.bench.funds import read_balances
 from mbi.bench.generator import BlockIds, decode_block_ids
 from mbi.bench.run import Benchmark, read_supply
 from mbi.bench.target import connect
@@ -29,6 +29,8 @@ CATCH_UP_TIMEOUT_S: Final = 60.0
 POLL_INTERVAL_S: Final = 0.1
 STATUS_ATTEMPTS: Final = 3
 """A node counts as down after this many failed requests for its status."""
+THREADS: Final = 8
+"""Number of concurrent requests for balances."""
 
 
 @dataclass(slots=True)
@@ -161,14 +163,29 @@ def _check_chains(
             for payer, payee in benchmark.plan.payments(number):
                 expected[payer] -= 1
                 expected[payee] += 1
-    client = Client(first_url.base, headers=first_url.headers)
-    addresses = list(map(format_address, benchmark.load.addresses))
-    balances = read_balances(client, addresses, benchmark.target.asset, last_height)
+    balances = _read_balances(benchmark, first_url, last_height)
     wrong = sum(actual != computed for actual, computed in zip(balances, expected, strict=True))
     if wrong:
         result.problems.append(
             f"{wrong} of {len(balances)} balances do not match the finalized transactions"
         )
+
+
+def _read_balances(benchmark: Benchmark, url: NodeUrl, height: int) -> list[int]:
+    """Return the balance of each account of the run after a block, in minor units."""
+    client = Client(url.base, headers=url.headers)
+
+    def read(address: str) -> int:
+        path = f"/v1/accounts/{address}/balances"
+        page = client.get(path, asset=benchmark.target.asset, height=height)
+        # The page has one item, or none if the account does not hold the asset.
+        return sum(int(item["amount"]) for item in page["items"])
+
+    pool = ThreadPoolExecutor(THREADS)
+    try:
+        return list(pool.map(read, map(format_address, benchmark.load.addresses)))
+    finally:
+        pool.shutdown(cancel_futures=True)
 
 
 def _check_supply(benchmark: Benchmark, result: Integrity) -> None:

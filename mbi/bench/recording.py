@@ -2,20 +2,12 @@
 
 A *stage* is a period of uninterrupted load. Its statistics are computed for a chosen period:
 
-* Throughput is the number of transactions that *succeeded* in a period, according to their
-  receipts, divided by the period's full length. The length includes any stalls.
+* Throughput is the number of transactions that were seen in a finalized block during the period
+  and had *succeeded*, divided by the period's full length. The length includes any stalls.
 * Latency is the time from when a transaction was *due* (scheduled to be sent) until it was seen in
   a finalized block. The statistics cover the successful transactions that were due in the period.
 
-Even a network that keeps up with a fixed rate (an *open loop*) finalizes the last transactions of a
-period just after its end. A transaction that is *on time*, which means that its latency is close to
-the lowest of the stage, therefore counts in the period in which it was due. This does not apply to
-a period that ends with a *backlog* of late transactions, or to a closed loop, which has no
-schedule. There, each transaction counts in the period in which it was seen.
-
-In an open loop, a period never counts more transactions than were due in it, except in the time
-series. Otherwise a network that stalled earlier, for example during the warm-up, would appear
-faster than a healthy one.
+Both kinds of load, a fixed rate and a fixed number in flight, are counted in this way.
 """
 
 from __future__ import annotations
@@ -24,17 +16,22 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from statistics import median
 from typing import Any, Final
 
 from mbi.bench.load import Stage
 from mbi.bench.usage import Usage
 
 WARM_UP_S_MAX: Final = 5
-JITTER_S: Final = 0.5
-"""A transaction is on time if its latency exceeds the lowest latency by no more than this."""
-LOWEST_LATENCY_S_MAX: Final = 3.0
-"""Limit on that lowest latency, so that a stall which delays all transactions makes them late."""
+LATENCY_LIMIT_S: Final = 1.0
+"""A network is overloaded if its median latency exceeds this, because payments then spend most of
+their time in queues."""
+REJECTED_SHARE_MAX: Final = 0.01
+"""A network is overloaded if it rejects more than this share of the load for lack of capacity."""
+RATE_LIMIT_CODES: Final = frozenset(
+    {"rate_limited", "too_many_connections", "too_many_rejections", "http_429"}
+)
+OVERLOAD_CODES: Final = RATE_LIMIT_CODES | {"mempool_full", "sender_quota"}
+"""Rejections that are the correct response to more load than a node can take."""
 PERCENTILES: Final = {"p50": 50, "p90": 90, "p99": 99, "max": 100}
 
 
@@ -47,6 +44,8 @@ class Recording:
     """
 
     stage: Stage
+    latency_limit_s: float = LATENCY_LIMIT_S
+    """The highest median latency that does not count as an overload."""
     load_s: float = 0.0
     """Duration of the load. It is less than the planned duration if the stage ended early."""
     due_s: dict[int, float] = field(default_factory=dict)
@@ -66,7 +65,7 @@ class Recording:
     left_in_mempool: int = 0
     """Number of transactions that were still pending when the benchmark stopped waiting."""
     events: list[tuple[float, str]] = field(default_factory=list)
-    """Times and descriptions of events to mark in the report, such as a killed validator."""
+    """Times and descriptions of events to mark in the report, such as a node's failure."""
     send_delay_s_max: float = 0.0
     """Longest time from a request's due time until it was sent."""
     usage: tuple[Usage, Usage] | None = None
@@ -90,83 +89,37 @@ class Recording:
         """The *measurement window*: the load without its warm-up.
 
         The warm-up is a fifth of the load's duration, rounded down to whole seconds, and at most
-        5 s. In an open loop that was not aborted, the window holds a whole number of the intervals
-        between requests.
+        5 s. A probe lasts for only a few blocks, so it is measured until its last success instead.
         """
-        stage = self.stage
-        warm_up_s = min(self.load_s // 5, WARM_UP_S_MAX)
-        if stage.concurrency is not None:
-            return warm_up_s, self.load_s
-        start_s = stage.last_request_s(warm_up_s)
-        if self.is_interrupted:
-            # Leave out the last requests, which could still have been on time.
-            end_s = stage.last_request_s(self.load_s - self._on_time_latency_s())
-        elif self.load_s < stage.duration_s:
-            end_s = self.load_s
-        else:
-            end_s = sum(step.exact_duration_s for step in stage.steps)
-        return start_s, end_s if end_s > start_s else self.load_s
+        if self.stage.is_probe:
+            return 0.0, math.nextafter(self.busy_s, math.inf)  # A period excludes its end.
+        return min(self.load_s // 5, WARM_UP_S_MAX), self.load_s
 
-    def _on_time_latency_s(self) -> float:
-        """Return the highest latency with which a transaction is on time."""
-        latencies_s = (seen_s - self.due_s[number] for number, seen_s in self.succeeded_s.items())
-        lowest_s = min(latencies_s, default=0.0)
-        return min(lowest_s, LOWEST_LATENCY_S_MAX) + JITTER_S
+    def count_rejections(self, codes: frozenset[str]) -> int:
+        """Return the number of transactions that were rejected with one of these codes."""
+        return sum(code in codes for code in self.rejected.values())
 
-    def is_on_schedule(self, time_s: float) -> bool:
-        """Return whether this is an open loop that had no backlog at this time.
-
-        There is a backlog if most of the transactions in flight were late or never succeeded.
-        """
-        if self.stage.concurrency is not None:
-            return False
-        latencies_s = []
-        for number, due_s in self.due_s.items():
-            seen_s = self.succeeded_s.get(number, math.inf)
-            is_error = number in self.rejected or number in self.failed
-            if due_s < time_s <= seen_s and not is_error:
-                latencies_s.append(seen_s - due_s)
-        return not latencies_s or median(latencies_s) <= self._on_time_latency_s()
-
-    def count_succeeded(self, start_s: float, end_s: float) -> int:
-        """Return the number of successful transactions that count in a period.
-
-        In an open loop, this is at most the number of transactions that were due in the period.
-        """
-        if self.is_on_schedule(end_s):
-            count = self._count_without_backlog(start_s, end_s)
-        else:
-            count = sum(start_s <= seen_s < end_s for seen_s in self.succeeded_s.values())
-        if self.stage.concurrency is not None:
-            return count
-        return min(count, sum(start_s <= due_s < end_s for due_s in self.due_s.values()))
-
-    def _count_without_backlog(self, start_s: float, end_s: float) -> int:
-        """Count an on-time transaction at its due time, and a late one at the time it was seen."""
-        on_time_latency_s = self._on_time_latency_s()
-        count = 0
-        for number, seen_s in self.succeeded_s.items():
-            due_s = self.due_s[number]
-            counted_s = due_s if seen_s - due_s <= on_time_latency_s else seen_s
-            if start_s <= counted_s < end_s:
-                count += 1
-        return count
-
-    def overall_statistics(self) -> dict[str, Any]:
-        """Return the statistics of all transactions, until the last one succeeded.
-
-        This suits a short stage, whose measurement window would hold only a few blocks.
-        """
-        # A period excludes its end, so end it just after the last transaction succeeded.
-        return self.statistics(0.0, math.nextafter(self.busy_s, math.inf))
+    def describe_overload(self) -> str | None:
+        """Return the sign that the load was too much for the network, or None if there is none."""
+        rejected = self.count_rejections(OVERLOAD_CODES)
+        if rejected > REJECTED_SHARE_MAX * len(self.due_s):
+            return f"the nodes rejected {rejected / len(self.due_s):.0%} of the load"
+        median_ms = self.statistics(*self.window_s)["latency_ms"]["p50"]
+        if median_ms is not None and median_ms > self.latency_limit_s * 1000:
+            return f"the median latency was above {self.latency_limit_s:.3g} s"
+        backlog_s = self.busy_s - self.load_s
+        if self.stage.rate is not None and backlog_s > self.latency_limit_s:
+            return f"the network was {backlog_s:.1f} s behind when the load ended"
+        return None
 
     def statistics(self, start_s: float, end_s: float) -> dict[str, Any]:
         """Return the offered load, the throughput and the latency percentiles of a period."""
         due = [number for number, due_s in self.due_s.items() if start_s <= due_s < end_s]
-        return self._summarize(due, self.count_succeeded(start_s, end_s), end_s - start_s)
+        succeeded = sum(start_s <= seen_s < end_s for seen_s in self.succeeded_s.values())
+        return self._summarize(due, succeeded, end_s - start_s)
 
     def time_series(self) -> list[dict[str, Any]]:
-        """Return the statistics of each whole second of the load, with successes as seen."""
+        """Return the statistics of each whole second of the load."""
         due: dict[int, list[int]] = defaultdict(list)
         for number, due_s in self.due_s.items():
             due[int(due_s)].append(number)
@@ -179,7 +132,7 @@ class Recording:
 
         Args:
             due: The numbers of the transactions that were due in the period.
-            succeeded: How many successful transactions count in the period.
+            succeeded: How many successful transactions were seen in the period.
             length_s: The length of the period.
         """
         latencies_ms = (

@@ -2,7 +2,7 @@
 
 A *stage* is a period of uninterrupted load. If the user has chosen the load, the run has only that
 stage. Otherwise it searches for the network's capacity with short stages, the *probes*, and ends
-with a long stage at the best load that it has found.
+with a long stage at the knee of the curve.
 """
 
 from __future__ import annotations
@@ -17,13 +17,14 @@ from typing import Protocol
 
 import uvloop
 
-from mbi.bench.funds import Funds
+from mbi.bench.funds import fund_accounts
 from mbi.bench.generator import Generator
 from mbi.bench.load import Load, Plan, Stage
-from mbi.bench.recording import Recording
-from mbi.bench.search import choose_last_stage
+from mbi.bench.recording import LATENCY_LIMIT_S, Recording
+from mbi.bench.search import Search
 from mbi.bench.target import Target
 from mbi.errors import MbiError
+from mbi.sdk.keys import Key, Signer
 
 
 class Progress(Protocol):
@@ -42,23 +43,22 @@ class Benchmark:
     Args:
         target: The network under test.
         plan: The parameters of the run.
-        funds: The accounts of the run, which are not funded yet.
+        funder: The key of an organisation's admin, which registers and funds the accounts.
         progress: The progress display.
     """
 
-    def __init__(self, target: Target, plan: Plan, funds: Funds, progress: Progress) -> None:
+    def __init__(self, target: Target, plan: Plan, funder: Signer, progress: Progress) -> None:
         self.target = target
         self.plan = plan
-        self._funds = funds
+        self._funder = target.client.account(funder)
         self._progress = progress
+        self._keys = [Key.generate() for _ in range(plan.accounts)]
         # Accounts that were registered together are adjacent in the state tree. Using them in that
         # order would make the tree unrealistically cheap to update.
-        shuffled_keys = secrets.SystemRandom().sample(funds.keys, len(funds.keys))
+        shuffled_keys = secrets.SystemRandom().sample(self._keys, plan.accounts)
         self.load = Load(target, plan, shuffled_keys)
         self.recordings: list[Recording] = []
         """The measurements of each stage that has started."""
-        self.main_recording: Recording | None = None
-        """The measurements of the stage that is not a probe, once that stage has started."""
         self.initial_supply = 0
         """Total supply of the asset before the run."""
         self.first_height = 0
@@ -90,33 +90,34 @@ class Benchmark:
     def _run_stages(self) -> None:
         self.initial_supply = read_supply(self.target)
         self._progress.note(f"funding {self.plan.accounts:,} accounts")
-        self._run_with_progress("funding", self._funds.distribute(self.plan.initial_balance))
+        funding = fund_accounts(self.target, self._funder, self._keys, self.plan.initial_balance)
+        self._run_with_progress("funding", funding)
         self.first_height = self._next_height()
-        stage = self.plan.stage
-        if stage is None:
+        if self.plan.stage is None:
             self._progress.note("searching for the capacity, which takes about a minute")
-            stage = choose_last_stage(self.plan, self._probe)
-        if stage is not None:  # The search returns None if transactions do not succeed.
-            self._progress.note(f"measuring for {stage.duration_s} s with {_describe(stage)}")
-            self._run_stage(stage, is_main=True)
+            Search(self.plan, self._run_search_stage).run()
+        else:
+            self._run_stage(self.plan.stage, LATENCY_LIMIT_S)
 
-    def _probe(self, stage: Stage) -> Recording:
-        recording = self._run_stage(stage, is_main=False)
-        statistics = recording.overall_statistics()
-        line = f"{stage.concurrency:>8,} in flight: {statistics['throughput_per_s']:>7,.0f} tx/s"
-        if recording.succeeded_s:
-            line += f", median latency {statistics['latency_ms']['p50']:,.0f} ms"
+    def _run_search_stage(self, stage: Stage, latency_limit_s: float) -> Recording:
+        recording = self._run_stage(stage, latency_limit_s)
+        statistics = recording.statistics(*recording.window_s)
+        load = f"{stage.concurrency:,} in flight" if stage.concurrency else "light load"
+        line = f"{load:>18}: {statistics['throughput_per_s']:>7,.0f} tx/s"
+        if median_ms := statistics["latency_ms"]["p50"]:
+            line += f", median latency {median_ms:,.0f} ms"
         self._progress.note(line)
         return recording
 
-    def _run_stage(self, stage: Stage, *, is_main: bool) -> Recording:
+    def _run_stage(self, stage: Stage, latency_limit_s: float) -> Recording:
+        if not stage.is_probe:
+            self._progress.note(f"measuring for {stage.duration_s} s with {_describe(stage)}")
         self._run_with_progress("signing transactions", self.load.sign(stage))
         first_height = self._next_height()
         generator = Generator(self.target, self.plan, self.load, stage)
         recording = generator.recording
+        recording.latency_limit_s = latency_limit_s
         self.recordings.append(recording)
-        if is_main:
-            self.main_recording = recording
         shown_events = 0
 
         def on_tick() -> bool:
@@ -181,7 +182,7 @@ class Benchmark:
 def _describe(stage: Stage) -> str:
     if stage.concurrency is not None:
         return f"{stage.concurrency:,} transactions in flight"
-    return ", then ".join(f"{step.rate:,g}" for step in stage.steps) + " transactions per second"
+    return f"{stage.rate:,g} transactions per second"
 
 
 def read_supply(target: Target) -> int:

@@ -1,92 +1,158 @@
-"""Finds the capacity of a network: the highest throughput that it sustains.
+"""Finds the *knee* of a network's curve of throughput against load.
 
-A *closed loop* keeps a fixed number of transactions in flight, which is its *concurrency*. The
-search runs short closed loops, the *probes*, with a growing concurrency. When throughput has
-stopped rising, a much longer *last stage* repeats the best concurrency. Only the last stage is
-reported as the capacity, because the best of several short probes is partly luck, and a short probe
-does not include the database's background work.
+The *load* is the number of transactions that a closed loop keeps in flight. The knee is the lowest
+load that comes close to the highest throughput. Above it, more load only lengthens the queues.
+
+The search first measures the latency of a lightly loaded network. It then runs short stages, the
+*probes*, with a growing load, and chooses the knee from them. A much longer stage, the
+*confirmation*, measures that load. Only the confirmation is reported as the capacity, because
+probes vary by a quarter and leave out the database's background work.
 
 Transactions are signed before a stage starts, so each stage needs an estimate of its throughput.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from statistics import mean
 from typing import Final, NamedTuple
 
 from mbi.bench.load import SEARCH_TRANSACTIONS_MAX, Plan, Stage
-from mbi.bench.recording import Recording
+from mbi.bench.recording import LATENCY_LIMIT_S, Recording
 
-CONCURRENCIES: Final = (16, 64, 250, 1000, 2000, 4000, 8000, 16_000, 32_000, 64_000)
+LOADS: Final = (64, 250, 1000, 2000, 3000, 4000, 8000, 12_000, 16_000, 32_000, 64_000)
+"""The loads of the probes."""
+LIGHT_RATE_PER_S: Final = 10
+"""The light load. At this rate, no payment waits for the shortest interval between blocks."""
 PROBE_S: Final = 2
 REQUESTS_IN_FLIGHT_MIN: Final = 16
 """Batches shrink so that the transactions in flight make up at least this many requests."""
-FIRST_ESTIMATE_PER_S: Final = 1000
-"""The first probe gets enough signed transactions for this throughput."""
+ESTIMATE_PER_S_MIN: Final = 1000
+"""A probe gets enough signed transactions for at least this throughput."""
 PROBE_HEADROOM: Final = 2.0
 """A probe gets enough signed transactions for this multiple of the best throughput so far. If it
 runs out of them, it ends early, which does no harm."""
-HOLD_HEADROOM: Final = 1.3
-"""The last stage gets enough signed transactions for this multiple of the best throughput."""
-GAIN_MIN: Final = 1.05
-"""A probe counts as an improvement if its throughput is this multiple of the best earlier one."""
-PROBES_WITHOUT_GAIN_MAX: Final = 2
-"""A single probe without an improvement could be an accident, so the search continues after it."""
-REJECTED_SHARE_MAX: Final = 0.01
-"""A load is not sustainable if the nodes reject more than this share of it, so the search ends."""
-LATENCY_MS_MAX: Final = 3000
-"""The search ends at this median latency, because more load would only lengthen the queues."""
+CONFIRMATION_HEADROOM: Final = 1.3
+"""A confirmation gets enough signed transactions for this multiple of the best throughput."""
+CONFIRMATIONS_MAX: Final = 2
+"""If a confirmation overloads the network, the next lower load gets one too."""
+CLOSE: Final = 0.95
+"""A throughput is close to another one if it reaches this share of it."""
+PLATEAU_PROBES: Final = 3
+"""The search ends after this many probes in a row without a gain. Fewer could be an accident."""
+LIGHT_LATENCY_FACTOR: Final = 5
+"""On a slow network, the latency limit rises to this multiple of the latency under light load."""
+PROBE_LATENCY_SHARE: Final = 0.85
+"""A probe must stay below this share of the latency limit, because it may have been lucky."""
 
 
-class _Probe(NamedTuple):
-    """The result of a probe. The throughput comes first, so ``max`` selects the fastest probe."""
+class Probe(NamedTuple):
+    """The outcome of a probe."""
 
+    load: int
     throughput_per_s: float
-    concurrency: int
+    is_overloaded: bool
 
 
-def choose_last_stage(plan: Plan, run_stage: Callable[[Stage], Recording]) -> Stage | None:
-    """Run the probes, and return the last stage for the caller to run.
+def has_reached_plateau(probes: Sequence[Probe]) -> bool:
+    """Return whether the latest probes have gained nothing over the earlier ones."""
+    throughputs = [probe.throughput_per_s for probe in probes]
+    earlier = throughputs[:-PLATEAU_PROBES]
+    latest = throughputs[-PLATEAU_PROBES:]
+    return max(earlier, default=0.0) >= CLOSE * max(latest)
 
-    Returns None if the first probe had no successful transaction, or if any transaction failed in a
-    block.
+
+def choose_knee(probes: Sequence[Probe]) -> int:
+    """Return the lowest load from which on the throughput stays close to the highest.
+
+    No single probe decides. The highest throughput is the mean of the two best probes, and a lucky
+    probe counts only if the probes above it are close to that throughput too.
+
+    Args:
+        probes: At least one probe, in the order of rising load.
+
+    Returns:
+        The load of a probe that was not overloaded, or the lowest load if there is no such probe.
     """
-    best: _Probe | None = None
-    probes_without_gain = 0
-    remaining = SEARCH_TRANSACTIONS_MAX  # The accounts' funds cover this many more transactions.
+    highest_per_s = mean(sorted(probe.throughput_per_s for probe in probes)[-2:])
+    candidates = [probe for probe in probes if not probe.is_overloaded] or [probes[0]]
+    knee = candidates.pop()
+    while candidates and candidates[-1].throughput_per_s >= CLOSE * highest_per_s:
+        knee = candidates.pop()
+    return knee.load
 
-    def closed_loop(concurrency: int, duration_s: int, rate: float, limit: int) -> Stage:
-        """Return a stage with enough transactions for the rate, but no more than ``limit``."""
-        reserve = 2 * concurrency  # For the transactions that are in flight when the stage ends.
-        return Stage(
+
+class Search:
+    """Runs the probes and the confirmation.
+
+    Args:
+        plan: The parameters of the run.
+        run_stage: Runs a stage with a latency limit in seconds, and returns its measurements.
+    """
+
+    def __init__(self, plan: Plan, run_stage: Callable[[Stage, float], Recording]) -> None:
+        self._plan = plan
+        self._run_stage = run_stage
+        self._probes: list[Probe] = []
+        self._latency_limit_s = LATENCY_LIMIT_S
+        self._funded = SEARCH_TRANSACTIONS_MAX
+        """The accounts' funds cover this many more transactions."""
+
+    @property
+    def _best_per_s(self) -> float:
+        return max((probe.throughput_per_s for probe in self._probes), default=0.0)
+
+    def run(self) -> None:
+        """Run the search. It ends without a confirmation if transactions fail in a block."""
+        light_stage = replace(Stage.open_loop(LIGHT_RATE_PER_S, PROBE_S, batch=1), is_probe=True)
+        light = self._run_stage(light_stage, LATENCY_LIMIT_S)
+        if light.failed or not light.succeeded_s:
+            return
+        self._funded -= light_stage.transactions
+        light_latency_s = light.statistics(*light.window_s)["latency_ms"]["p50"] / 1000
+        self._latency_limit_s = max(LATENCY_LIMIT_S, LIGHT_LATENCY_FACTOR * light_latency_s)
+
+        for load in LOADS:
+            recording = self._measure(load, is_probe=True)
+            if recording.failed:
+                return
+            probe = Probe(
+                load=load,
+                throughput_per_s=recording.statistics(*recording.window_s)["throughput_per_s"],
+                is_overloaded=not recording.succeeded_s or bool(recording.describe_overload()),
+            )
+            self._probes.append(probe)
+            # An overload is an accident if the best throughput would have cleared the load in time.
+            is_too_much = load > self._best_per_s * recording.latency_limit_s
+            if (probe.is_overloaded and is_too_much) or has_reached_plateau(self._probes):
+                break
+
+        knee = choose_knee(self._probes)
+        descending = [load for load in reversed(LOADS) if load <= knee]
+        for load in descending[:CONFIRMATIONS_MAX]:
+            if self._measure(load, is_probe=False).describe_overload() is None:
+                return
+
+    def _measure(self, load: int, *, is_probe: bool) -> Recording:
+        if is_probe:
+            duration_s = PROBE_S
+            latency_limit_s = self._latency_limit_s * PROBE_LATENCY_SHARE
+            estimate_per_s = max(ESTIMATE_PER_S_MIN, self._best_per_s * PROBE_HEADROOM)
+            limit = self._funded // 16  # Most of the funds must remain for the confirmations.
+        else:
+            duration_s = self._plan.duration_s
+            latency_limit_s = self._latency_limit_s
+            estimate_per_s = self._best_per_s * CONFIRMATION_HEADROOM
+            limit = self._funded // CONFIRMATIONS_MAX
+        reserve = 2 * load  # For the transactions that are in flight when the stage ends.
+        stage = Stage(
             duration_s=duration_s,
-            transactions=min(limit, int(rate * duration_s) + reserve),
-            request_size=max(1, min(plan.batch, concurrency // REQUESTS_IN_FLIGHT_MIN)),
-            concurrency=concurrency,
+            transactions=min(limit, int(estimate_per_s * duration_s) + reserve),
+            request_size=max(1, min(self._plan.batch, load // REQUESTS_IN_FLIGHT_MIN)),
+            concurrency=load,
+            is_probe=is_probe,
         )
-
-    for concurrency in CONCURRENCIES:
-        rate = best.throughput_per_s * PROBE_HEADROOM if best else FIRST_ESTIMATE_PER_S
-        # Limit the probes, so that most of the funded transactions remain for the last stage.
-        recording = run_stage(closed_loop(concurrency, PROBE_S, rate, limit=remaining // 16))
-        sent = len(recording.due_s)
-        remaining -= sent
-        if recording.failed:
-            return None
-        if not recording.succeeded_s:
-            break
-        is_overloaded = len(recording.rejected) > REJECTED_SHARE_MAX * sent
-        if is_overloaded and best is not None:
-            break
-        statistics = recording.overall_statistics()
-        probe = _Probe(statistics["throughput_per_s"], concurrency)
-        has_gain = best is None or probe.throughput_per_s >= best.throughput_per_s * GAIN_MIN
-        probes_without_gain = 0 if has_gain else probes_without_gain + 1
-        best = probe if best is None else max(best, probe)
-        is_queueing = statistics["latency_ms"]["p50"] > LATENCY_MS_MAX
-        if is_queueing or probes_without_gain == PROBES_WITHOUT_GAIN_MAX:
-            break
-    if best is None:
-        return None
-    rate = best.throughput_per_s * HOLD_HEADROOM
-    return closed_loop(best.concurrency, plan.duration_s, rate, limit=remaining)
+        recording = self._run_stage(stage, latency_limit_s)
+        self._funded -= len(recording.due_s)
+        return recording

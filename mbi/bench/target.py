@@ -5,9 +5,8 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
-from subprocess import Popen
 from typing import Final
 
 from ledger.values import Digest
@@ -17,6 +16,7 @@ from mbi.localnet.genesis import ISSUER
 from mbi.localnet.network import NodeEntry, require_free_ports
 from mbi.localnet.processes import READY_TIMEOUT_S, run_nodes
 from mbi.sdk.client import Client
+from mbi.sdk.keys import Key
 from mbi.sdk.urls import NodeUrl, parse_node_url
 
 CLIENT_TIMEOUT_S: Final = 60.0
@@ -31,18 +31,12 @@ class Target:
     client: Client
     """A client for the work before and after the measurement. It fails over between the nodes."""
     chain_id: Digest
-    name: str
-    """The name of the network."""
-    is_dev: bool
-    """Whether it is a development network, whose money is only for testing."""
     validators: int
     """The size of the validator set, which may differ from the number of URLs."""
     asset: str
     """The asset that the benchmark transfers."""
     nodes: tuple[NodeEntry, ...] = ()
     """The nodes of a temporary network, in the order of ``urls``. Empty for an existing network."""
-    children: dict[str, Popen[bytes]] = field(default_factory=dict)
-    """The processes of those nodes, by node name."""
 
     def node_name(self, url: NodeUrl) -> str:
         """Return the name of a node in a temporary network, and otherwise its URL."""
@@ -55,11 +49,12 @@ def connect(url: NodeUrl) -> Client:
 
 
 def query_target(url_texts: Sequence[str], asset: str) -> Target:
-    """Describe a running network.
+    """Describe a running development network.
 
     Raises:
         Unreachable: One of the URLs does not lead to a node.
-        UsageError: A URL is malformed or repeated, or the nodes belong to different networks.
+        UsageError: A URL is malformed or repeated, the nodes belong to different networks, or
+            the network is not a development network.
     """
     urls = tuple(map(parse_node_url, url_texts))
     if len({url.base for url in urls}) < len(urls):
@@ -70,12 +65,15 @@ def query_target(url_texts: Sequence[str], asset: str) -> Target:
             raise UsageError(f"{url} and {urls[0]} belong to different networks; check the URLs")
     client = Client(*url_texts, chain_id=chain_id, timeout=CLIENT_TIMEOUT_S)
     status = client.get("/v1/status")
+    if not status["dev"]:
+        raise UsageError(
+            f"{status['network']} is not a development network, and a benchmark leaves accounts "
+            "and funds behind for ever; measure a development network on similar machines instead"
+        )
     return Target(
         urls=urls,
         client=client,
         chain_id=Digest(bytes.fromhex(chain_id)),
-        name=status["network"],
-        is_dev=status["dev"],
         validators=len(client.get("/v1/consensus")["validators"]),
         asset=asset,
     )
@@ -84,7 +82,7 @@ def query_target(url_texts: Sequence[str], asset: str) -> Target:
 @contextmanager
 def temporary_network(
     nodes: Sequence[NodeEntry], asset: str, on_progress: Callable[[str], None]
-) -> Iterator[tuple[Target, bytes]]:
+) -> Iterator[tuple[Target, Key]]:
     """Run a new local network for the duration of a ``with`` block, then delete it.
 
     Args:
@@ -93,7 +91,7 @@ def temporary_network(
         on_progress: Called with progress messages for the user.
 
     Yields:
-        The network, and the private key of an account that can fund the benchmark.
+        The network, and the key of an account that can fund the benchmark.
     """
     require_free_ports(nodes)
     on_progress(f"starting a temporary network (validators: {len(nodes)})")
@@ -101,7 +99,6 @@ def temporary_network(
         # Without a seed, the keys are random.
         network = build_network(Path(directory), nodes, seed=None)
         issuer = next(account for account in network.accounts if account.name == ISSUER)
-        with run_nodes(network.nodes, READY_TIMEOUT_S, on_progress) as children:
+        with run_nodes(network.nodes, READY_TIMEOUT_S, on_progress):
             target = query_target([node.http for node in network.nodes], asset)
-            target = replace(target, nodes=network.nodes, children=children)
-            yield target, bytes.fromhex(issuer.private_key)
+            yield replace(target, nodes=network.nodes), Key(bytes.fromhex(issuer.private_key))

@@ -1,4 +1,4 @@
-"""Samples the CPU time, memory and disk space that the nodes and the load generator use."""
+"""Samples the CPU time and the memory that the nodes and the load generator use."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import os
 import re
 import sys
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from typing import Final, NamedTuple
 
 import psutil
@@ -32,8 +32,6 @@ class NodeUsage(NamedTuple):
     cpu_s: float
     """User and system CPU time since the process started."""
     rss_bytes: int
-    disk_bytes: int | None
-    """Size of the database. It is known only in a temporary network."""
 
 
 class Usage(NamedTuple):
@@ -55,7 +53,7 @@ def usable_cores() -> list[int]:
 
 async def sample_usage(target: Target) -> Usage:
     """Read the counters of this machine and of all nodes."""
-    if target.nodes:  # The benchmark started the nodes, so it can inspect their processes.
+    if target.nodes:  # Prefer the processes, because only Linux nodes export these metrics.
         samples = [_sample_process(node) for node in target.nodes]
     else:
         samples = await asyncio.gather(*map(_sample_metrics, target.urls))
@@ -78,17 +76,12 @@ def _sample_process(node: NodeEntry) -> NodeUsage | None:
     process = process_of(node)
     if process is None:
         return None
-    disk_bytes = 0
-    for path in (node.home_path / "data").rglob("*"):
-        with suppress(FileNotFoundError):  # compaction deletes files while the node runs
-            disk_bytes += path.stat().st_size
     try:
         cpu_times = process.cpu_times()
         return NodeUsage(
             process_start_s=process.create_time(),
             cpu_s=cpu_times.user + cpu_times.system,
             rss_bytes=process.memory_info().rss,
-            disk_bytes=disk_bytes,
         )
     except psutil.NoSuchProcess:
         return None
@@ -104,7 +97,6 @@ async def _sample_metrics(url: NodeUrl) -> NodeUsage | None:
             process_start_s=float(metrics[b"start_time_seconds"]),
             cpu_s=float(metrics[b"cpu_seconds_total"]),
             rss_bytes=int(float(metrics[b"resident_memory_bytes"])),
-            disk_bytes=None,
         )
     except (Unreachable, KeyError, ValueError):
         return None

@@ -1,4 +1,4 @@
-"""Prints the progress and the summary of a benchmark run, and the comparison of two runs."""
+"""Prints the progress and the summary of a benchmark run."""
 
 from __future__ import annotations
 
@@ -73,10 +73,12 @@ def print_summary(output: Output, result: dict[str, Any], report_path: Path | No
     throughput = f"{format_number(result['throughput_per_s'])} successful transactions per second"
     # If the run found the network's limit, its throughput is the network's capacity.
     throughput_label = "capacity" if result["capacity_per_s"] else "throughput"
+    light_latency_ms = result["light_load_latency_ms"]
     summary = {
-        "verdict": result["verdict"],
+        "verdict": ": ".join(filter(None, (result["verdict"], result["reason"]))),
         throughput_label: throughput,
         "latency": _latency_text(result["latency_ms"]),
+        "latency at light load": light_latency_ms and _latency_text(light_latency_ms),
         "bottleneck": result["bottleneck"]["explanation"],
         "transactions": ", ".join(f"{total:,} {name}" for name, total in totals.items() if total),
     }
@@ -91,29 +93,16 @@ def print_summary(output: Output, result: dict[str, Any], report_path: Path | No
             node["name"],
             format_number(node["cpu_us_per_transaction"]),
             format_number(node["rss_bytes"] / 2**20),
-            format_number(node["disk_bytes_per_transaction"]),
         )
         for node in result["nodes"]
     ]
     if rows:
-        output.table(("node", "CPU time per tx (µs)", "memory (MiB)", "disk per tx (bytes)"), rows)
+        output.table(("node", "CPU time per tx (µs)", "memory (MiB)"), rows)
     for warning in result["warnings"]:
         output.warn(warning)
     # In JSON mode the summary above is not printed, so the path goes to stderr instead.
     if output.is_json and report_path is not None:
         output.note(f"report: {report_path}")
-
-
-def print_comparison(output: Output, comparison: dict[str, Any]) -> None:
-    """Print the metrics of two runs side by side."""
-    rows = []
-    for metric in comparison["metrics"]:
-        change = None if metric["ratio"] is None else f"{metric['ratio'] - 1:+.1%}"
-        values = (format_number(metric["before"]), format_number(metric["after"]))
-        rows.append((metric["name"], *values, change))
-    output.table(("metric", "before", "after", "change"), rows)
-    for warning in comparison["warnings"]:
-        output.warn(warning)
 
 
 def format_number(value: float | None) -> str:

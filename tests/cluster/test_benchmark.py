@@ -24,7 +24,8 @@ def bench(tmp_path: Path, validators: int, *options: str) -> dict[str, Any]:
     assert done.returncode == 0, done.stderr
     result: dict[str, Any] = json.loads(done.stdout)
     assert result["integrity"]["verdict"] == "passed"
-    assert result["verdict"] == "passed"
+    # The other verdicts depend on how busy the machine is.
+    assert result["verdict"] in ("passed", "overloaded", "disturbed")
     return result
 
 
@@ -36,30 +37,21 @@ def assert_all_accounted_for(result: dict[str, Any], offered: int) -> None:
     assert counts["finalized"] + sum(counts["rejected"].values()) == offered
 
 
-def test_settlement_workload_runs_at_stepped_rates(tmp_path: Path) -> None:
+def test_settlement_workload_runs_at_a_fixed_rate(tmp_path: Path) -> None:
     """Each transaction of this workload has two signatures."""
-    result = bench(tmp_path, 4, "--workload", "settlement", "--steps", "60x1,120x2,60x1")
-    assert_all_accounted_for(result, 360)
-    assert [step["offered_per_s"] for step in result["steps"]] == [60, 120, 60]
+    result = bench(tmp_path, 4, "--workload", "settlement", "--rate", "90", "--duration", "2")
+    assert_all_accounted_for(result, 180)
+    assert [step["offered_per_s"] for step in result["steps"]] == [90]
     assert json.loads((tmp_path / "result.json").read_text()) == result
     assert result["command"] in (tmp_path / "report.html").read_text()
 
 
-def test_unbatched_load_on_one_validator_reports_resource_usage(tmp_path: Path) -> None:
-    result = bench(tmp_path, 1, "--rate", "200", "--batch", "1", "--duration", "2")
+def test_unbatched_keyed_load_on_one_validator_reports_resource_usage(tmp_path: Path) -> None:
+    result = bench(tmp_path, 1, "--workload=keyed", "--rate=200", "--batch=1", "--duration=2")
     assert_all_accounted_for(result, 400)
     (node,) = result["nodes"]
     assert node["cpu_us_per_transaction"] > 0
     assert node["rss_bytes"] > 2**24
-
-
-def test_closed_loop_survives_a_killed_validator(tmp_path: Path) -> None:
-    """The integrity check includes the restarted validator, so its ledger must match."""
-    options = ("--closed", "200", "--batch", "20", "--duration", "9", "--kill-at", "2")
-    result = bench(tmp_path, 4, *options)
-    events = [event["event"] for event in result["events"]]
-    assert events.index("com-2 killed") < events.index("com-2 recovered")
-    assert result["transactions"]["finalized"] > 0
 
 
 @pytest.mark.parametrize(
@@ -76,4 +68,7 @@ def test_exit_code_reflects_the_integrity_check(
     monkeypatch.setattr("mbi.cli.bench.check_integrity", lambda _: found)
     network = f"--validators 1 --port {free_port(1)} --accounts 40"
     mbi(f"bench run {network} --report {tmp_path} --rate 20 --duration 1", code)
-    assert json.loads((tmp_path / "result.json").read_text())["verdict"] != "passed"
+    assert json.loads((tmp_path / "result.json").read_text())["verdict"] in (
+        "violated",
+        "unverified",
+    )

@@ -1,9 +1,8 @@
-"""``mbi bench`` on an existing network: errors, faults, proxies, interruptions and the funds."""
+"""``mbi bench`` on an existing network: errors, faults, proxies and interruptions."""
 
 from __future__ import annotations
 
 import json
-import re
 import signal
 import subprocess
 from collections.abc import Callable, Iterator
@@ -49,12 +48,12 @@ def bench(devnet: Devnet, tmp_path: Path) -> str:
     return f"bench run --accounts 5 --key-dir {keys} --report {tmp_path}"
 
 
-def funder_balance(devnet: Devnet, asset: str = MYR) -> Decimal:
-    return devnet.client.balance(devnet.account("issuer").address, asset)
+def funder_balance(devnet: Devnet) -> Decimal:
+    return devnet.client.balance(devnet.account("issuer").address, MYR)
 
 
 def is_load(request: Incoming) -> bool:
-    """Return whether a request submits one payment of the load. Funding and refunds have a memo."""
+    """Return whether a request submits one payment of the load. The funding has a memo."""
     memo = b"mbi bench"
     has_memo = memo in request.body or memo.hex().encode() in request.body
     return request.path == SUBMIT and not has_memo
@@ -68,14 +67,7 @@ def on_load(proxy: Proxy, rule: Rule) -> None:
     proxy.rule = lambda request: rule(request) if is_load(request) else request.forward()
 
 
-def report_as_production(proxy: Proxy) -> None:
-    def edit(request: Incoming) -> Reply:
-        return request.forward().edited(lambda status: status.update(dev=False))
-
-    proxy.always("/v1/status", edit)
-
-
-def create_limited_asset(devnet: Devnet, asset: str, issuer: str) -> None:
+def create_limited_asset(devnet: Devnet, asset: str) -> None:
     """Give the funder an asset of which an account can send two minor units a day."""
     admin = devnet.account("issuer")
     creation = ops.CreateAsset(
@@ -83,11 +75,11 @@ def create_limited_asset(devnet: Devnet, asset: str, issuer: str) -> None:
         name="Limited",
         asset_class=devnet.client.get(f"/v1/assets/{MYR}")["asset"]["asset_class"],
         decimals=2,
-        issuer=devnet.account(issuer).address,
+        issuer=admin.address,
         policy=ops.AssetPolicy(day_max=ops.MinorUnits(2)),
     )
     admin.send(creation)
-    devnet.account(issuer).send(ops.Mint(asset=asset, to=admin.address, amount="1000"))
+    admin.send(ops.Mint(asset=asset, to=admin.address, amount="1000"))
 
 
 # --- Counting -------------------------------------------------------------------------------------
@@ -98,14 +90,13 @@ def test_failed_payments_do_not_count(
     devnet: Devnet, bench: str, workload: str, payers: int
 ) -> None:
     asset = f"issuer/{workload.upper()}"
-    create_limited_asset(devnet, asset, "issuer")
+    create_limited_asset(devnet, asset)
     line = f"{bench} --url {devnet.urls[0]} --asset {asset} --workload {workload} {SHORT}"
     result = mbi_json(line, ExitCode.FAILED)
     assert result["transactions"]["succeeded"] == 2 * payers
     assert result["transactions"]["failed"] == {"day_limit_exceeded": 20 - 2 * payers}
     assert result["throughput_per_s"] <= 2 * payers
     assert (result["verdict"], result["integrity"]["verdict"]) == ("failed", "passed")
-    assert funder_balance(devnet, asset) == 1000
 
 
 def test_run_in_which_everything_is_rejected_fails(proxy: Proxy, bench: str) -> None:
@@ -117,16 +108,17 @@ def test_run_in_which_everything_is_rejected_fails(proxy: Proxy, bench: str) -> 
 def test_run_without_a_load_option_searches_for_the_capacity(
     devnet: Devnet, bench: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("mbi.bench.search.CONCURRENCIES", (2, 32))
-    monkeypatch.setattr("mbi.bench.search.FIRST_ESTIMATE_PER_S", 10)
+    monkeypatch.setattr("mbi.bench.search.LOADS", (2, 32))
+    monkeypatch.setattr("mbi.bench.search.ESTIMATE_PER_S_MIN", 10)
     monkeypatch.setattr("mbi.bench.search.PROBE_S", 1)
     outcome = mbi(f"{bench} --url {devnet.urls[0]} --duration 1 --json")
     result = json.loads(outcome.out)
-    *probes, held = result["steps"]
-    assert probes[0]["concurrency"] == 2
-    best = max(probes, key=lambda probe: (probe["throughput_per_s"], probe["concurrency"]))
-    assert (held["concurrency"], held["is_probe"]) == (best["concurrency"], False)
-    assert result["capacity_per_s"] == held["throughput_per_s"]
+    light, probe, *_, confirmation = result["steps"]
+    assert (light["concurrency"], probe["concurrency"]) == (None, 2)
+    assert result["light_load_latency_ms"] == light["latency_ms"]
+    assert not confirmation["is_probe"]
+    assert result["throughput_per_s"] == confirmation["throughput_per_s"]
+    assert (result["capacity_per_s"] is not None) == (result["verdict"] == "passed")
     assert result["transactions"]["sent"] == result["transactions"]["succeeded"]
     assert list(result["cpu_cores"]["nodes"]) == [devnet.urls[0]]
     assert "2 in flight:" in outcome.err
@@ -242,11 +234,10 @@ def test_run_survives_the_death_of_the_watched_node(cluster: Cluster, tmp_path: 
         assert lost <= len(load_bodies(proxy)) < 20
     assert (result["verdict"], result["integrity"]["problems"]) == ("unverified", [])
     assert result["reason"].startswith(f"the blocks of {proxy.url} were not checked")
-    assert list(tmp_path.glob("refund-*")) == []
 
 
 def test_run_is_aborted_instead_of_reporting_zeros_if_no_node_responds(
-    proxy: Proxy, bench: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    proxy: Proxy, bench: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def go_down(_: Incoming) -> None:
         proxy.rule = lambda _: Reply(404, ERROR_PAGE)
@@ -255,18 +246,15 @@ def test_run_is_aborted_instead_of_reporting_zeros_if_no_node_responds(
     on_load(proxy, go_down)
     result = mbi_json(f"{bench} --url {proxy.url} --rate 1 --duration 60", ExitCode.UNREACHABLE)
     assert (result["verdict"], result["time_series"]) == ("aborted", [])
-    (reminder,) = tmp_path.glob("refund-*.txt")
-    assert "bench refund" in reminder.read_text()
 
 
-# --- Interruptions and funds ----------------------------------------------------------------------
+# --- Interruptions and refusals -------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_interrupted_run_reports_and_returns_the_funds(
-    devnet: Devnet, proxy: Proxy, bench: str, tmp_path: Path, number: signal.Signals
+def test_interrupted_run_saves_a_partial_result(
+    proxy: Proxy, bench: str, tmp_path: Path, number: signal.Signals
 ) -> None:
-    before = funder_balance(devnet)
     (tmp_path / "result.json").write_text("earlier")
     line = f"{bench} --url http://user:secret@{proxy.url[7:]} --rate 10 --duration 300"
     with running_bench(line, lambda: len(load_bodies(proxy)) > 3) as process:
@@ -278,49 +266,18 @@ def test_interrupted_run_reports_and_returns_the_funds(
     assert "secret" not in result["command"]
     assert (tmp_path / "result.json").read_text() == "earlier"
     assert json.loads((tmp_path / "result-partial-1.json").read_text()) == result
-    assert funder_balance(devnet) == before
 
 
-def test_funds_of_a_killed_run_are_recovered_from_the_statement_alone(
-    devnet: Devnet, proxy: Proxy, bench: str, tmp_path: Path
-) -> None:
-    before = funder_balance(devnet)
-    line = f"{bench} --url {proxy.url} --rate 10 --duration 300"
-    with running_bench(line, lambda: load_bodies(proxy)):
-        pass
-    assert funder_balance(devnet) < before
-    statement = devnet.client.get(f"/v1/accounts/{devnet.account('issuer').address}/statement")
-    run_id = statement["items"][0]["memo"].removeprefix("mbi bench ")
-    assert f"bench refund {run_id}" in (tmp_path / f"refund-{run_id}.txt").read_text()
-    keys = devnet.network.accounts_directory
-    refund = f"bench refund {run_id} --key-dir {keys} --url {devnet.urls[0]}"
-    assert "no account of the run" in mbi(f"{refund} --funder alice", ExitCode.USAGE).err
-    assert int(mbi_json(refund)["amount"]) > 0
-    assert funder_balance(devnet) == before
-    assert mbi_json(refund)["amount"] == "0"
+def test_production_network_is_refused_before_anything_is_sent(proxy: Proxy, bench: str) -> None:
+    def report_as_production(request: Incoming) -> Reply:
+        return request.forward().edited(lambda status: status.update(dev=False))
 
-
-def test_production_network_needs_a_flag_and_gets_its_funds_back(
-    devnet: Devnet, proxy: Proxy, bench: str
-) -> None:
-    report_as_production(proxy)
-    before = funder_balance(devnet)
-    line = f"{bench} --url {proxy.url} {SHORT}"
-    refusal = mbi(line, ExitCode.USAGE).err
-    assert re.search(
-        r"0\.30 issuer/MYR \(30 minor .*5 new accounts.*--allow-production", refusal, re.S
-    )
+    proxy.always("/v1/status", report_as_production)
+    refusal = mbi(f"{bench} --url {proxy.url} {SHORT}", ExitCode.USAGE).err
+    assert "is not a development network" in refusal
     assert not any(request.body for request in proxy.seen)
-    assert "returned 0.30 issuer/MYR" in mbi(f"{line} --allow-production").err
-    assert funder_balance(devnet) == before
 
 
-def test_run_does_not_start_if_its_funds_are_missing_or_could_be_stuck(
-    devnet: Devnet, proxy: Proxy, bench: str
-) -> None:
-    report_as_production(proxy)
-    create_limited_asset(devnet, "issuer/STUCK", "alice")
-    line = f"{bench} --url {proxy.url} --asset issuer/STUCK --allow-production"
-    assert "the funder has 1,000.00 issuer/STUCK" in mbi(line, ExitCode.USAGE).err
-    assert "could prevent the return" in mbi(f"{line} {SHORT}", ExitCode.USAGE).err
-    assert not any(request.body for request in proxy.seen)
+def test_run_does_not_start_if_the_accounts_cannot_be_funded(devnet: Devnet, bench: str) -> None:
+    error = mbi(f"{bench} --url {devnet.urls[0]} --funder alice {SHORT}", ExitCode.FAILED).err
+    assert "the --funder must be the admin" in error

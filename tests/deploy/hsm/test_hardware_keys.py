@@ -185,7 +185,6 @@ def test_missing_library_is_named(key_file: Path, monkeypatch: pytest.MonkeyPatc
     [
         "keys export issuer.pem --reveal",
         "keys import copy --file issuer.pem",
-        "bench refund 3f9a1c2e77b0-500 --funder issuer.pem",
     ],
 )
 def test_command_that_needs_the_private_key_says_so(key_file: Path, command: str) -> None:
