@@ -199,7 +199,10 @@ class ConsensusRunner:
             delay_s = self._builder.delay_s(parent, validator_count, self._admission.idle_s)
             if delay_s > 0:
                 loop = asyncio.get_running_loop()
-                self._timers[_PROPOSAL_TIMER] = loop.call_later(delay_s, self.propose_when_due)
+                # Building reads the state. The event loop would only log an error in doing so.
+                self._timers[_PROPOSAL_TIMER] = loop.call_later(
+                    delay_s, self._network.run_callback, self.propose_when_due
+                )
                 return
             # Flush the buffered gossip first, so that peers have the transactions of the proposal.
             self._network.flush_gossip()
