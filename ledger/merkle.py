@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Sequence
 from hashlib import sha256
-from typing import Final
+from typing import Final, Protocol
 
 from ledger.crypto import tag, tagged_hash
 from ledger.errors import InvariantViolation
@@ -32,11 +32,19 @@ ROOT_TAG: Final = tag("MBI-ROOT-v1")
 PAGE_BYTES: Final = ARITY * DIGEST_BYTES
 """The size of a full page."""
 
-_DIGESTS_PER_STEP: Final = 2048
-"""The number of digests that an update copies into pages between yields (about 0.6 ms)."""
+_DIGESTS_PER_STEP: Final = 256
+"""The number of digests that an update copies into pages between yields (up to about 1 ms)."""
 
 _PAGES_PER_STEP: Final = 256
 """The number of pages that an update hashes between yields (about 0.3 ms)."""
+
+
+class Level(Protocol):
+    """The concatenated digests of one level: a ``bytearray``, or a file that acts like one."""
+
+    def __len__(self) -> int: ...
+    def __getitem__(self, part: slice, /) -> bytearray: ...
+    def __setitem__(self, part: slice, data: bytes | bytearray, /) -> None: ...
 
 
 def node_digest(page: bytes) -> Digest:
@@ -79,7 +87,7 @@ def path_through_page(page: Sequence[bytes], digests: bytes, index: int) -> tupl
     return (_siblings(b"".join(page), index % ARITY), *upper_path)
 
 
-def _parent_level(level: bytes | bytearray) -> bytes:
+def _parent_level(level: bytes | Level) -> bytes:
     """Hash the concatenated digests of one level into those of the level above it."""
     # Collecting the digests in a list and joining them would take five times the memory, which
     # matters for the millions of leaves of a large state.
@@ -99,7 +107,10 @@ def _siblings(page: bytes, position: int) -> bytes:
 
 
 class DenseTree:
-    """A tree held in memory as one byte array per level, at about 34 bytes per leaf.
+    """A tree with one array of digests per level.
+
+    The levels above the leaves are in memory, and take about 2 bytes per leaf. The leaves may be in
+    a file, so a page of leaves is checked against its parent whenever it is read.
 
     An update has two phases. ``update_steps`` hashes the changes into copies of the affected pages,
     and ``apply_update`` writes those pages into the tree. Until then, ``root`` and ``path`` still
@@ -108,21 +119,20 @@ class DenseTree:
 
     __slots__ = ("_levels", "_staged_count", "_staged_pages", "count", "root")
 
-    def __init__(self, leaves: bytearray | None = None) -> None:
-        """Build the tree over concatenated leaf digests. The tree takes ownership of the array."""
-        self._levels = [bytearray() if leaves is None else leaves]
+    def __init__(self, leaves: Level) -> None:
+        """Build the tree over concatenated leaf digests. The tree takes ownership of them."""
+        self._levels = [leaves]
         while len(self._levels[-1]) > DIGEST_BYTES:
             self._levels.append(bytearray(_parent_level(self._levels[-1])))
-        self.count = len(self._levels[0]) // DIGEST_BYTES
-        self.root = root_digest(self.count, bytes(self._levels[-1]) or ZERO_DIGEST)
+        self.count = len(leaves) // DIGEST_BYTES
+        self.root = root_digest(self.count, self._top())
         self._staged_pages: list[dict[int, bytearray]] = []
         """The changed pages of each level by page number, waiting for ``apply_update``."""
         self._staged_count = 0
 
-    @property
-    def leaves(self) -> memoryview:
-        """The concatenated leaf digests. The tree cannot grow while the result is referenced."""
-        return memoryview(self._levels[0]).toreadonly()
+    def has_leaf(self, index: int, digest: bytes) -> bool:
+        """Return whether the tree has a leaf with this index and this digest."""
+        return self._page(0, index // ARITY).startswith(digest, index % ARITY * DIGEST_BYTES)
 
     def update_steps(
         self, changes: Iterable[tuple[int, bytes]], count: int
@@ -145,7 +155,6 @@ class DenseTree:
         # copies of their pages. The hashes of those pages are the changes of the level above.
         while True:
             depth = len(staged)
-            level = self._levels[depth] if depth < len(self._levels) else bytearray()
             pages: dict[int, bytearray] = {}
             for index, digest in level_changes:
                 digests_copied += 1
@@ -154,8 +163,7 @@ class DenseTree:
                 page_number = index // ARITY
                 page = pages.get(page_number)
                 if page is None:
-                    start = page_number * PAGE_BYTES
-                    page = level[start : start + PAGE_BYTES]
+                    page = self._page(depth, page_number)
                     pages[page_number] = page
                 # For a new node, the slice starts at the end of the page, so this appends to it.
                 start = index % ARITY * DIGEST_BYTES
@@ -174,8 +182,7 @@ class DenseTree:
         self._staged_count = count
         # The top level has one page, number 0, which holds only the top node's digest. An update
         # without changes does not stage that page, so the old top node remains.
-        old_top = self._levels[-1] if count else ZERO_DIGEST
-        top = staged[-1].get(0) or old_top
+        top = staged[-1].get(0) or self._top()
         return root_digest(count, bytes(top))
 
     def apply_update(self) -> None:
@@ -189,17 +196,36 @@ class DenseTree:
                 level[start : start + len(page)] = page
         self._staged_pages = []
         self.count = self._staged_count
-        self.root = root_digest(self.count, bytes(levels[-1]) if self.count else ZERO_DIGEST)
+        self.root = root_digest(self.count, self._top())
 
     def path(self, index: int) -> tuple[bytes, ...]:
         """Return a leaf's Merkle path: the concatenated siblings at each level, leaves first."""
         path = []
-        for level in self._levels[:-1]:
-            start = index // ARITY * PAGE_BYTES
-            page = bytes(level[start : start + PAGE_BYTES])
+        for depth in range(len(self._levels) - 1):
+            page = bytes(self._page(depth, index // ARITY))
             path.append(_siblings(page, index % ARITY))
             index //= ARITY
         return tuple(path)
+
+    def _top(self) -> bytes:
+        return bytes(self._levels[-1][0:DIGEST_BYTES]) or ZERO_DIGEST
+
+    def _page(self, depth: int, page_number: int) -> bytearray:
+        """Return a copy of a page, which is empty if the tree does not have that page yet."""
+        levels = self._levels
+        if depth >= len(levels) or page_number * ARITY >= self.count:
+            return bytearray()
+        start = page_number * PAGE_BYTES
+        page = levels[depth][start : start + PAGE_BYTES]
+        if depth == 0 and self.count > 1:
+            start = page_number * DIGEST_BYTES
+            if sha256(NODE_TAG + page).digest() != levels[1][start : start + DIGEST_BYTES]:
+                raise InvariantViolation(
+                    "state_leaves",
+                    f"page {page_number} of the leaf file has changed on disk. Restart the node, "
+                    "which rebuilds this file from the database",
+                )
+        return page
 
 
 # --- The history tree -----------------------------------------------------------------------------

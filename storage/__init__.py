@@ -26,12 +26,12 @@ Each module imports only modules that are listed below it:
 
 * ``signer``: creates and opens the database, and detects that it has lost votes.
 * ``staging``: the directory in which a restore builds a database, and its removal.
-* ``saved_tree``: hands the state tree from a restore to the node's first start.
 * ``pruning``: deletes old blocks and frees their disk space.
 * ``votes``: this validator's votes, proposals and recent certificates.
 * ``queries``: reads for clients: receipts, Merkle paths, histories and past balances.
 * ``chain``: writes executed blocks with all their results, and reads them. Start reading here.
 * ``state``: the records of the ledger state.
+* ``leaf_file``: the leaves of the state tree, in a file that can be rebuilt from the records.
 * ``index``: finds transactions by account, holding, object or event type.
 * ``nonces``: a compact in-memory set of the (sender, nonce) pairs that cannot be reused yet.
 * ``relations``: finds the holders of an asset, and the settlements that lock an account's funds.

@@ -41,9 +41,6 @@ class Batch(Protocol):
 class Cursor(Protocol):
     """Looks up single keys. It need not see the batches that are written after its creation."""
 
-    def get(self, key: bytes, /) -> bytes | None:
-        """Return the value of a key, or None if the key does not exist."""
-
     def at_or_before(self, key: bytes, /) -> tuple[bytes, bytes]:
         """Return the entry with the greatest key <= ``key``. At worst, that is ``LOWEST_KEY``."""
 

@@ -109,20 +109,11 @@ class LevelDBCursor:
         self._iterator = iterator
         self._convert_error = convert_error
 
-    def get(self, key: bytes, /) -> bytes | None:
-        """Return the value of a key, or None if the key does not exist."""
-        iterator = self._iterator
-        try:
-            iterator.seek(key)  # This moves to the smallest key >= `key`.
-            return iterator.value() if iterator.key() == key else None
-        except (plyvel.Error, RuntimeError) as error:
-            raise self._convert_error(key, error) from error
-
     def at_or_before(self, key: bytes, /) -> tuple[bytes, bytes]:
         """Return the entry with the greatest key <= ``key``. At worst, that is ``LOWEST_KEY``."""
         iterator = self._iterator
         try:
-            iterator.seek(key)
+            iterator.seek(key)  # This moves to the smallest key >= `key`.
             if iterator.key() != key:
                 iterator.prev()
             return iterator.item()

@@ -26,6 +26,7 @@ from storage.schema import (
     CHUNK_DIGESTS,
     CHUNK_TRANSACTIONS,
     RECEIPTS,
+    STATE,
     ExecutedBlock,
     Location,
     Table,
@@ -34,9 +35,9 @@ from storage.schema import (
     encode_chunk,
     encode_height,
 )
-from storage.state import StateStore
 
 if TYPE_CHECKING:
+    from ledger.state import State
     from storage.chain import ChainStore
     from storage.kv import KeyValueStore
 
@@ -156,13 +157,14 @@ class ChainQueries:
             receipt=path_through_page(receipt_leaves, digests.receipts, index),
         )
 
-    def balance_at(self, address: Address, asset: str, height: int) -> int:
+    def balance_at(self, state: State, address: Address, asset: str, height: int) -> int:
         """Return an account's available balance after a block, in minor units.
 
         That is the balance before its first later change, or the current balance if there is no
         such change. The work does not depend on the number of later transactions.
 
         Args:
+            state: The ledger state, which may be ahead of the database.
             address: The account.
             asset: The id of the asset or title.
             height: The height of an executed block.
@@ -171,9 +173,10 @@ class ChainQueries:
             HistoryPruned: The blocks above that height are not all retained.
         """
         self._chain.require_retained(height + 1)
+        state.holding(address, asset)  # This raises if the stored record is damaged.
         # The writer thread may store a block at any moment. The state is read before the index, so
         # that the index includes every change that the state includes.
-        current = StateStore(self._store).get(Holding.key(address, asset))
+        current = STATE.get(self._store, Holding.key(address, asset))
         if current is None:
             return 0
         end_of_block = Location(Height(height), BLOCK_TRANSACTIONS_MAX - 1)

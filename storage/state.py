@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
 
-from storage.errors import StoreCorrupt
+from ledger.merkle import DenseTree, Level
+from ledger.state import StateRecord, build_tree
+from storage.errors import StorageError, StoreCorrupt
+from storage.kv import prefix_end
 from storage.relations import put_relations
 from storage.schema import (
     HISTORY_PAGE_PREFIX,
@@ -16,16 +21,20 @@ from storage.totals import add_to_totals, changes_in_receipts, totals_in_records
 
 if TYPE_CHECKING:
     from ledger.execution import BlockOutcome
-    from ledger.state import StateRecord
+    from ledger.values import Digest
     from storage.kv import Batch, KeyValueStore
+    from storage.leaf_file import LeafFile
+
+PROGRESS_RECORDS: Final = 1_000_000
+"""The number of records after which building the tree logs its progress (a few seconds)."""
+
+log = logging.getLogger("storage")
 
 
 class StateStore:
     """Reads the ledger state as of the head, for :mod:`ledger.state`.
 
-    Only the records are stored, not the hashes of the state tree. The node rebuilds the tree at
-    startup and compares its root with the head's state root, which also verifies the records. The
-    first start after a restore reuses the restore's tree instead (``storage.saved_tree``).
+    The records that it returns are not verified. ``State`` checks each against its leaf.
     """
 
     def __init__(self, store: KeyValueStore) -> None:
@@ -33,16 +42,11 @@ class StateStore:
         self._cursor = store.cursor()
 
     def refresh(self) -> None:
-        """Make the blocks that were written so far visible to ``get`` and ``predecessor``.
+        """Make the blocks that were written so far visible to ``predecessor``.
 
-        Both methods share a cursor, because creating one costs more than a lookup.
+        Its calls share a cursor, because creating one costs more than a lookup.
         """
         self._cursor = self._store.cursor()
-
-    def get(self, key: bytes) -> StateRecord | None:
-        """Return the record with a key, or None if the key does not exist."""
-        data = self._cursor.get(STATE.prefix + key)
-        return None if data is None else STATE.decode(self._store, key, data)
 
     def predecessor(self, key: bytes) -> tuple[bytes, StateRecord]:
         """Return the last existing key that sorts at or before ``key``, and its record.
@@ -53,13 +57,42 @@ class StateStore:
         """
         full_key, data = self._cursor.at_or_before(STATE.prefix + key)
         if not full_key.startswith(STATE.prefix):
-            raise StoreCorrupt(self._store.path, "the state", "the sentinel record is missing")
+            raise self.damage_at(key)
         found_key = full_key.removeprefix(STATE.prefix)
         return found_key, STATE.decode(self._store, found_key, data)
 
     def records(self) -> Iterator[tuple[bytes, StateRecord]]:
         """Iterate over all records in ascending order of keys."""
         return STATE.scan(self._store)
+
+    def damage_at(self, key: bytes) -> StoreCorrupt:
+        """Return the error to raise if what is stored at a key contradicts the state root."""
+        reason = "a record is missing or does not match the state root"
+        return StoreCorrupt(self._store.path, f"the state at key {key.hex()}", reason)
+
+    def load_tree(self, leaves: LeafFile, state_root: Digest) -> DenseTree:
+        """Return the tree over a leaf file, after rebuilding the file if it gives another root.
+
+        If the result still does not have ``state_root``, the records are damaged.
+        """
+        with suppress(StorageError):  # A file that cannot be read is rebuilt too.
+            tree = DenseTree(leaves)
+            if tree.root == state_root:
+                return tree
+        log.info("rebuilding_leaf_file")
+        return self.build_tree(leaves.reset)
+
+    def build_tree(self, allocate: Callable[[int], Level] = bytearray) -> DenseTree:
+        """Hash all records into a tree, as :func:`ledger.state.build_tree` describes."""
+        # Counting first keeps a record with a false leaf index from claiming memory or disk space.
+        count = sum(1 for _ in self._store.iterate(STATE.prefix, prefix_end(STATE.prefix)))
+        return build_tree(self._records_with_progress(count), count, allocate)
+
+    def _records_with_progress(self, total: int) -> Iterator[tuple[bytes, StateRecord]]:
+        for done, entry in enumerate(self.records(), 1):
+            yield entry
+            if done % PROGRESS_RECORDS == 0:
+                log.info("hashing_records", extra={"done": done, "total": total})
 
     def history_page(self, key: bytes) -> bytes | None:
         """Return a page of the history tree, or None if the page does not exist."""

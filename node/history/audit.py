@@ -48,7 +48,7 @@ from ledger.errors import InvariantViolation, LedgerError
 from ledger.execution import BlockExecution, BlockOutcome, execute_genesis
 from ledger.genesis import Genesis, chain_id, genesis_block
 from ledger.merkle import History, dense_root, history_leaf, history_path
-from ledger.state import State, build_tree
+from ledger.state import State
 from ledger.transaction import DecodedTransaction, decode_transaction, receipt_leaf
 from ledger.validators import Validator, ValidatorSet, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, StrictDecoder, encode
@@ -216,7 +216,7 @@ class Replay(_CertifiedChain):
         reader = StateStore(self.store)
         # The history is a Merkle tree over all blocks. So far its only leaf is the genesis block.
         history = History.load(count=1, read_page=reader.history_page)
-        self.state: Final = State(self._chain_id, reader, reader.records(), history)
+        self.state: Final = State(self._chain_id, reader, reader.build_tree(), history)
         self.scheduled: list[tuple[Height, tuple[Validator, ...]]] = []
         """The validator sets that governance has scheduled, each with the height of the block that
         scheduled it."""
@@ -459,9 +459,9 @@ def _verify_retained(
     state = StateStore(store)
     try:
         merkle_path = history_path(state.history_page, count=head.height + 1, height=first_height)
-        state_root = build_tree(state.records()).root
     except InvariantViolation as error:
         raise Mismatch(f"stored state: {error}") from error
+    state_root = state.build_tree().root
     require_equal(state_root, head.state_root, "root of the stored state")
 
     # The history tree is rebuilt from the first retained block on. That block's Merkle path stands

@@ -9,6 +9,7 @@
     HOME/keys/validator-next.pem   the next consensus key, during a key rotation
     HOME/keys/node.pem             the node key, which identifies the node to its peers
     HOME/data/                     the database
+    HOME/data/state-leaves         the leaves of the state tree, which the node can rebuild
     HOME/signer.json               the signer marker, which detects a database that has lost votes
     HOME/halt-TIME.json            evidence, written if consensus halts permanently
     HOME/data/halted               exists after such a halt, and keeps the node from starting
@@ -44,10 +45,10 @@ from storage.chain import ChainStore
 from storage.errors import replacement_advice
 from storage.files import path_exists
 from storage.kv import Batch, KeyValueStore
+from storage.leaf_file import LeafFile
 from storage.leveldb import LevelDBStore
 from storage.nonces import FinalNonces
 from storage.queries import ChainQueries
-from storage.saved_tree import take_tree
 from storage.signer import create_database, open_database, read_identity
 from storage.state import StateStore
 from storage.votes import VoteStore
@@ -133,15 +134,14 @@ def read_genesis(home: Path) -> Genesis:
 
 
 class Database:
-    """A stored chain. The ledger state and the used nonces, as of its head, are held in memory."""
+    """A stored chain, with the ledger state and the used nonces as of its head."""
 
     def __init__(
         self,
         store: KeyValueStore,
         chain_id: Digest,
         cache_bytes: int = ENCODED_CACHE_BYTES,
-        *,
-        may_use_saved_tree: bool = False,
+        leaves: LeafFile | None = None,
     ) -> None:
         """Load the state.
 
@@ -149,9 +149,8 @@ class Database:
             store: The open database.
             chain_id: The network's chain id.
             cache_bytes: The memory for the cache of state records.
-            may_use_saved_tree: Whether to load the state's Merkle tree from the file that a
-                snapshot restore has saved, if there is one (``storage.saved_tree``). Otherwise the
-                tree is rebuilt by hashing all records, which is slower but also verifies them.
+            leaves: The file for the leaves of the state tree, which is rebuilt if it is wrong.
+                Without it, all records are hashed, and the leaves take 32 bytes of memory each.
 
         Raises:
             HomeError: The stored state does not match the roots of the latest block.
@@ -165,9 +164,11 @@ class Database:
         head = self.chain.head()
         # The history is a Merkle tree with one leaf per block, including the genesis at height 0.
         history = History.load(count=head.height + 1, read_page=self.state_store.history_page)
-        saved_tree = take_tree(store.path, head.state_root) if may_use_saved_tree else None
-        records = self.state_store.records() if saved_tree is None else saved_tree
-        self.state = State(chain_id, self.state_store, records, history, cache_bytes)
+        if leaves is None:
+            tree = self.state_store.build_tree()
+        else:
+            tree = self.state_store.load_tree(leaves, head.state_root)
+        self.state = State(chain_id, self.state_store, tree, history, cache_bytes)
         if head.state_root != self.state.root or head.history_root != self.state.history.root:
             raise HomeError(
                 f"the data directory is damaged: its records do not match block {head.height} "
@@ -278,7 +279,7 @@ class OpenHome(Database):
         store, self.session = open_database(path / DATA, path / MARKER, genesis_chain_id)
         try:
             cache_bytes = config.storage.state_cache_mib * 2**20
-            super().__init__(store, genesis_chain_id, cache_bytes, may_use_saved_tree=True)
+            super().__init__(store, genesis_chain_id, cache_bytes, LeafFile(store.path))
             self._validate_key_pairing()
         except BaseException:
             store.close()

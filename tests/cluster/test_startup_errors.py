@@ -9,6 +9,7 @@ from typing import Final
 
 import pytest
 
+from storage.leaf_file import LEAF_FILE
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.programs import NODE, run
 from tests.unit.mbi.commands import mbi, mbi_json
@@ -77,6 +78,8 @@ def test_flipped_bit_in_a_database_file_is_detected(
     if suffix == ".ldb":
         # Opening the database moves the contents of the write-ahead log into a table file.
         assert mbi_json(f"audit verify {home}")["transactions"] == 5
+        # Without the leaf file, a start reads every state record.
+        (home / "data" / LEAF_FILE).unlink()
     files = [path for path in (home / "data").iterdir() if suffix in path.name]
     path = max(files, key=lambda file: file.stat().st_size)
     data = bytearray(path.read_bytes())

@@ -52,6 +52,7 @@ from mbi.localnet.network import (
 from mbi.localnet.processes import start_node, wait_ready
 from node.home.directory import DATA, MARKER, Database, read_genesis
 from node.process.tuning import tune_garbage_collector
+from storage.leaf_file import LeafFile
 from storage.leveldb import LevelDBStore
 
 SEED: Final = "large chain"
@@ -144,7 +145,8 @@ class _ChainWriter:
     def __init__(self, home: Path) -> None:
         genesis = read_genesis(home)
         self._chain_id = chain_id(genesis)
-        self.database = Database(LevelDBStore.open(home / DATA), self._chain_id)
+        store = LevelDBStore.open(home / DATA)
+        self.database = Database(store, self._chain_id, leaves=LeafFile(store.path))
         self._validators = ValidatorSet(genesis.validators)
         self._voters = [KEYS.key(f"validator/{member.name}") for member in self._validators]
         epoch = self.database.chain.head().header.epoch

@@ -10,23 +10,20 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from typing import Final
 
-from msgspec import Raw
-
 from ledger.merkle import history_path
 from ledger.records import ValidatorsRecord
+from ledger.state import StateRecord
 from ledger.values import Epoch, Height, encode
 from node.core.shared import Core
 from node.history.proofs import Prover
 from node.history.snapshots.format import FRAME_RECORDS_MAX, SNAPSHOT_TAG, SnapshotBlock, frame
 from storage.chain import ChainStore
-from storage.kv import prefix_end
 from storage.queries import ChainQueries
-from storage.schema import STATE
 from storage.state import StateStore
 
-RECORDS_FRAME_BYTES: Final = 64 * 1024
-"""Size at which a frame of state records ends. Reading such a frame takes about half a
-millisecond."""
+RECORDS_FRAME_BYTES: Final = 16 * 1024
+"""Size of the keys and values at which a frame of state records ends. Reading and verifying such a
+frame takes about a millisecond."""
 
 
 def can_export(core: Core) -> bool:
@@ -46,6 +43,7 @@ class Export:
     def __init__(self, core: Core, prover: Prover) -> None:
         """Capture the current state."""
         self._prover = prover
+        self._state = core.state
         self._captured_record = prover.snapshot_key(ValidatorsRecord.key())
         """The state record that lists the validators, with its Merkle path. The proof of this one
         record also proves the state root, against which the receiver checks all other records."""
@@ -109,14 +107,13 @@ class Export:
         return frame(encode(entry))
 
     def _record_frames(self) -> Iterator[bytes]:
-        key_start = len(STATE.prefix)
-        records: list[tuple[bytes, Raw]] = []
+        records: list[tuple[bytes, StateRecord]] = []
         size_bytes = 0
-        for key, value in self._store.iterate(STATE.prefix, prefix_end(STATE.prefix)):
+        for key, record in self._state.verify_all(StateStore(self._store).records()):
             if size_bytes >= RECORDS_FRAME_BYTES or len(records) == FRAME_RECORDS_MAX:
                 yield frame(encode(records))
                 records = []
                 size_bytes = 0
-            records.append((key[key_start:], Raw(value)))
-            size_bytes += len(value)
+            records.append((key, record))
+            size_bytes += len(key) + len(record.next_key) + len(record.value)
         yield frame(encode(records))

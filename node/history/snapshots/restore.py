@@ -8,7 +8,7 @@ Each block is checked against the history root before it is stored. The state is
 arrives, and is checked against the state root at the end. Until then, the database is in a
 temporary directory that no node opens.
 
-The memory that a restore needs is one digest per state record, and one balance per *holding* (one
+The memory that a restore needs is a few bytes per state record, and one balance per *holding* (one
 account's balance of one asset) that changed in the snapshot's blocks.
 """
 
@@ -26,11 +26,11 @@ from msgspec import Meta
 from consensus.errors import ConsensusError
 from consensus.messages import Certificate
 from ledger.block import Header, block_hash
-from ledger.errors import InvariantViolation, LedgerError
+from ledger.errors import LedgerError
 from ledger.execution import BlockOutcome, execute_genesis
 from ledger.genesis import Genesis, chain_id, genesis_block
 from ledger.instruments.settlements import Settlement
-from ledger.merkle import DenseTree, History, dense_root, history_leaf, path_pages
+from ledger.merkle import History, Level, dense_root, history_leaf, path_pages
 from ledger.movements import movements
 from ledger.records import Asset, Holding, ValidatorsRecord
 from ledger.state import StateProof, StateRecord, build_tree
@@ -44,8 +44,8 @@ from node.home.directory import DATA, MARKER
 from node.sync.fetches import BadResponse, decode_and_match
 from storage.chain import ChainStore
 from storage.kv import KeyValueStore, prefix_end
+from storage.leaf_file import LeafFile
 from storage.relations import put_holder_relations, put_record_relations
-from storage.saved_tree import save_tree
 from storage.schema import SPAN_HEIGHTS, STATE, Topic
 from storage.signer import initialize_store, staged_database
 from storage.totals import rebase_totals, totals_in_records
@@ -171,9 +171,7 @@ def restore_home(
         WriteError: A write failed, for example because the disk is full.
     """
     with staged_database(home / DATA, home / MARKER, genesis.chain_id) as store:
-        first_height, tree = restore_store(store, genesis, head, reader, on_progress)
-        save_tree(store.path, tree)
-        return first_height
+        return restore_store(store, genesis, head, reader, on_progress, LeafFile(store.path).reset)
 
 
 def restore_store(
@@ -182,7 +180,8 @@ def restore_store(
     head: ProvenHead,
     reader: FrameReader,
     on_progress: Progress,
-) -> tuple[Height, DenseTree]:
+    allocate: Callable[[int], Level],
+) -> Height:
     """Fill an empty store from a snapshot. After an error, the store must be discarded.
 
     Args:
@@ -191,9 +190,10 @@ def restore_store(
         head: The result of verifying the snapshot's first frame.
         reader: The snapshot, positioned after its first frame.
         on_progress: Called after each frame.
+        allocate: Provides the space for the leaves of the state tree, as for ``build_tree``.
 
     Returns:
-        The first retained height, and the Merkle tree of the verified state.
+        The first retained height.
 
     Raises:
         InvalidSnapshot: The snapshot is forged, truncated or damaged.
@@ -204,9 +204,9 @@ def restore_store(
     initialize_store(store, genesis.chain_id, genesis.header, genesis.outcome, rejoin=True)
     restore = _Restore(store, genesis.chain_id, head, reader, on_progress)
     first_height = restore.add_blocks()
-    tree = restore.add_state()
+    restore.add_state(allocate)
     reader.require_end()
-    return first_height, tree
+    return first_height
 
 
 class _Restore:
@@ -354,18 +354,17 @@ class _Restore:
 
     # --- State ------------------------------------------------------------------------------------
 
-    def add_state(self) -> DenseTree:
-        """Read all state records, rebuild the indexes that depend on them, and return the tree."""
+    def add_state(self, allocate: Callable[[int], Level]) -> None:
+        """Read all state records, and rebuild the tree and the indexes that depend on them."""
         try:
-            tree = build_tree(self._store_records(), self._head.record_count)
-        except (InvariantViolation, LedgerError, *DECODING_ERRORS) as error:
+            tree = build_tree(self._store_records(), self._head.record_count, allocate)
+        except (LedgerError, *DECODING_ERRORS) as error:
             raise InvalidSnapshot(f"a state record is malformed: {error}") from error
         if tree.root != self._head.state_root:
             raise InvalidSnapshot("its records do not match the certified state root")
         if self._unconfirmed_balances:
             raise InvalidSnapshot("the balances in its blocks do not lead to those in its state")
         self._add_indexes()
-        return tree
 
     def _add_indexes(self) -> None:
         """Rebuild the indexes of ``storage.relations`` and ``storage.totals`` from the records.
@@ -414,3 +413,5 @@ class _Restore:
             yield from records
             count += len(records)
             self._on_progress("state records", count, self._head.record_count)
+        if count > self._head.record_count:
+            raise InvalidSnapshot("it has more records than the certified state")

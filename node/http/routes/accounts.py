@@ -295,7 +295,7 @@ def read_balance(node: Node, address: Address, asset: Asset, height: Height) -> 
     if height == node.state.height:
         amount = holding.amount
     else:
-        amount = Amount(node.queries.balance_at(address, asset.id, height))
+        amount = Amount(node.queries.balance_at(node.state, address, asset.id, height))
     return Balance(
         asset=asset.id,
         name=asset.name,

@@ -213,8 +213,9 @@ def _summarize(node: Node, statement: _Statement) -> StatementSummary:
     if asset is not None and not ends_before_genesis:
         # The opening balance is the balance after the preceding block. No block precedes the
         # genesis, so a period that starts at height 0 opens with the balance in the genesis.
-        opening = Amount(node.queries.balance_at(address, asset, max(heights.start - 1, 0)))
-        closing = Amount(node.queries.balance_at(address, asset, heights.stop - 1))
+        opening_height = max(heights.start - 1, 0)
+        opening = Amount(node.queries.balance_at(node.state, address, asset, opening_height))
+        closing = Amount(node.queries.balance_at(node.state, address, asset, heights.stop - 1))
     return StatementSummary(
         from_height=heights.start,
         to_height=heights.stop - 1,

@@ -102,7 +102,7 @@ def test_an_inner_node_cannot_be_proven_as_a_leaf() -> None:
 
 @given(data=st.data())
 def test_incremental_updates_give_the_same_tree_as_a_rebuild(data: st.DataObject) -> None:
-    tree = DenseTree()
+    tree = DenseTree(bytearray())
     leaves: list[Digest] = []
     for _ in range(data.draw(st.integers(1, 5))):
         grown = len(leaves) + data.draw(st.sampled_from([0, 1, 2, 15, 16, 17, 300]))

@@ -10,11 +10,12 @@ from unittest.mock import Mock, call
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from ledger import state as state_module
 from ledger.errors import InvariantViolation
 from ledger.records import Account, Holding
-from ledger.state import State, StateProof
+from ledger.state import StateProof, build_tree
 from ledger.transaction import DecodedTransaction
 from ledger.values import Height, encode
 from mbi.check_proof import ProofRejected
@@ -35,6 +36,13 @@ def chain() -> Chain:
 def set_cache_bytes(chain: Chain, cache_bytes: int) -> None:
     """Load the state again, with this much memory for encoded records."""
     chain.state = Database(chain.store, chain.chain_id, cache_bytes).state
+
+
+def watch_reads(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """Record the lookups in the store, which is its own cursor."""
+    look_up = Mock(wraps=chain.store.cursor().at_or_before)
+    monkeypatch.setattr(chain.store, "at_or_before", look_up)
+    return look_up
 
 
 def make_payment(chain: Chain) -> DecodedTransaction:
@@ -128,19 +136,16 @@ def test_cache_eviction_does_not_change_the_state_root(
     chain.restart()
 
 
-@pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("capacity", [10, 1_000])
 def test_the_database_is_read_only_on_cache_misses(
-    chain: Chain, monkeypatch: pytest.MonkeyPatch, capacity: int, restarts: bool
+    chain: Chain, monkeypatch: pytest.MonkeyPatch, capacity: int
 ) -> None:
-    """The caches keep their capacity when blocks add new records and after a restart."""
+    """The caches keep their capacity when blocks add new records."""
     monkeypatch.setattr(state_module, "DECODED_RECORDS_MAX", 10)
     set_cache_bytes(chain, 300 * capacity)
     names = [f"n{number}" for number in range(50)]
     chain.execute(*make_registrations(chain, *names))
-    if restarts:
-        set_cache_bytes(chain, 300 * capacity)
-    monkeypatch.setattr(chain.store, "get", get := Mock(wraps=chain.store.get))
+    get = watch_reads(chain, monkeypatch)
     assert all(chain.state.account(address(name)) for name in names)
     assert get.call_count >= 30 if capacity == 10 else not get.called
 
@@ -149,7 +154,7 @@ def test_a_new_key_is_looked_up_in_the_database_only_once(
     chain: Chain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     key = Account.key(address("newcomer"))
-    monkeypatch.setattr(chain.store, "get", get := Mock(wraps=chain.store.get))
+    get = watch_reads(chain, monkeypatch)
     assert chain.state.record(key) is None
     chain.execute(*make_registrations(chain, "newcomer"))
     assert get.call_args_list.count(call(STATE.prefix + key)) == 1
@@ -175,17 +180,16 @@ def test_an_update_yields_after_each_database_read(
     """Reading all changed records in one step would block the event loop."""
     set_cache_bytes(chain, 0)
     changed: dict[bytes, Any] = {key: chain.state.record(key) for key in chain.state.keys(b"")}
-    monkeypatch.setattr(chain.store, "get", get := Mock(wraps=chain.store.get))
+    get = watch_reads(chain, monkeypatch)
     next(chain.state.update_steps(changed))
     assert get.call_count == 1
 
 
-def test_a_gap_or_duplicate_in_the_leaf_indices_fails_on_load(chain: Chain) -> None:
+@pytest.mark.parametrize("index", [0, 2**32, 2**63 - 1])
+def test_a_false_leaf_index_changes_the_root_and_claims_no_memory(chain: Chain, index: int) -> None:
     """The order of the stored records does not matter."""
     records = list(StateStore(chain.store).records())
-    reader = StateStore(chain.store)
-    history = chain.state.history
-    assert State(chain.chain_id, reader, records[::-1], history).root == chain.state.root
-    for damaged in (records[1:], [*records[1:], records[1]]):
-        with pytest.raises(InvariantViolation, match="state_leaf_numbers"):
-            State(chain.chain_id, reader, damaged, history)
+    assert build_tree(records[::-1], len(records)).root == chain.state.root
+    key, record = records.pop()
+    records.insert(0, (key, replace(record, index=index)))
+    assert build_tree(records, len(records)).root != chain.state.root

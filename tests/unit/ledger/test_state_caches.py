@@ -32,13 +32,3 @@ def test_large_records_do_not_grow_the_caches_beyond_their_limits(
         assert sum(map(len, caches["_encoded_cache"].values())) <= CACHE_BYTES
         decoded = caches["_decoded_cache"].values()
         assert sum(getattr(record, "keys", ()) == keys for record in decoded) <= 17
-
-
-@pytest.mark.parametrize("free_bytes", [0, -1, -5_000])
-def test_the_state_is_preloaded_completely_or_not_at_all(free_bytes: int) -> None:
-    """The records that happen to be read last at start-up are no more useful than the others."""
-    chain = Chain(make_economy())
-    complete = vars(chain.state)["_encoded_cache"]
-    state = Database(chain.store, chain.chain_id, complete.size_bytes + free_bytes).state
-    assert state.root == chain.state.root
-    assert vars(state)["_encoded_cache"] == (complete if free_bytes == 0 else {})

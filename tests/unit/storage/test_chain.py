@@ -127,7 +127,9 @@ def test_a_past_balance_is_exact_at_every_height() -> None:
         world.save(world.extend())
     world.restart()
     for height, balances in enumerate(expected):
-        assert [world.queries.balance_at(*holding, height) for holding in holdings] == balances
+        assert [
+            world.queries.balance_at(world.state, *holding, height) for holding in holdings
+        ] == balances
 
 
 def test_the_nearest_finalization_at_or_after_a_height_is_found() -> None:
@@ -213,7 +215,7 @@ def test_a_missing_head_or_sentinel_is_reported_as_corruption() -> None:
     store = MemoryStore()
     with raises_storage_error("store_corrupt", "the head"):
         ChainStore(store, ZERO_DIGEST).head()
-    with raises_storage_error("store_corrupt", "sentinel"):
+    with raises_storage_error("store_corrupt", "a record is missing"):
         StateStore(store).predecessor(b"a")
 
 

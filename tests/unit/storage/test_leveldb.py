@@ -154,7 +154,7 @@ def read_all(path: Path, *, reverse: bool = False) -> dict[bytes, bytes]:
     with closing(LevelDBStore.open(path)) as store:
         found = dict(store.iterate(b"\x01", b"\xfe", reverse=reverse))
         assert {key: store.get(key) for key in found} == found
-        assert {key: store.cursor().get(key) for key in found} == found
+        assert {key: store.cursor().at_or_before(key)[1] for key in found} == found
     return found
 
 
@@ -202,9 +202,8 @@ def test_an_unreadable_table_does_not_appear_empty(tmp_path: Path) -> None:
         for reverse in (False, True):
             with pytest.raises(StoreCorrupt, match=table.name):
                 list(store.iterate(b"k", b"l", reverse=reverse))
-        for look_up in (store.cursor().get, store.cursor().at_or_before):
-            with pytest.raises(StoreCorrupt, match=table.name):
-                look_up(b"k0001")
+        with pytest.raises(StoreCorrupt, match=table.name):
+            store.cursor().at_or_before(b"k0001")
     with pytest.raises(StoreCorrupt, match=table.name):
         LevelDBStore.open(path)
 
@@ -218,7 +217,7 @@ def test_a_corrupt_state_record_is_reported_instead_of_its_older_value(tmp_path:
         with closing(LevelDBStore.open(path)) as store:
             with write_batch(store) as batch:
                 batch.put(key, value)
-            assert (store.cursor().get(key), store.cursor().get(key[:-1])) == (value, None)
+            assert store.cursor().at_or_before(key) == (key, value)
     LevelDBStore.open(path).close()  # Opening converts the log into a table file.
     table = max(path.glob("*.ldb"))
     flip_bit(table, table.read_bytes().index(b"latest"), 0)
@@ -226,7 +225,7 @@ def test_a_corrupt_state_record_is_reported_instead_of_its_older_value(tmp_path:
         closing(LevelDBStore.open(path)) as store,
         raises_storage_error("store_corrupt", match=table.name),
     ):
-        store.cursor().get(key)
+        store.cursor().at_or_before(key)
 
 
 # --- Writing --------------------------------------------------------------------------------------
@@ -273,21 +272,21 @@ def test_reading_the_state_starts_no_compaction(tmp_path: Path) -> None:
     with closing(LevelDBStore.open(tmp_path)) as store:
         cursor = store.cursor()
         for _ in range(1000):
-            assert (cursor.get(b"sb"), cursor.get(b"sbb")) == (b"old" * 2000, None)
+            assert (
+                cursor.at_or_before(b"sb") == cursor.at_or_before(b"sbb") == (b"sb", b"old" * 2000)
+            )
     assert sorted(tmp_path.glob("*.ldb")) == before
 
 
-@pytest.mark.parametrize(
-    ("method", "key"), [("get", b"sa"), ("at_or_before", b"sa"), ("at_or_before", b"saa")]
-)
+@pytest.mark.parametrize("key", [b"sa", b"saa"])
 def test_a_corrupt_record_does_not_expose_the_value_that_it_replaced(
-    tmp_path: Path, method: str, key: bytes
+    tmp_path: Path, key: bytes
 ) -> None:
     create_two_tables(tmp_path)
     newest = max(tmp_path.glob("*.ldb"))
     flip_bit(newest, newest.read_bytes().index(b"NEW"), 0)
     with closing(LevelDBStore.open(tmp_path)) as store, pytest.raises(StoreCorrupt):
-        getattr(store.cursor(), method)(key)
+        store.cursor().at_or_before(key)
 
 
 def test_a_cursor_agrees_with_a_sorted_dictionary(tmp_path: Path) -> None:
@@ -309,13 +308,12 @@ def test_a_cursor_agrees_with_a_sorted_dictionary(tmp_path: Path) -> None:
                 for key in random.sample(keys, 10):
                     closest = max(other for other in model if other <= key)
                     assert cursor.at_or_before(key) == (closest, model[closest])
-                    assert cursor.get(key) == model.get(key)
 
 
 def test_a_cursor_of_a_closed_store_raises_a_storage_error(tmp_path: Path) -> None:
     with closing(LevelDBStore.create(tmp_path)) as store:
         cursor = store.cursor()
-    for use in (store.cursor, lambda: cursor.get(b"k"), lambda: cursor.at_or_before(b"k")):
+    for use in (store.cursor, lambda: cursor.at_or_before(b"k")):
         with raises_storage_error("store_closed"):
             use()
 

@@ -423,7 +423,8 @@ def test_open_settlements_do_not_add_reads_to_later_blocks(chain: Chain) -> None
         sale = propose_settlement(chain.until(), leg("alice", "bob", LOT, 1), witnesses=("carol",))
         chain.expect_ok("alice", *(replace(sale, salt=number) for number in range(count)))
         chain.state = Database(chain.store, chain.chain_id, cache_bytes=0).state
-        with patch.object(chain.store, "get", wraps=chain.store.get) as read:
+        look_up = chain.store.cursor().at_or_before
+        with patch.object(chain.store, "at_or_before", wraps=look_up) as read:
             step = chain.apply(chain.next_block([chain.wire("carol", pay("bob", 1))]))
         chain.save(step)
         reads.append(read.call_args_list)

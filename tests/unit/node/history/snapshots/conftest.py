@@ -117,7 +117,7 @@ def restore(genesis: Genesis, data: bytes) -> MemoryStore:
     verify_proof(proof, genesis, {})
     store = MemoryStore()
     head = ProvenHead(genesis, proof)
-    restore_store(store, GenesisBlock(genesis), head, reader, lambda *_: None)
+    restore_store(store, GenesisBlock(genesis), head, reader, lambda *_: None, bytearray)
     return store
 
 

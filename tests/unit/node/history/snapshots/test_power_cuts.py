@@ -21,6 +21,7 @@ from ledger.genesis import chain_id, genesis_json
 from node.errors import HomeError
 from node.home.directory import DATA, MARKER, Database, init_home, read_genesis
 from storage.errors import OpenError
+from storage.leaf_file import LeafFile
 from storage.signer import open_database
 from tests.support.chain import Chain, write_batch
 from tests.unit.mbi.commands import mbi
@@ -72,7 +73,7 @@ def may_vote(home: Path) -> bool:
     own_chain = chain_id(read_genesis(home))
     store, session = open_database(home / DATA, home / MARKER, own_chain)
     with closing(store):
-        Database(store, own_chain, may_use_saved_tree=True)
+        Database(store, own_chain, leaves=LeafFile(store.path))
     return session.quarantine_reason is None
 
 

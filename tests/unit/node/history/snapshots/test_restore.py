@@ -39,6 +39,7 @@ from node.home.directory import (
 from node.home.keyfiles import write_key
 from storage.chain import ChainStore
 from storage.errors import OpenError
+from storage.leaf_file import LeafFile
 from storage.schema import VOTES
 from storage.signer import open_database
 from storage.staging import staging_directory
@@ -201,15 +202,20 @@ FORGERIES: dict[str, Callable[[list[bytes]], list[bytes]]] = {
     "contradicts the receipts": with_one_false_balance,
     "do not lead to those in its state": with_all_balances_raised,
     "do not match the certified state root": last_record_with(next_key=b"x"),
-    "index 1099511627776 is repeated or not below": last_record_with(index=2**40),
-    "is repeated": with_records(lambda records: [*records, records[0]]),
+    "its records do not match": last_record_with(index=2**40),
+    "more records than": with_records(lambda records: [(b"forged", records[0][1]), *records]),
+    "records do not match the certified": last_record_with(next_key=b"x" * 256),
     "is truncated": with_records(lambda records: records[1:]),
     "is malformed": with_records(lambda records: [(b"k" * 256, Raw(encode(records[0][1])))]),
 }
 
 
 @pytest.mark.parametrize("reason", FORGERIES)
-def test_a_forged_snapshot_is_rejected(archive: Chain, parts: list[bytes], reason: str) -> None:
+def test_a_forged_snapshot_is_rejected(
+    archive: Chain, reason: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(export_module, "RECORDS_FRAME_BYTES", 2**20)  # All records fit one frame.
+    parts = export(archive.records)
     with pytest.raises(InvalidSnapshot, match=reason):
         restore(archive.genesis, b"".join(FORGERIES[reason](parts)))
 
@@ -337,9 +343,9 @@ def test_the_first_start_after_a_restore_does_not_hash_the_records_again(
     monkeypatch.setattr(StateStore, "records", count_scan)
     store, _ = open_database(home / DATA, home / MARKER, archive.chain_id)
     with closing(store):
-        first = Database(store, archive.chain_id, may_use_saved_tree=True)
+        first = Database(store, archive.chain_id, leaves=LeafFile(store.path))
         assert not scans
-        second = Database(store, archive.chain_id, may_use_saved_tree=True)
+        second = Database(store, archive.chain_id)
         assert len(scans) == 1
         key = ValidatorsRecord.key()
         assert first.state.prove(key) == second.state.prove(key)
