@@ -242,9 +242,7 @@ class Generator:
             due_s = self._stage.due_s(numbers.start - self._numbers.start)
             if due_s > self.elapsed_s:
                 await asyncio.sleep(due_s - self.elapsed_s)
-        recording = self.recording
-        recording.due_s.update(dict.fromkeys(numbers, due_s))
-        recording.send_delay_s_max = max(recording.send_delay_s_max, self.elapsed_s - due_s)
+        self.recording.due_s.update(dict.fromkeys(numbers, due_s))
         self._load.sent = max(self._load.sent, stop)
         return numbers
 

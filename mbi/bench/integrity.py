@@ -18,14 +18,14 @@ import msgspec
 
 from ledger.values import format_address
 from mbi.bench.generator import BlockIds, decode_block_ids
-from mbi.bench.run import Benchmark, read_supply
+from mbi.bench.run import Benchmark
 from mbi.bench.target import connect
 from mbi.errors import MbiError, Unreachable
 from mbi.sdk.client import Client
 from mbi.sdk.urls import NodeUrl
 
 CATCH_UP_TIMEOUT_S: Final = 60.0
-"""Time allowed for all nodes to reach the height of the most advanced node."""
+"""Time allowed for a node to reach the height of the most advanced node."""
 POLL_INTERVAL_S: Final = 0.1
 STATUS_ATTEMPTS: Final = 3
 """A node counts as down after this many failed requests for its status."""
@@ -84,7 +84,6 @@ def check_integrity(benchmark: Benchmark) -> Integrity:
                 result.unfinished.append(f"the blocks of {url} were not checked: {error}")
         if chains:
             _check_chains(benchmark, result, chains, last_height)
-            _check_supply(benchmark, result)
     except MbiError as error:
         result.unfinished.append(f"the balances were not checked: {error}")
     return result
@@ -186,16 +185,3 @@ def _read_balances(benchmark: Benchmark, url: NodeUrl, height: int) -> list[int]
         return list(pool.map(read, map(format_address, benchmark.load.addresses)))
     finally:
         pool.shutdown(cancel_futures=True)
-
-
-def _check_supply(benchmark: Benchmark, result: Integrity) -> None:
-    # On a network that the benchmark did not start, other users may mint or burn the asset.
-    has_started_network = bool(benchmark.target.nodes)
-    if not has_started_network:
-        return
-    supply = read_supply(benchmark.target)
-    if supply != benchmark.initial_supply:
-        result.problems.append(
-            f"the supply changed from {benchmark.initial_supply} to {supply}, "
-            "although the benchmark only transfers funds"
-        )

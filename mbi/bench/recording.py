@@ -22,9 +22,6 @@ from mbi.bench.load import Stage
 from mbi.bench.usage import Usage
 
 WARM_UP_S_MAX: Final = 5
-LATENCY_LIMIT_S: Final = 1.0
-"""A network is overloaded if its median latency exceeds this, because payments then spend most of
-their time in queues."""
 REJECTED_SHARE_MAX: Final = 0.01
 """A network is overloaded if it rejects more than this share of the load for lack of capacity."""
 RATE_LIMIT_CODES: Final = frozenset(
@@ -44,8 +41,6 @@ class Recording:
     """
 
     stage: Stage
-    latency_limit_s: float = LATENCY_LIMIT_S
-    """The highest median latency that does not count as an overload."""
     load_s: float = 0.0
     """Duration of the load. It is less than the planned duration if the stage ended early."""
     due_s: dict[int, float] = field(default_factory=dict)
@@ -66,8 +61,6 @@ class Recording:
     """Number of transactions that were still pending when the benchmark stopped waiting."""
     events: list[tuple[float, str]] = field(default_factory=list)
     """Times and descriptions of events to mark in the report, such as a node's failure."""
-    send_delay_s_max: float = 0.0
-    """Longest time from a request's due time until it was sent."""
     usage: tuple[Usage, Usage] | None = None
     """Resource usage before and after the stage."""
     is_interrupted: bool = False
@@ -104,11 +97,12 @@ class Recording:
         rejected = self.count_rejections(OVERLOAD_CODES)
         if rejected > REJECTED_SHARE_MAX * len(self.due_s):
             return f"the nodes rejected {rejected / len(self.due_s):.0%} of the load"
+        limit_s = self.stage.latency_limit_s
         median_ms = self.statistics(*self.window_s)["latency_ms"]["p50"]
-        if median_ms is not None and median_ms > self.latency_limit_s * 1000:
-            return f"the median latency was above {self.latency_limit_s:.3g} s"
+        if median_ms is not None and median_ms > limit_s * 1000:
+            return f"the median latency was above {limit_s:.3g} s"
         backlog_s = self.busy_s - self.load_s
-        if self.stage.rate is not None and backlog_s > self.latency_limit_s:
+        if self.stage.rate is not None and backlog_s > limit_s:
             return f"the network was {backlog_s:.1f} s behind when the load ended"
         return None
 

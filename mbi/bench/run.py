@@ -20,7 +20,7 @@ import uvloop
 from mbi.bench.funds import fund_accounts
 from mbi.bench.generator import Generator
 from mbi.bench.load import Load, Plan, Stage
-from mbi.bench.recording import LATENCY_LIMIT_S, Recording
+from mbi.bench.recording import Recording
 from mbi.bench.search import Search
 from mbi.bench.target import Target
 from mbi.errors import MbiError
@@ -59,8 +59,6 @@ class Benchmark:
         self.load = Load(target, plan, shuffled_keys)
         self.recordings: list[Recording] = []
         """The measurements of each stage that has started."""
-        self.initial_supply = 0
-        """Total supply of the asset before the run."""
         self.first_height = 0
         """Height of the first block that can contain transactions of the load."""
         self.is_interrupted = False
@@ -88,7 +86,6 @@ class Benchmark:
                 raise
 
     def _run_stages(self) -> None:
-        self.initial_supply = read_supply(self.target)
         self._progress.note(f"funding {self.plan.accounts:,} accounts")
         funding = fund_accounts(self.target, self._funder, self._keys, self.plan.initial_balance)
         self._run_with_progress("funding", funding)
@@ -97,26 +94,24 @@ class Benchmark:
             self._progress.note("searching for the capacity, which takes about a minute")
             Search(self.plan, self._run_search_stage).run()
         else:
-            self._run_stage(self.plan.stage, LATENCY_LIMIT_S)
+            self._run_stage(self.plan.stage)
 
-    def _run_search_stage(self, stage: Stage, latency_limit_s: float) -> Recording:
-        recording = self._run_stage(stage, latency_limit_s)
+    def _run_search_stage(self, stage: Stage) -> Recording:
+        recording = self._run_stage(stage)
         statistics = recording.statistics(*recording.window_s)
-        load = f"{stage.concurrency:,} in flight" if stage.concurrency else "light load"
-        line = f"{load:>18}: {statistics['throughput_per_s']:>7,.0f} tx/s"
+        line = f"{_describe(stage):>20}: {statistics['throughput_per_s']:>7,.0f} tx/s"
         if median_ms := statistics["latency_ms"]["p50"]:
             line += f", median latency {median_ms:,.0f} ms"
         self._progress.note(line)
         return recording
 
-    def _run_stage(self, stage: Stage, latency_limit_s: float) -> Recording:
+    def _run_stage(self, stage: Stage) -> Recording:
         if not stage.is_probe:
             self._progress.note(f"measuring for {stage.duration_s} s with {_describe(stage)}")
         self._run_with_progress("signing transactions", self.load.sign(stage))
         first_height = self._next_height()
         generator = Generator(self.target, self.plan, self.load, stage)
         recording = generator.recording
-        recording.latency_limit_s = latency_limit_s
         self.recordings.append(recording)
         shown_events = 0
 
@@ -181,10 +176,5 @@ class Benchmark:
 
 def _describe(stage: Stage) -> str:
     if stage.concurrency is not None:
-        return f"{stage.concurrency:,} transactions in flight"
-    return f"{stage.rate:,g} transactions per second"
-
-
-def read_supply(target: Target) -> int:
-    """Return the total supply of the benchmark's asset, in minor units."""
-    return int(target.client.get(f"/v1/assets/{target.asset}")["asset"]["supply"])
+        return f"{stage.concurrency:,} in flight"
+    return f"{stage.rate:,g} per second"

@@ -18,8 +18,8 @@ from dataclasses import replace
 from statistics import mean
 from typing import Final, NamedTuple
 
-from mbi.bench.load import SEARCH_TRANSACTIONS_MAX, Plan, Stage
-from mbi.bench.recording import LATENCY_LIMIT_S, Recording
+from mbi.bench.load import LATENCY_LIMIT_S, SEARCH_TRANSACTIONS_MAX, Plan, Stage
+from mbi.bench.recording import Recording
 
 LOADS: Final = (64, 250, 1000, 2000, 3000, 4000, 8000, 12_000, 16_000, 32_000, 64_000)
 """The loads of the probes."""
@@ -88,10 +88,10 @@ class Search:
 
     Args:
         plan: The parameters of the run.
-        run_stage: Runs a stage with a latency limit in seconds, and returns its measurements.
+        run_stage: Runs a stage, and returns its measurements.
     """
 
-    def __init__(self, plan: Plan, run_stage: Callable[[Stage, float], Recording]) -> None:
+    def __init__(self, plan: Plan, run_stage: Callable[[Stage], Recording]) -> None:
         self._plan = plan
         self._run_stage = run_stage
         self._probes: list[Probe] = []
@@ -106,7 +106,7 @@ class Search:
     def run(self) -> None:
         """Run the search. It ends without a confirmation if transactions fail in a block."""
         light_stage = replace(Stage.open_loop(LIGHT_RATE_PER_S, PROBE_S, batch=1), is_probe=True)
-        light = self._run_stage(light_stage, LATENCY_LIMIT_S)
+        light = self._run_stage(light_stage)
         if light.failed or not light.succeeded_s:
             return
         self._funded -= light_stage.transactions
@@ -124,7 +124,7 @@ class Search:
             )
             self._probes.append(probe)
             # An overload is an accident if the best throughput would have cleared the load in time.
-            is_too_much = load > self._best_per_s * recording.latency_limit_s
+            is_too_much = load > self._best_per_s * recording.stage.latency_limit_s
             if (probe.is_overloaded and is_too_much) or has_reached_plateau(self._probes):
                 break
 
@@ -152,7 +152,8 @@ class Search:
             request_size=max(1, min(self._plan.batch, load // REQUESTS_IN_FLIGHT_MIN)),
             concurrency=load,
             is_probe=is_probe,
+            latency_limit_s=latency_limit_s,
         )
-        recording = self._run_stage(stage, latency_limit_s)
+        recording = self._run_stage(stage)
         self._funded -= len(recording.due_s)
         return recording

@@ -54,8 +54,8 @@ def search(
     probes: list[int] = []
     confirmations: list[int] = []
 
-    def run_stage(stage: Stage, latency_limit_s: float) -> Recording:
-        recording = Recording(stage, latency_limit_s, load_s=2.0)
+    def run_stage(stage: Stage) -> Recording:
+        recording = Recording(stage, load_s=2.0)
         if stage.concurrency is None:
             recording.due_s = {0: 0.0}
             recording.succeeded_s = {0: light_latency_s}
