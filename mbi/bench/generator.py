@@ -251,6 +251,7 @@ class Generator:
         while self.elapsed_s < self.recording.load_s:
             if len(self._in_flight) + self._stage.request_size <= concurrency:
                 return True
+            self.recording.has_reached_concurrency = True
             self._has_room.clear()
             await self._has_room.wait()
         return False

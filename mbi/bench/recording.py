@@ -63,6 +63,9 @@ class Recording:
     """Times and descriptions of events to mark in the report, such as a node's failure."""
     usage: tuple[Usage, Usage] | None = None
     """Resource usage before and after the stage."""
+    has_reached_concurrency: bool = False
+    """Whether a closed loop ever had its full number of transactions in flight. It does not if the
+    nodes finalize transactions as fast as they answer the generator's requests."""
     is_interrupted: bool = False
     """Whether the user stopped the stage, so that the transactions in flight were not awaited."""
 

@@ -127,6 +127,8 @@ class Search:
             is_too_much = load > self._best_per_s * recording.stage.latency_limit_s
             if (probe.is_overloaded and is_too_much) or has_reached_plateau(self._probes):
                 break
+            if not recording.has_reached_concurrency:  # A higher load would change nothing.
+                break
 
         knee = choose_knee(self._probes)
         descending = [load for load in reversed(LOADS) if load <= knee]

@@ -48,7 +48,10 @@ def test_noise_in_every_probe_rarely_moves_the_choice_and_never_far() -> None:
 
 
 def search(
-    throughput: Callable[[Stage], float], light_latency_s: float = 0.02, admitted_max: int = 10**6
+    throughput: Callable[[Stage], float],
+    light_latency_s: float = 0.02,
+    admitted_max: int = 10**6,
+    in_flight_max: int = 10**6,
 ) -> tuple[list[int], list[int]]:
     """Search a model of a network, and return the loads of the probes and the confirmations."""
     probes: list[int] = []
@@ -56,6 +59,7 @@ def search(
 
     def run_stage(stage: Stage) -> Recording:
         recording = Recording(stage, load_s=2.0)
+        recording.has_reached_concurrency = (stage.concurrency or 0) <= in_flight_max
         if stage.concurrency is None:
             recording.due_s = {0: 0.0}
             recording.succeeded_s = {0: light_latency_s}
@@ -84,6 +88,10 @@ def test_search_ends_at_an_overload_and_confirms_the_knee() -> None:
 
 def test_search_continues_after_a_stall_in_one_probe() -> None:
     assert search(lambda stage: 500 if stage.concurrency == 1000 else on_curve(stage))[1] == [3000]
+
+
+def test_search_ends_at_a_load_that_the_generator_cannot_reach() -> None:
+    assert search(on_curve, in_flight_max=500)[0] == [64, 250, 1000]
 
 
 def test_search_ends_on_a_plateau() -> None:
