@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from ledger.merkle import DenseTree, Level
 from ledger.state import StateRecord, build_tree
+from ledger.values import DIGEST_BYTES, Digest
 from storage.errors import StorageError, StoreCorrupt
 from storage.kv import prefix_end
 from storage.relations import put_relations
@@ -21,7 +22,6 @@ from storage.totals import add_to_totals, changes_in_receipts, totals_in_records
 
 if TYPE_CHECKING:
     from ledger.execution import BlockOutcome
-    from ledger.values import Digest
     from storage.kv import Batch, KeyValueStore
     from storage.leaf_file import LeafFile
 
@@ -76,8 +76,10 @@ class StateStore:
         If the result still does not have ``state_root``, the records are damaged.
         """
         with suppress(StorageError):  # A file that cannot be read is rebuilt too.
-            tree = DenseTree(leaves)
-            if tree.root == state_root:
+            # No leaf is zero. Hashing a huge file that ends in a hole could exhaust the memory.
+            size_bytes = len(leaves)
+            last_leaf = leaves[max(size_bytes - DIGEST_BYTES, 0) : size_bytes]
+            if any(last_leaf) and (tree := DenseTree(leaves)).root == state_root:
                 return tree
         log.info("rebuilding_leaf_file")
         return self.build_tree(leaves.reset)

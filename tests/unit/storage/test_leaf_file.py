@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import DEFAULT, patch
 
 import pytest
 from msgspec.structs import replace
@@ -152,6 +154,22 @@ def test_a_start_rebuilds_the_file_only_if_it_is_wrong(
         assert caplog.messages == ([] if content == good else rebuild)
     start(chain, tmp_path, store)  # Now the file is ahead of the database.
     assert path.read_bytes() == older
+
+
+def test_a_start_does_not_hash_a_huge_hole(chain: Chain, tmp_path: Path) -> None:
+    path = tmp_path / LEAF_FILE
+    good = path.read_bytes()
+    os.truncate(path, 2**40)
+    start(chain, tmp_path)
+    assert path.read_bytes() == good
+
+
+def test_a_read_error_does_not_blame_the_database(chain: Chain, tmp_path: Path) -> None:
+    failure = OSError(errno.EIO, "Input/output error")
+    with patch("os.pread", wraps=os.pread, side_effect=[failure, failure, *[DEFAULT] * 99]):
+        with raises_storage_error("leaf_file_failed", "Restart the node"):
+            chain.state.prove(BOB)
+        assert start(chain, tmp_path).state.prove(BOB).key == BOB
 
 
 @pytest.mark.parametrize("is_truncated", [False, True])
