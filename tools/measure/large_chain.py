@@ -87,10 +87,13 @@ def copy_chain(original: LocalNetwork, directory: Path, port: int) -> LocalNetwo
     network = build_network(directory, plan_nodes(len(original.nodes), 0, port), SEED)
     require_free_ports(network.nodes)
     source = original.nodes[0].home_path
+    newest_log = max(int(log.stem) for log in (source / DATA).glob("*.log"))
 
     def link_or_copy(path: str, target: str) -> None:
-        # LevelDB never changes a table file, so two databases can share it.
-        is_shareable = path.endswith(".ldb") and os.stat(path).st_dev == directory.stat().st_dev
+        # LevelDB never changes a finished table file, so two databases can share it. A table that
+        # is newer than the log may be left from an unfinished compaction, and is then overwritten.
+        is_finished = path.endswith(".ldb") and int(Path(path).stem) < newest_log
+        is_shareable = is_finished and os.stat(path).st_dev == directory.stat().st_dev
         (os.link if is_shareable else shutil.copyfile)(path, target)
 
     for node in network.nodes:
