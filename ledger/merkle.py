@@ -32,6 +32,9 @@ ROOT_TAG: Final = tag("MBI-ROOT-v1")
 PAGE_BYTES: Final = ARITY * DIGEST_BYTES
 """The size of a full page."""
 
+_READ_BYTES: Final = 64 * PAGE_BYTES
+"""The size of the parts in which a whole level is read, because each read of a file is costly."""
+
 _DIGESTS_PER_STEP: Final = 256
 """The number of digests that an update copies into pages between yields (up to about 1 ms)."""
 
@@ -92,8 +95,10 @@ def _parent_level(level: bytes | Level) -> bytes:
     # Collecting the digests in a list and joining them would take five times the memory, which
     # matters for the millions of leaves of a large state.
     parents = bytearray()
-    for start in range(0, len(level), PAGE_BYTES):
-        parents += sha256(NODE_TAG + level[start : start + PAGE_BYTES]).digest()
+    for offset in range(0, len(level), _READ_BYTES):
+        pages = level[offset : offset + _READ_BYTES]
+        for start in range(0, len(pages), PAGE_BYTES):
+            parents += sha256(NODE_TAG + pages[start : start + PAGE_BYTES]).digest()
     return bytes(parents)
 
 
