@@ -21,7 +21,7 @@ from storage.chain import ChainStore
 from storage.queries import ChainQueries
 from storage.state import StateStore
 
-RECORDS_FRAME_BYTES: Final = 16 * 1024
+RECORDS_FRAME_BYTES: Final = 8 * 1024
 """Size of the keys and values at which a frame of state records ends. Reading and verifying such a
 frame takes about a millisecond."""
 
