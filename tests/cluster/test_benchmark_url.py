@@ -273,7 +273,8 @@ def test_production_network_is_refused_before_anything_is_sent(proxy: Proxy, ben
         return request.forward().edited(lambda status: status.update(dev=False))
 
     proxy.always("/v1/status", report_as_production)
-    refusal = mbi(f"{bench} --url {proxy.url} {SHORT}", ExitCode.USAGE).err
+    # Its users do not have the key of a development network's funder.
+    refusal = mbi(f"{bench} --url {proxy.url} --funder missing {SHORT}", ExitCode.USAGE).err
     assert "is not a development network" in refusal
     assert not any(request.body for request in proxy.seen)
 
