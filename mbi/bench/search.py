@@ -21,8 +21,9 @@ from typing import Final, NamedTuple
 from mbi.bench.load import LATENCY_LIMIT_S, SEARCH_TRANSACTIONS_MAX, Plan, Stage
 from mbi.bench.recording import Recording
 
-LOADS: Final = (64, 250, 1000, 2000, 3000, 4000, 8000, 12_000, 16_000, 32_000, 64_000)
-"""The loads of the probes."""
+LOADS: Final = (64, 250, 750, 1500, 3000, 4000, 8000, 12_000, 16_000, 32_000, 64_000)
+"""The loads of the probes. On the rising part of the curve, a smaller step than a doubling gains
+less than probes vary, so a lucky probe would pass for the knee."""
 LIGHT_RATE_PER_S: Final = 10
 """The light load. At this rate, no payment waits for the shortest interval between blocks."""
 PROBE_S: Final = 2

@@ -13,7 +13,7 @@ from mbi.bench.recording import Recording
 from mbi.bench.search import LOADS, Probe, Search, choose_knee
 
 PLAN = Plan(None, duration_s=2, batch=250, workload="transfer", accounts=4)
-CURVE = {64: 600, 250: 1900, 1000: 4200, 2000: 5400, 3000: 6100, 4000: 6400, 8000: 6400}
+CURVE = {64: 950, 250: 2600, 750: 3900, 1500: 5000, 3000: 6100, 4000: 6400, 8000: 6400}
 """The throughput at each load, roughly as for four validators on two cores."""
 
 
@@ -43,8 +43,8 @@ def test_one_lucky_or_unlucky_probe_keeps_the_choice_near_the_knee(
 def test_noise_in_every_probe_rarely_moves_the_choice_and_never_far() -> None:
     random = Random(1)
     knees = Counter(knee_of(CURVE, lambda _: random.uniform(0.875, 1.125)) for _ in range(1000))
-    assert knees.keys() <= {2000, 3000, 4000}
-    assert knees[2000] < 50
+    assert knees.keys() <= {1500, 3000, 4000}
+    assert knees[1500] < 10
 
 
 def search(
@@ -83,15 +83,15 @@ def on_curve(stage: Stage) -> float:
 
 def test_search_ends_at_an_overload_and_confirms_the_knee() -> None:
     assert search(on_curve) == (list(CURVE), [3000])
-    assert search(on_curve, admitted_max=1000) == (list(CURVE), [1000])
+    assert search(on_curve, admitted_max=750) == (list(CURVE), [750])
 
 
 def test_search_continues_after_a_stall_in_one_probe() -> None:
-    assert search(lambda stage: 500 if stage.concurrency == 1000 else on_curve(stage))[1] == [3000]
+    assert search(lambda stage: 500 if stage.concurrency == 750 else on_curve(stage))[1] == [3000]
 
 
 def test_search_ends_at_a_load_that_the_generator_cannot_reach() -> None:
-    assert search(on_curve, in_flight_max=500)[0] == [64, 250, 1000]
+    assert search(on_curve, in_flight_max=500)[0] == [64, 250, 750]
 
 
 def test_search_ends_on_a_plateau() -> None:
@@ -99,8 +99,8 @@ def test_search_ends_on_a_plateau() -> None:
 
 
 def test_overloaded_confirmation_is_repeated_once_with_a_lower_load() -> None:
-    assert search(lambda stage: on_curve(stage) if stage.is_probe else 2500)[1] == [3000, 2000]
-    assert search(lambda stage: on_curve(stage) if stage.is_probe else 100)[1] == [3000, 2000]
+    assert search(lambda stage: on_curve(stage) if stage.is_probe else 2500)[1] == [3000, 1500]
+    assert search(lambda stage: on_curve(stage) if stage.is_probe else 100)[1] == [3000, 1500]
 
 
 def test_slow_network_may_have_a_higher_latency() -> None:
