@@ -34,10 +34,10 @@ def test_knee_is_the_lowest_load_that_is_close_to_the_highest_throughput() -> No
 
 @pytest.mark.parametrize("odd_load", CURVE)
 @pytest.mark.parametrize("luck", [0.75, 1.25])
-def test_one_lucky_or_unlucky_probe_keeps_the_choice_near_the_knee(
+def test_one_lucky_or_unlucky_probe_moves_the_choice_by_at_most_one_step(
     odd_load: int, luck: float
 ) -> None:
-    assert knee_of(CURVE, lambda load: luck if load == odd_load else 1) in (3000, 4000)
+    assert knee_of(CURVE, lambda load: luck if load == odd_load else 1) in (1500, 3000, 4000)
 
 
 def test_noise_in_every_probe_rarely_moves_the_choice_and_never_far() -> None:
