@@ -212,7 +212,7 @@ def main() -> None:
 @click.option("--keys", default=1_000_000, help="Number of used idempotency keys.")
 @click.option("--validators", default=1)
 def build(directory: Path, accounts: int, keys: int, validators: int) -> None:
-    """Create a chain in a new directory. A million records take about a minute."""
+    """Create a chain in a new directory."""
     tune_garbage_collector()
     build_chain(directory, validators, accounts, keys)
 
