@@ -77,7 +77,7 @@ from tests.support.genesis import (
     make_network,
     validator,
 )
-from tools.generate.execution import execution
+from tools.generate.chains import tour
 from tools.generate.rejections import rejections
 
 FOLDER = Path(__file__).parents[2] / "docs" / "vectors"
@@ -462,7 +462,7 @@ DOCUMENTS = {
     "idempotency": idempotency,
     "genesis": genesis,
     "blocks": blocks,
-    "execution": execution,
+    "execution": tour.document,
     "rejections": rejections,
     "network": network,
 }

@@ -111,6 +111,9 @@ def main() -> int:
     parser.add_argument(
         "--resume", action="store_true", help="skip the mutants that the previous run killed"
     )
+    parser.add_argument(
+        "--tests", nargs="+", metavar="PATH", help="run these tests instead of the usual ones"
+    )
     options = parser.parse_args()
     OUTCOMES.parent.mkdir(exist_ok=True)
     if not options.resume or not OUTCOMES.exists():
@@ -123,7 +126,7 @@ def main() -> int:
             if any(part in path for part in options.modules or [""]):
                 mutants[path] = list(generate(path, patterns))
                 group_mutants += mutants[path]
-        run_group(group_mutants, group["pytest"])
+        run_group(group_mutants, options.tests or group["pytest"])
     if not mutants:
         parser.error(f"no module in {HERE / 'targets.toml'} matches {options.modules}")
 

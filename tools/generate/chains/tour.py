@@ -1,76 +1,45 @@
-"""A chain that executes every operation and reaches every receipt code.
-
-Each block has one transaction. The expected codes are written here by hand, so regenerating the
-vectors cannot silently change the outcome of a case.
-"""
+"""The first chain for an implementer: every operation succeeds, and every receipt code occurs."""
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 from msgspec.structs import replace
 
-from ledger.block import Block
 from ledger.crypto import sha256
-from ledger.genesis import genesis_json
 from ledger.instruments.accounts import AdoptAccount, SetKeys, SetStatus
 from ledger.instruments.anchors import AnchorRecord
 from ledger.instruments.assets import AuthoriseHolder, Burn
 from ledger.instruments.governance import SetOrganisation, SetParameters, SetValidators
 from ledger.instruments.organisations import RegisterOrganisation, RevokeLicence, Sandbox
-from ledger.instruments.settlements import ProposeSettlement, settlement_id
+from ledger.instruments.settlements import settlement_id
 from ledger.instruments.titles import Share
 from ledger.operation import Operation
 from ledger.records import AccountStatus, AssetClass, AssetPolicy
 from ledger.validators import Chamber
-from ledger.values import AMOUNT_MAX, Amount, Digest, PublicKey, encode, name_of
+from ledger.values import AMOUNT_MAX, Amount, PublicKey, name_of
 from tests.support import operations as make
-from tests.support.chain import Chain, make_header
-from tests.support.genesis import MYR, THB, address, key_weight, make_economy
+from tests.support.genesis import MYR, THB, address, key_weight
 from tests.support.operations import DOCUMENT, LOT
+from tools.generate.chains.script import Script
 
 
-class Script:
-    """A chain, and the vector of each block that has been executed on it."""
-
-    def __init__(self) -> None:
-        self.chain = Chain(make_economy())
-        self.blocks: list[dict[str, Any]] = []
+class _Tour(Script):
+    """A script whose cases are named after their last operation and their code."""
 
     def run(self, code: str, sender: str, *operations: Operation, **options: Any) -> None:
-        """Execute a transaction in a block of its own, and check its receipt's code."""
-        transaction = self.chain.transaction(sender, *operations, **options)
-        header = make_header(self.chain.state.height + 1, [transaction])
-        outcome = self.chain.add(Block(header, b"", [transaction.wire], ())).outcome
-        (receipt,) = outcome.receipts
-        assert receipt.code == code, f"expected {code}, got {receipt.code}: {operations[0]}"
-        self.blocks.append(
-            {
-                "operations": sorted({name_of(type(operation)) for operation in operations}),
-                "code": code,
-                "header": encode(header).hex(),
-                "transaction": transaction.wire.hex(),
-                "receipt": encode(receipt).hex(),
-                "state_root": outcome.state_root.hex(),
-                "state_writes": [
-                    [key.hex(), record.value.hex()] for key, record in outcome.state_writes
-                ],
-            }
-        )
-
-    def propose(self, sender: str, proposal: ProposeSettlement) -> Digest:
-        """Propose a settlement and return its id."""
-        self.run("ok", sender, proposal)
-        return settlement_id(address(sender), proposal)
+        case = f"{name_of(type(operations[-1]))} gives {code}"
+        self.check(case, code, sender, *operations, **options)
 
 
-def _accounts(script: Script) -> None:
+def _accounts(script: _Tour) -> None:
+    script.section = "3.3"
     run = script.run
     run("account_unknown", "erin", make.pay("bob", 1))
     run("insufficient_signatures", "alice", make.pay("bob", 1), signers=["bob"])
     run("organisation_unknown", "bank", make.register("erin", "nobody"))
     run("not_organisation_admin", "alice", make.register("erin"))
+    script.section = "4.3"
     run("ok", "bank", make.register("erin"))
     run("account_exists", "bank", make.register("erin"))
     run("ok", "erin", SetKeys(None, (key_weight("erin"), key_weight("erin 2")), 1, 1))
@@ -80,7 +49,8 @@ def _accounts(script: Script) -> None:
     run("ok", "thaibank+erin", AdoptAccount(None, "thaibank", address("erin")))
 
 
-def _organisations(script: Script) -> None:
+def _organisations(script: _Tour) -> None:
+    script.section = "4.2"
     run = script.run
     keys = (key_weight("college"),)
     college = RegisterOrganisation(
@@ -97,7 +67,8 @@ def _organisations(script: Script) -> None:
     run("licence_missing", "bank", make.create("bank/BOND", AssetClass.SECURITY))
 
 
-def _assets(script: Script) -> None:
+def _assets(script: _Tour) -> None:
+    script.section = "4.4"
     run = script.run
     token = "bank/TOKEN"
     policy = AssetPolicy(True, Amount(10), Amount(15), memo_required=True)
@@ -123,7 +94,8 @@ def _assets(script: Script) -> None:
     run("ok", "issuer", Burn(None, token, Amount(40)))
 
 
-def _titles(script: Script) -> None:
+def _titles(script: _Tour) -> None:
+    script.section = "4.5"
     run = script.run
     run("wrong_class", "issuer", make.title(register=MYR, alice=1))
     run("ok", "land", make.title(alice=1), make.title("H.S.(D) 4413", bob=2, carol=1))
@@ -136,13 +108,15 @@ def _titles(script: Script) -> None:
     run("ok", "land", make.caveat("carol", script.chain.until()))
     run("ok", "carol", make.discharge(make.OTHER_DOCUMENT))
     run("encumbrance_unknown", "carol", make.discharge(make.OTHER_DOCUMENT))
+    script.section = "6.4"
     # Each registration emits 17 events, so the 59th exceeds the limit of 1,000.
     owners = (Share(address("alice"), Amount(1)),) * 16
     registrations = [replace(make.title(str(number)), owners=owners) for number in range(59)]
     run("too_many_events", "land", *registrations)
 
 
-def _settlements(script: Script) -> None:
+def _settlements(script: _Tour) -> None:
+    script.section = "4.6"
     run = script.run
     until_ms = script.chain.until()
     legs = make.leg("alice", "bob", LOT, 1), make.leg("bob", "alice", MYR, 300)
@@ -165,7 +139,8 @@ def _settlements(script: Script) -> None:
     run("ok", "bob", make.cancel(offer))
 
 
-def _orders(script: Script) -> None:
+def _orders(script: _Tour) -> None:
+    script.section = "4.7"
     run = script.run
     until_ms = script.chain.until()
     hold = make.hold("carol", 100, until_ms)
@@ -183,10 +158,12 @@ def _orders(script: Script) -> None:
     run("ok", "police+court+bank", make.recover("carol", "heir"))
 
 
-def _documents(script: Script) -> None:
+def _documents(script: _Tour) -> None:
+    script.section = "4.8"
     run = script.run
     run("ok", "alice", AnchorRecord(None, "inv-1", DOCUMENT))
     run("anchor_exists", "alice", make.pay("bob", 1), AnchorRecord(None, "inv-1", DOCUMENT))
+    script.section = "4.10"
     run("attestation_unknown", "bank", make.revoke("bank"))
     run("ok", "bank", make.attest("bank", script.chain.until()))
     run("attestation_exists", "bank", make.attest("bank"))
@@ -194,7 +171,8 @@ def _documents(script: Script) -> None:
     run("attestation_revoked", "bank", make.attest("bank"))
 
 
-def _network_changes(script: Script) -> None:
+def _network_changes(script: _Tour) -> None:
+    script.section = "4.9"
     run = script.run
     sign = script.chain.sign_change
     first, second = script.chain.members.members
@@ -213,9 +191,9 @@ def _network_changes(script: Script) -> None:
     run("ok", "alice", sign(SetParameters(parameters)))
 
 
-def execution() -> dict[str, Any]:
+def document() -> dict[str, Any]:
     """Return the content of ``execution.json``."""
-    script = Script()
+    script = _Tour()
     _accounts(script)
     _organisations(script)
     _assets(script)
@@ -224,8 +202,4 @@ def execution() -> dict[str, Any]:
     _orders(script)
     _documents(script)
     _network_changes(script)
-    return {
-        "genesis": json.loads(genesis_json(script.chain.genesis)),
-        "chain_id": script.chain.chain_id.hex(),
-        "blocks": script.blocks,
-    }
+    return script.document()
