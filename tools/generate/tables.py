@@ -6,6 +6,7 @@ Each table lies between ``<!-- table NAME -->`` and ``<!-- end -->``. The comman
 
 from __future__ import annotations
 
+import json
 import re
 import types
 from collections.abc import Callable, Iterable, Iterator
@@ -13,11 +14,14 @@ from enum import IntEnum
 from typing import Annotated, Any, Final, NewType, Union, get_args, get_origin, get_type_hints
 
 from msgspec import Meta, Struct
+from msgspec.structs import fields
 
 from ledger.errors import LedgerError
+from ledger.genesis import GenesisSettings
 from ledger.instruments.governance import Change
-from ledger.records import Record
-from ledger.registry import EVENT_NAMES, OPERATIONS, RECORDS
+from ledger.json_codec import codec_for, field_types
+from ledger.records import EpochRecord, Record
+from ledger.registry import COLLECTIONS, EVENT_NAMES, OPERATIONS, RECORDS
 from ledger.values import (
     Address,
     AmountField,
@@ -149,6 +153,33 @@ def _structures() -> Iterator[str]:
             yield f"| {name_of(part)} | {fields_text(part)} | {meaning(part)} |"
 
 
+def _defaults() -> Iterator[str]:
+    yield "| Structure | Defaults |\n|---|---|"
+    structures = [part for part in _all_parts() if issubclass(part, Struct)]
+    for kind in (*OPERATIONS.values(), *get_args(Change), *structures, *RECORDS.values()):
+        if defaults := _defaults_text(kind):
+            yield f"| {name_of(kind)} | {defaults} |"
+    yield f"| genesis | {_defaults_text(GenesisSettings)} |"
+
+
+def _defaults_text(structure: type[Struct]) -> str:
+    """Return the fields that have a default, each with that default in JSON."""
+    texts = []
+    for field in fields(structure):
+        if not field.required:
+            value = codec_for(field_types(structure)[field.name]).write(field.default)
+            texts.append(f"{field.name}: `{json.dumps(value)}`")
+    return ", ".join(texts)
+
+
+def _collections() -> Iterator[str]:
+    yield "| List | Record | Fields from the key |\n|---|---|---|"
+    for name, kind in COLLECTIONS.items():
+        if kind is not EpochRecord:  # A genesis must not list epoch records.
+            key_fields = ", ".join(f"`{field}`" for field, _ in kind.key_only_fields)
+            yield f"| `{name}` | {name_of(kind)} | {key_fields} |"
+
+
 def errors(base: type[LedgerError] = LedgerError) -> Iterator[type[LedgerError]]:
     """Yield every error class that defines a code."""
     for kind in base.__subclasses__():
@@ -170,6 +201,8 @@ TABLES: Final[dict[str, Callable[[], Iterable[str]]]] = {
     "records": _records,
     "enumerations": _enumerations,
     "structures": _structures,
+    "defaults": _defaults,
+    "collections": _collections,
     "errors": _errors,
 }
 
