@@ -16,6 +16,7 @@ from typing import Annotated, Any, Final, NewType, Union, get_args, get_origin, 
 from msgspec import Meta, Struct
 from msgspec.structs import fields
 
+from ledger import block_rules, execution  # noqa: F401 - these modules define error classes
 from ledger.errors import LedgerError
 from ledger.genesis import GenesisSettings
 from ledger.instruments.governance import Change
