@@ -15,11 +15,11 @@ validator has one turn.
 
 Every leader has a *fault score*, which rises with its failed and slow turns. A *good turn* is
 neither failed nor slow. In an occasional *trial* rotation, suspects get more time, so that they can
-recover. The labels TI1 to TI3 cite the rules in the protocol.
+recover. The labels TI1 to TI3 cite the rules in ADR 0035.
 
 These are local decisions about timers. They change neither the leader of a view nor the validity of
-a block, so they cannot endanger safety. Protocol section 8.15 argues that they preserve liveness,
-and ADR 0035 explains the numbers.
+a block, so they cannot endanger safety. The ADR explains the numbers, and shows that they meet the
+protocol's requirements for liveness.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Limits the CPU time that peers can make this node spend (protocol section 9.5).
+"""Limits the CPU time that peers can make this node spend (ADR 0039).
 
 The cost of a message varies a thousandfold, so a limit on the number of messages is not enough.
 The node measures the time that it spends on each peer, and charges it to that peer's

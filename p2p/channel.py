@@ -87,7 +87,7 @@ class SendQueue:
         return any(self._queues.values())
 
     def put(self, frame: bytes, priority: Priority) -> bool:
-        """Add a frame and return whether it was accepted (protocol section 9.5).
+        """Add a frame and return whether it was accepted (ADR 0039).
 
         A full fetch queue rejects the new frame, and the peer then requests the data elsewhere. A
         full transaction queue drops its oldest frames, which are the least likely to be needed.

@@ -25,7 +25,7 @@ PENALTY_POINTS: Final = {
     "unknown_message": 5,
     "unsolicited_response": 1,
 }
-"""Penalty points by error code (protocol section 9.4). Other codes carry no penalty."""
+"""Penalty points by error code (ADR 0039). Other codes carry no penalty."""
 
 
 class P2PError(PicklableError):

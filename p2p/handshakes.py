@@ -1,4 +1,4 @@
-"""Limits the inbound TLS handshakes, which any client can start (protocol section 9.5).
+"""Limits the inbound TLS handshakes, which any client can start (ADR 0039).
 
 A handshake costs several milliseconds of CPU time before the client has proved its identity. The
 limits are therefore kept per *source*, which is an IPv4 address or an IPv6 /64 network.

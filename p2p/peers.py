@@ -1,7 +1,7 @@
 """The state that a node keeps for each peer on its list, across connections.
 
 A :class:`Peer` holds the current connection, the pending requests, the reason for the last
-connection failure, and the peer's penalty points (protocol section 9.4). Protocol violations add
+connection failure, and the peer's penalty points (ADR 0039). Protocol violations add
 points, and points decay over time. A peer that reaches :data:`BAN_POINTS` is banned for
 :data:`BAN_S` seconds. Bans are always temporary, because only the consortium decides on membership.
 The safety of consensus does not depend on them.

@@ -223,7 +223,7 @@ class Traffic:
 
 
 class ClockOffset(NamedTuple):
-    """The difference between a peer's wall clock and this node's (protocol section 9.6)."""
+    """The difference between a peer's wall clock and this node's (ADR 0046)."""
 
     estimate_ms: int
     """The time by which the peer's clock is ahead. It is negative if that clock is behind."""

@@ -1,4 +1,4 @@
-"""Limits and measures the TLS work that the other end can cause (protocol section 9.5).
+"""Limits and measures the TLS work that the other end can cause (ADR 0039).
 
 The event loop runs TLS before it calls a :class:`p2p.channel.Channel`, so the limits on messages do
 not cover that work. The sender can make the work expensive: a stranger can send hundreds of

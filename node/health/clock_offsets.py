@@ -1,4 +1,4 @@
-"""Compares this node's wall clock with the clocks of its peers (protocol section 9.6).
+"""Compares this node's wall clock with the clocks of its peers (ADR 0046).
 
 Every heartbeat measures the offset of a peer's clock. A peer can report any time that it likes, so
 the offsets never adjust a clock and never affect consensus. They have two uses: they tell operators

@@ -8,7 +8,7 @@ in which a validator has sent no vote.
 
 An observer may be connected to few validators or none, so it cannot check this itself. It adopts
 the report of one of its *sources*, which are the peers with the fewest *hops* (network links) to a
-validator (protocol section 9.7).
+validator (protocol section 9.6 and ADR 0046).
 
 Reports are unverified. They affect only the health signals, and never consensus.
 """

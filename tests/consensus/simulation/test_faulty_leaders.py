@@ -1,4 +1,4 @@
-"""One faulty validator costs little more than a stopped one (protocol section 8.15).
+"""One faulty validator costs little more than a stopped one (ADR 0035).
 
 All times are virtual, so the results do not depend on the speed of the machine.
 """

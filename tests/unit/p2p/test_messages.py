@@ -280,10 +280,12 @@ def test_any_error_text_makes_a_valid_goodbye(detail: str) -> None:
     assert decode_message(encode(message)) == message
 
 
-# --- docs/protocol.md agrees with the code --------------------------------------------------------
+# --- The documents agree with the code ------------------------------------------------------------
 
 
-SPECIFICATION = (Path(__file__).parents[3] / "docs" / "protocol.md").read_text()
+DOCS = Path(__file__).parents[3] / "docs"
+SPECIFICATION = (DOCS / "protocol.md").read_text()
+POLICIES = (DOCS / "adr" / "0039-peers-pay-for-their-cost.md").read_text()
 P2P_MESSAGE_TYPES: list[type] = [
     kind for kind in get_args(Message) if kind.__module__ == "p2p.messages"
 ]
@@ -303,7 +305,7 @@ def test_every_message_is_described_with_its_tag_and_fields_in_order(kind: type)
 
 @pytest.mark.parametrize("code", PENALTY_POINTS)
 def test_every_penalty_is_documented(code: str) -> None:
-    row = re.search(rf"^\|.*`{code}`.*\| (\d+) \|", SPECIFICATION, re.MULTILINE)
+    row = re.search(rf"^\|.*`{code}`.*\| (\d+) \|", POLICIES, re.MULTILINE)
     assert row is not None
     assert int(row.group(1)) == PENALTY_POINTS[code]
 
@@ -319,4 +321,4 @@ def test_every_penalty_is_documented(code: str) -> None:
     ],
 )
 def test_limits_are_documented(number: int) -> None:
-    assert f"{number:,}" in SPECIFICATION or str(number) in SPECIFICATION
+    assert f"{number:,}" in SPECIFICATION + POLICIES
