@@ -101,7 +101,8 @@ def test_changing_any_field_changes_the_chain_id(path: str, value: object) -> No
         ),
         ("records", None, "$.records: expected an object with lists of accounts, "),
         ("records.people", [], "$.records: expected an object with lists of accounts, "),
-        ("records.accounts", 5, "$.records.accounts[0]: expected an object of type account"),
+        ("records.accounts", FIRST_ACCOUNT, "$.records.accounts: expected a list"),
+        ("records.accounts", [5], "$.records.accounts[0]: expected an object of type account"),
         ("records.epochs", [{}], "$.records.epochs[0].epoch: expected an integer"),
         (
             "records.epochs",
