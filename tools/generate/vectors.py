@@ -77,7 +77,15 @@ from tests.support.genesis import (
     make_network,
     validator,
 )
-from tools.generate.chains import tour
+from tools.generate.chains import (
+    deliveries,
+    encumbrances,
+    freezes,
+    holds,
+    settlements,
+    titles,
+    tour,
+)
 from tools.generate.rejections import rejections
 
 FOLDER = Path(__file__).parents[2] / "docs" / "vectors"
@@ -463,6 +471,12 @@ DOCUMENTS = {
     "genesis": genesis,
     "blocks": blocks,
     "execution": tour.document,
+    "execution-titles": titles.document,
+    "execution-encumbrances": encumbrances.document,
+    "execution-settlements": settlements.document,
+    "execution-deliveries": deliveries.document,
+    "execution-holds": holds.document,
+    "execution-freezes": freezes.document,
     "rejections": rejections,
     "network": network,
 }
