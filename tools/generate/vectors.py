@@ -78,10 +78,14 @@ from tests.support.genesis import (
     validator,
 )
 from tools.generate.chains import (
+    assets,
+    authority,
     deliveries,
     encumbrances,
     freezes,
     holds,
+    members,
+    sequences,
     settlements,
     titles,
     tour,
@@ -477,6 +481,10 @@ DOCUMENTS = {
     "execution-deliveries": deliveries.document,
     "execution-holds": holds.document,
     "execution-freezes": freezes.document,
+    "execution-authority": authority.document,
+    "execution-sequences": sequences.document,
+    "execution-members": members.document,
+    "execution-assets": assets.document,
     "rejections": rejections,
     "network": network,
 }
