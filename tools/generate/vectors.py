@@ -63,7 +63,7 @@ from ledger.operation import Operation
 from ledger.records import AccountStatus, AssetClass, AssetPolicy, Holding, KeyWeight
 from ledger.transaction import decode_transaction, sign_transaction
 from ledger.validators import Chamber, Validator, ValidatorSet
-from ledger.values import Amount, Digest, Height, TimeMs, encode, format_address
+from ledger.values import Amount, Digest, Height, TimeMs, encode, format_address, name_of
 from tests.support import zip215
 from tests.support.chain import Chain, make_header
 from tests.support.genesis import (
@@ -77,6 +77,7 @@ from tests.support.genesis import (
     make_network,
     validator,
 )
+from tools.generate import genesis_rules, limits, spellings
 from tools.generate.chains import (
     assets,
     authority,
@@ -192,14 +193,22 @@ def encodings() -> JsonObject:
     """Return the JSON form and the encoding of every operation and every kind of change."""
     return {
         "operations": [
-            {"json": operation_to_json(operation), "encoded": encode(operation).hex()}
-            for operation in OPERATIONS
+            _encoding_vector(name_of(type(operation)), "4", operation) for operation in OPERATIONS
         ],
         "changes": [
-            {"json": operation_to_json(operation), "encoded": encode(operation).hex()}
-            for operation in map(_signed_change, CHANGES)
+            _encoding_vector(name_of(type(change)), "4.9", _signed_change(change))
+            for change in CHANGES
         ],
         "chain_id": Chain().chain_id.hex(),
+    }
+
+
+def _encoding_vector(case: str, section: str, operation: Operation) -> JsonObject:
+    return {
+        "case": case,
+        "section": section,
+        "json": operation_to_json(operation),
+        "encoded": encode(operation).hex(),
     }
 
 
@@ -207,35 +216,48 @@ def keys() -> JsonObject:
     """Return addresses derived from seeds, and examples of valid and weak public keys."""
     return {
         "addresses": [
-            *(_address_vector([(number, 1)], 1, 1, 0) for number in range(3)),
+            *(_address_vector("one key", [(number, 1)], 1, 1, 0) for number in range(3)),
             # Changing the number, a weight, a threshold or the key order changes the address.
-            _address_vector([(0, 1)], 1, 1, 1),
-            _address_vector([(0, 2)], 1, 1, 0),
-            _address_vector([(0, 2)], 1, 2, 0),
-            _address_vector([(0, 1), (1, 1)], 1, 1, 0),
-            _address_vector([(1, 1), (0, 1)], 1, 1, 0),
-            _address_vector([(number, 1000) for number in range(16)], 300, 16_000, 2**32 - 1),
+            _address_vector("another number", [(0, 1)], 1, 1, 1),
+            _address_vector("another weight", [(0, 2)], 1, 1, 0),
+            _address_vector("another admin threshold", [(0, 2)], 1, 2, 0),
+            _address_vector("two keys", [(0, 1), (1, 1)], 1, 1, 0),
+            _address_vector("two keys in the other order", [(1, 1), (0, 1)], 1, 1, 0),
+            _address_vector(
+                "the highest values",
+                [(number, 1000) for number in range(16)],
+                300,
+                16_000,
+                2**32 - 1,
+            ),
         ],
         "public_keys": [
-            {"public_key": candidate.hex(), "is_valid": _is_valid_key(candidate)}
-            for candidate in (
-                make_key("alice").public_key,
-                *zip215.LOW_ORDER_ENCODINGS,
-                (2).to_bytes(32, "little"),  # not a point
-                (zip215.P + 3).to_bytes(32, "little"),  # y = 3, not reduced
-                zip215.sign(7, b"", zip215.IDENTITY, zip215.ORDER_8)[0],  # not of prime order
+            {
+                "case": case,
+                "section": "1.3",
+                "public_key": key.hex(),
+                "is_valid": _is_valid_key(key),
+            }
+            for case, key in (
+                ("prime order", make_key("alice").public_key),
+                *(("low order", encoding) for encoding in zip215.LOW_ORDER_ENCODINGS),
+                ("not a point", (2).to_bytes(32, "little")),
+                ("y = 3, not reduced", (zip215.P + 3).to_bytes(32, "little")),
+                ("a low-order component", zip215.sign(7, b"", zip215.IDENTITY, zip215.ORDER_8)[0]),
             )
         ],
     }
 
 
 def _address_vector(
-    seeds: list[tuple[int, int]], transfer: int, admin: int, number: int
+    case: str, seeds: list[tuple[int, int]], transfer: int, admin: int, number: int
 ) -> JsonObject:
     """Return one address vector. Each (byte, weight) gives a seed of that byte, repeated."""
     keys = [(SigningKey(bytes([seed]) * 32).public_key, weight) for seed, weight in seeds]
     made = account_address(tuple(KeyWeight(*key) for key in keys), transfer, admin, number)
     return {
+        "case": case,
+        "section": "3.1",
         "seeds": [(bytes([seed]) * 32).hex() for seed, _ in seeds],
         "keys": [{"public_key": key.hex(), "weight": weight} for key, weight in keys],
         "transfer_threshold": transfer,
@@ -284,6 +306,7 @@ def signatures() -> JsonObject:
         "signatures": [
             {
                 "case": name,
+                "section": "1.3",
                 "public_key": public_key.hex(),
                 "message": text.hex(),
                 "signature": case.hex(),
@@ -297,8 +320,8 @@ def signatures() -> JsonObject:
 def transactions() -> JsonObject:
     """Return signed transactions with their preimages, hashes and weights."""
     chain = Chain()
-    wires = [
-        sign_transaction(
+    wires = {
+        case: sign_transaction(
             chain.chain_id,
             address("alice"),
             nonce,
@@ -307,17 +330,25 @@ def transactions() -> JsonObject:
             memo,
             [make_key(name) for name in signers],
         )
-        for nonce, operations, memo, signers in (
-            (0, [OPERATIONS[6]], "", ["alice"]),
-            (2**64 - 1, [OPERATIONS[6], OPERATIONS[4]], "invoice 4711", ["alice", "issuer"]),
-            (300, OPERATIONS, "café", [f"key {number}" for number in range(17)]),
+        for case, nonce, operations, memo, signers in (
+            ("a payment", 0, [OPERATIONS[6]], "", ["alice"]),
+            (
+                "two operations and two signers",
+                2**64 - 1,
+                [OPERATIONS[6], OPERATIONS[4]],
+                "invoice 4711",
+                ["alice", "issuer"],
+            ),
+            ("every operation", 300, OPERATIONS, "café", [f"key {number}" for number in range(17)]),
         )
-    ]
+    }
     cases = []
-    for wire in wires:
+    for case, wire in wires.items():
         decoded = decode_transaction(chain.chain_id, wire)
         cases.append(
             {
+                "case": case,
+                "section": "2.2",
                 "wire": wire.hex(),
                 "preimage": decoded.preimage.hex(),
                 "id": decoded.id.hex(),
@@ -332,14 +363,16 @@ def transactions() -> JsonObject:
 def idempotency() -> JsonObject:
     """Return requests with the records that their idempotency keys produce."""
     cases = []
-    for key, operations, memo in (
-        ("invoice-4711", [OPERATIONS[6]], ""),
-        ("shop:order_17", [OPERATIONS[6]], ""),
-        ("a/../b", [OPERATIONS[6], OPERATIONS[4]], "café"),
+    for case, key, operations, memo in (
+        ("a payment", "invoice-4711", [OPERATIONS[6]], ""),
+        ("the same request with another key", "shop:order_17", [OPERATIONS[6]], ""),
+        ("two operations and a memo", "a/../b", [OPERATIONS[6], OPERATIONS[4]], "café"),
     ):
         record = idempotency_record(key, operations, memo)
         cases.append(
             {
+                "case": case,
+                "section": "2.8",
                 "key": key,
                 "operations": [operation_to_json(operation) for operation in operations],
                 "memo": memo,
@@ -355,6 +388,8 @@ def genesis() -> JsonObject:
     made = make_genesis()
     header = genesis_block(made)
     return {
+        "case": "a regulator, a bank and three holders",
+        "section": "7",
         "json": json.loads(genesis_json(made)),
         "encoded": encode_genesis(made).hex(),
         "chain_id": chain_id(made).hex(),
@@ -368,25 +403,27 @@ def genesis() -> JsonObject:
 def blocks() -> JsonObject:
     """Return three blocks with their receipts and roots, and proofs of the resulting state."""
     chain = Chain()
-    plans: list[list[tuple[str, list[Operation]]]] = [
-        [
+    plans: dict[str, list[tuple[str, list[Operation]]]] = {
+        "a payment, a failed payment and a new account": [
             ("alice", [Transfer(None, address("bob"), MYR, Amount(5))]),
             ("alice", [Transfer(None, address("bob"), MYR, Amount(9_999))]),
             ("bank", [RegisterAccount(None, "bank", (key_weight("dave"),), 1, 1)]),
         ],
-        [],
-        [
+        "an empty block": [],
+        "a new holding and an unknown sender": [
             ("issuer", [Mint(None, MYR, address("dave"), Amount(70))]),
             ("nobody", [Transfer(None, address("bob"), MYR, Amount(1))]),
         ],
-    ]
+    }
     executed = []
-    for plan in plans:
+    for case, plan in plans.items():
         made = [chain.transaction(sender, *operations) for sender, operations in plan]
         header = make_header(chain.state.height + 1, made)
         outcome = chain.add(Block(header, b"", [each.wire for each in made], ())).outcome
         executed.append(
             {
+                "case": case,
+                "section": "5.3",
                 "header": encode(header).hex(),
                 "block_hash": block_hash(chain.chain_id, header).hex(),
                 "transactions": [decoded.wire.hex() for decoded in made],
@@ -402,11 +439,13 @@ def blocks() -> JsonObject:
             }
         )
     proofs = []
-    for name in ("dave", "nobody"):
+    for case, name in (("a key that exists", "dave"), ("an absent key", "nobody")):
         key = Holding.key(address(name), MYR)
         value = chain.state.get(key)
         proofs.append(
             {
+                "case": case,
+                "section": "6.3",
                 "key": key.hex(),
                 "value": None if value is None else value.hex(),
                 "proof": encode(chain.state.prove(key)).hex(),
@@ -473,6 +512,7 @@ DOCUMENTS = {
     "transactions": transactions,
     "idempotency": idempotency,
     "genesis": genesis,
+    "genesis-rules": genesis_rules.document,
     "blocks": blocks,
     "execution": tour.document,
     "execution-titles": titles.document,
@@ -486,6 +526,8 @@ DOCUMENTS = {
     "execution-members": members.document,
     "execution-assets": assets.document,
     "rejections": rejections,
+    "limits": limits.document,
+    "spellings": spellings.document,
     "network": network,
 }
 """The function that generates each vector file, by file name."""
