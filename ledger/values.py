@@ -247,8 +247,7 @@ def _polymod(values: list[int]) -> int:
     return checksum
 
 
-@lru_cache(maxsize=_FORMATTED_ADDRESSES_MAX)
-@lru_cache(maxsize=4096)  # The checksum takes 20 microseconds, and a response repeats addresses.
+@lru_cache(maxsize=_FORMATTED_ADDRESSES_MAX)  # Responses repeat addresses, and checksums are slow.
 def format_address(address: Address) -> str:
     """Return the text form of an address, ``mbi1...``."""
     if len(address) != ADDRESS_BYTES:
