@@ -7,11 +7,8 @@ a change to the protocol.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
-
-from msgspec.structs import replace
 
 from ledger.block import Block, block_hash, transactions_root
 from ledger.crypto import SigningKey, validate_public_key, verify
@@ -62,7 +59,7 @@ from ledger.json_codec import operation_to_json, transaction_to_json
 from ledger.operation import Operation
 from ledger.records import AccountStatus, AssetClass, AssetPolicy, Holding, KeyWeight
 from ledger.transaction import decode_transaction, sign_transaction
-from ledger.validators import Chamber, Validator, ValidatorSet
+from ledger.validators import Chamber, ValidatorSet
 from ledger.values import Amount, Digest, Height, TimeMs, encode, format_address, name_of
 from tests.support import zip215
 from tests.support.chain import Chain, make_header
@@ -74,18 +71,21 @@ from tests.support.genesis import (
     key_weight,
     make_genesis,
     make_key,
-    make_network,
     validator,
 )
-from tools.generate import genesis_rules, limits, spellings
+from tools.generate import certificates, genesis_rules, limits, spellings
 from tools.generate.chains import (
     assets,
     authority,
+    bodies,
+    changes,
     deliveries,
     encumbrances,
     freezes,
+    headers,
     holds,
     members,
+    network,
     sequences,
     settlements,
     titles,
@@ -459,52 +459,6 @@ def blocks() -> JsonObject:
     }
 
 
-class UnlinkedChain(Chain):
-    """A chain whose headers have zeros in the consensus fields that execution does not read."""
-
-    def next_block(
-        self, wires: Sequence[bytes] = (), next_members: tuple[Validator, ...] = ()
-    ) -> Block:
-        linked = super().next_block(wires, next_members).header
-        header = replace(
-            make_header(linked.height, self.decoded(wires)),
-            epoch=linked.epoch,
-            executed_height=linked.executed_height,
-            proposer=linked.height % len(self.members),
-            next_validator_set_hash=linked.next_validator_set_hash,
-        )
-        return Block(header, b"", list(wires), next_members)
-
-
-def network() -> JsonObject:
-    """Return the blocks of two validator set changes, up to their boundary blocks."""
-    chain = UnlinkedChain(make_network())
-    chain.submit_change(SetValidators(chain.members_with(validator("com-9"))))
-    chain.advance_to_next_epoch()
-    chain.submit_change(SetValidators(chain.members_with(without=["com-2"])))
-    chain.advance_to_next_epoch()
-    return {
-        "genesis": json.loads(genesis_json(chain.genesis)),
-        "chain_id": chain.chain_id.hex(),
-        "blocks": [
-            {
-                "block": encode(block).hex(),
-                "block_hash": block_hash(chain.chain_id, block.header).hex(),
-                "receipts": [encode(receipt).hex() for receipt in outcome.receipts],
-                "state_root": outcome.state_root.hex(),
-                "history_root": outcome.history_root.hex(),
-                "schedule": None
-                if outcome.schedule is None
-                else [outcome.schedule[0], ValidatorSet(outcome.schedule[1]).hash.hex()],
-                "state_writes": [
-                    [key.hex(), record.value.hex()] for key, record in outcome.state_writes
-                ],
-            }
-            for _, block, outcome, _ in chain.steps[1:]
-        ],
-    }
-
-
 DOCUMENTS = {
     "encodings": encodings,
     "keys": keys,
@@ -528,7 +482,13 @@ DOCUMENTS = {
     "rejections": rejections,
     "limits": limits.document,
     "spellings": spellings.document,
-    "network": network,
+    "network": network.document,
+    "execution-changes": changes.document,
+    "execution-small-chamber": changes.small_chamber_document,
+    "candidates-headers": headers.document,
+    "candidates-bodies": bodies.document,
+    "candidates-limits": bodies.limits_document,
+    "certificates": certificates.document,
 }
 """The function that generates each vector file, by file name."""
 
