@@ -29,8 +29,8 @@ LC4 and the failure codes are specified in ``docs/protocol.md``, section 10.
 import json
 import struct
 import sys
-from collections.abc import Iterator
 from hashlib import sha256
+from itertools import chain, repeat
 from pathlib import Path
 from typing import Any
 
@@ -49,9 +49,26 @@ FILE_PREFIX = b"\x99\x01\xc4\x20"
 """The msgpack bytes before the chain id: an array of 9 fields, version 1, then a 32-byte string."""
 DIGEST_PREFIX = b"\xc4\x20"
 """The msgpack bytes before the checksum that ends the file. They announce a 32-byte string."""
-PARTS_AFTER_CHANGES = 5
-"""Number of parts that follow the validator set changes: the certified header, its certificate, the
-history path, the claim's header, and the claim."""
+
+# The shapes of the file's parts (protocol section 10.3), in the notation of `has_shape`.
+HASH = range(HASH_BYTES, HASH_BYTES + 1)
+SIGNATURE = range(SIGNATURE_BYTES, SIGNATURE_BYTES + 1)
+STATE_KEY = range(256)
+ANY = 8
+INTEGER_LIMIT = 2**53
+HEADER = (
+    int, int, int, int, HASH, int, int, HASH, int, int, HASH, HASH, int, HASH, HASH, HASH, HASH
+)  # fmt: skip
+CERTIFICATE = (int, int, int, int, (int, HASH), bytes, bytes)
+SET_CHANGE = (HEADER, CERTIFICATE, [(str, str, int, HASH, HASH)])
+PATH = [bytes]
+TRANSACTION = (ANY, ANY, ANY, ANY, ANY, ANY, [HASH], [SIGNATURE])
+TRANSACTION_CLAIM_TAG = 1
+STATE_CLAIM_TAG = 2
+CLAIM = {
+    TRANSACTION_CLAIM_TAG: (int, bytes, (HASH, int, str, ANY, ANY), int, PATH, PATH, HASH),
+    STATE_CLAIM_TAG: (int, STATE_KEY, (STATE_KEY, STATE_KEY, bytes, int, int, PATH), HASH, HASH),
+}
 
 # Headers, validators, transactions and receipts are msgpack arrays. These are indexes into them.
 HEADER_VERSION = 0
@@ -75,20 +92,9 @@ RECEIPT_CODE = 2
 SUPPORTED_HEADER_VERSION = 1
 CERTIFICATE_TAG = 2
 FINALIZE_VOTE = 3
-TRANSACTION_CLAIM_TAG = 1
-STATE_CLAIM_TAG = 2
 CHAMBERS = {"government": 1, "commercial": 2}
 
-MALFORMED_INPUT = (
-    AttributeError,
-    LookupError,
-    OverflowError,
-    RecursionError,
-    TypeError,
-    ValueError,
-    struct.error,
-    msgpack.UnpackException,
-)
+MALFORMED_INPUT = (LookupError, RecursionError, TypeError, ValueError, msgpack.UnpackException)
 """Exceptions that are raised when decoded data does not have the expected structure."""
 
 ClaimResult = tuple[dict[str, Any], bytes, bytes]
@@ -109,6 +115,46 @@ def require(condition: bool, code: str, reason: str) -> None:
     """
     if not condition:
         raise ProofRejected(f"{code}: {reason}")
+
+
+def has_shape(value: Any, shape: Any) -> bool:
+    """Return whether a decoded value has a shape, which is one of the following.
+
+    - A tuple: an array with one element for each shape in the tuple.
+    - A list of one shape: an array of any length whose elements have that shape.
+    - A dictionary: an array whose first element, its tag, selects the shape.
+    - A range: a byte string whose length is in the range.
+    - ``int``, ``bytes`` or ``str``: a value of that type. An integer is from 0 to 2^53 - 1.
+    - A number: any value of protocol section 1.1 whose arrays are nested at most that deep.
+    """
+    match shape, value:
+        case tuple(), list():
+            return len(value) == len(shape) and all(map(has_shape, value, shape))
+        case list(), list():
+            return all(has_shape(item, shape[0]) for item in value)
+        case dict(), [tag, *_]:
+            return has_shape(value, shape.get(tag))
+        case range(), bytes():
+            return len(value) in shape
+        case int(), list():
+            return shape > 0 and has_shape(value, [shape - 1])
+        case int(), int():
+            return value >= -1
+        case int(), None | bytes() | str():
+            return True
+    return type(value) is shape and (shape is not int or 0 <= value < INTEGER_LIMIT)
+
+
+def decode(data: bytes, shape: Any, code: str) -> Any:
+    """Decode one canonical msgpack value of a shape, or reject the proof with this code."""
+    require(len(data) <= PART_BYTES_MAX, code, f"a part of {len(data)} bytes is too large")
+    try:
+        value = msgpack.unpackb(data)
+        require(has_shape(value, shape), code, "a field is missing, surplus or of the wrong type")
+        require(msgpack.packb(value) == data, code, "a value is not in its shortest encoding")
+    except MALFORMED_INPUT as error:
+        raise ProofRejected(f"{code}: a value is malformed: {error}") from error
+    return value
 
 
 def tagged_hash(tag: str, *parts: bytes) -> bytes:
@@ -149,7 +195,6 @@ def merkle_root_from_path(
     Raises:
         ProofRejected: The index or the shape of the path does not fit a tree of ``count`` leaves.
     """
-    require(type(index) is int, code, "the leaf index is not an integer")
     require(0 <= index < count, code, f"leaf index {index} is outside a tree of {count} leaves")
     digest = leaf
     level_size = count
@@ -212,8 +257,9 @@ def verify_finalization(chain_id: bytes, header: Any, certificate: Any, validato
 
     # A boundary block, the last block of an epoch, may be proposed again in a later view.
     is_boundary = header[HEADER_NEXT_VALIDATOR_SET_HASH] != ZERO_HASH
-    is_reproposal = is_boundary and header[HEADER_VIEW] <= parent_view < view
-    require(view == header[HEADER_VIEW] or is_reproposal, code, "the certificate's view is wrong")
+    is_reproposal = is_boundary and header[HEADER_VIEW] <= parent_view
+    is_view_valid = parent_view < view and (view == header[HEADER_VIEW] or is_reproposal)
+    require(is_view_valid, code, "the certificate's view is wrong")
 
     mask = int.from_bytes(bitmap, "little")
     bitmap_fits = len(bitmap) == ceil_div(len(validators), 8) and mask >> len(validators) == 0
@@ -237,42 +283,28 @@ def verify_finalization(chain_id: bytes, header: Any, certificate: Any, validato
     return digest
 
 
-def verify_set_changes(
-    parts: Iterator[Any], chain_id: bytes, validators: Any, checkpoints: Any
-) -> Any:
+def verify_epochs(chain_id: bytes, epochs: Any, validators: Any) -> list[str]:
     """Follow the validator set changes from genesis to the certified header (rules LC1 to LC3).
 
     Args:
-        parts: The output of :func:`decode_parts`, which is consumed up to the certificate.
         chain_id: The trusted chain id.
+        epochs: A header, its certificate and the next validators for each epoch, from epoch 0. The
+            last entry has the certified header, and None in place of the validators.
         validators: The trusted genesis validators, in any order.
-        checkpoints: Trusted hashes of base blocks, by epoch number. An epoch's *base block* is the
-            last block of the previous epoch, or the genesis block for epoch 0.
 
     Returns:
-        The certified header, and an ``EPOCH:HASH`` checkpoint for each epoch up to and including
-        that header's epoch.
+        An ``EPOCH:HASH`` checkpoint for each epoch. HASH identifies the epoch's *base block*: the
+        last block of the previous epoch, or the genesis block for epoch 0.
 
     Raises:
-        ProofRejected: A set change or the certificate is invalid, or contradicts a checkpoint.
+        ProofRejected: A set change or the last certificate is invalid.
     """
-    change_count = next(parts)
     validators = sorted(validators, key=lambda validator: validator[VALIDATOR_CONSENSUS_KEY])
-    epoch = 0
-    base_hash = b""  # hash of the current epoch's base block
-    verified_checkpoints = []
-    while True:
-        if epoch < change_count:
-            header, certificate, next_validators = next(parts)
-        else:
-            header = next(parts)
-            certificate = next(parts)
-            next_validators = None
-        if epoch == 0:
-            # The base block of epoch 0 is the genesis block. Taking its hash from this header is
-            # safe, because a quorum of the genesis validators must have signed the header.
-            base_hash = header[HEADER_PREVIOUS_BOUNDARY_HASH]
-
+    # Taking the hash of the genesis block from the first header is safe, because a quorum of the
+    # genesis validators must have signed that header.
+    base_hash = epochs[0][0][HEADER_PREVIOUS_BOUNDARY_HASH]
+    checkpoints = []
+    for epoch, (header, certificate, next_validators) in enumerate(epochs):
         # LC1: the header belongs to the current epoch.
         belongs_to_epoch = (
             header[HEADER_VERSION] == SUPPORTED_HEADER_VERSION
@@ -281,22 +313,12 @@ def verify_set_changes(
             and header[HEADER_PREVIOUS_BOUNDARY_HASH] == base_hash
         )
         require(belongs_to_epoch, "light_foreign_header", f"the header is not from epoch {epoch}")
-        require(
-            epoch not in checkpoints or checkpoints[epoch] == base_hash,
-            "light_checkpoint_mismatch",
-            f"in this proof, block {base_hash.hex()} opens epoch {epoch}",
-        )
-        verified_checkpoints.append(f"{epoch}:{base_hash.hex()}")
+        checkpoints.append(f"{epoch}:{base_hash.hex()}")
 
-        # LC2: the header is final.
-        finalized_hash = verify_finalization(chain_id, header, certificate, validators)
-        if next_validators is None:  # This is the certified header.
-            require(
-                epoch >= max(checkpoints, default=0),
-                "light_checkpoint_mismatch",
-                f"the proof ends in epoch {epoch}, before the latest checkpoint",
-            )
-            return header, verified_checkpoints
+        # LC2: the header is final. If it ends the epoch, it is the base block of the next one.
+        base_hash = verify_finalization(chain_id, header, certificate, validators)
+        if next_validators is None:
+            break
 
         # LC3: the header ends the epoch and commits to the next validator set.
         next_set_hash = header[HEADER_NEXT_VALIDATOR_SET_HASH]
@@ -310,9 +332,8 @@ def verify_set_changes(
             "light_wrong_members",
             f"the validators listed for epoch {epoch + 1} do not match the header",
         )
-        epoch += 1
         validators = next_validators
-        base_hash = finalized_hash
+    return checkpoints
 
 
 def verify_claim(chain_id: bytes, header: Any, claim: Any) -> ClaimResult:
@@ -338,7 +359,7 @@ def verify_claim(chain_id: bytes, header: Any, claim: Any) -> ClaimResult:
 def _verify_transaction_claim(chain_id: bytes, header: Any, claim: Any) -> ClaimResult:
     code = "invalid_proof"
     _, wire, receipt, index, transaction_path, receipt_path, state_root = claim
-    *body, signatures = msgpack.unpackb(wire)
+    *body, signatures = decode(wire, TRANSACTION, code)
     message = struct.pack("16s32s", b"MBI-TX-v1", chain_id) + msgpack.packb(body)
     verify_signatures(message, body[TRANSACTION_SIGNERS], b"".join(signatures), code)
     transaction_id = sha256(message).digest()
@@ -364,8 +385,7 @@ def _verify_transaction_claim(chain_id: bytes, header: Any, claim: Any) -> Claim
 
 def _verify_state_claim(claim: Any) -> ClaimResult:
     code = "invalid_proof"
-    tag, key, state_proof, state_root, receipts_root = claim
-    require(tag == STATE_CLAIM_TAG, code, "unknown kind of claim")
+    _, key, state_proof, state_root, receipts_root = claim
     leaf_key, next_key, value, index, count, path = state_proof
     leaf = bytes([len(leaf_key)]) + leaf_key + bytes([len(next_key)]) + next_key + value
     root = merkle_root_from_path(tagged_hash("MBI-STATE-v1", leaf), index, count, path, code)
@@ -381,23 +401,25 @@ def _verify_state_claim(claim: Any) -> ClaimResult:
     return facts, state_root, receipts_root
 
 
-def decode_parts(data: bytes) -> Iterator[Any]:
-    """Yield the number of validator set changes, each change, and then the file's other parts.
+def decode_parts(data: bytes) -> list[Any]:
+    """Return each validator set change, followed by the other parts of the file.
 
-    The parts are decoded one at a time to limit the memory that a hostile file can use.
+    Each part is checked before the next is decoded, to limit the memory that a hostile file uses.
     """
     code = "light_damaged_proof"
     reader = msgpack.Unpacker(max_buffer_size=len(data))
     reader.feed(data)
     change_count = reader.read_array_header()
-    yield change_count
-    for _ in range(change_count + PARTS_AFTER_CHANGES):
+    is_canonical = data.startswith(msgpack.Packer().pack_array_header(change_count))
+    require(is_canonical, code, "the number of set changes is not in its shortest encoding")
+    parts = []
+    shapes = chain(repeat(SET_CHANGE, change_count), (HEADER, CERTIFICATE, PATH, HEADER, CLAIM))
+    for shape in shapes:
         start = reader.tell()
         reader.skip()
-        part = data[start : reader.tell()]
-        require(len(part) <= PART_BYTES_MAX, code, f"a part of {len(part)} bytes is too large")
-        yield msgpack.unpackb(part)
+        parts.append(decode(data[start : reader.tell()], shape, code))
     require(reader.tell() == len(data), code, "unexpected data after the claim")
+    return parts
 
 
 def check_proof(data: bytes, chain_id: bytes, validators: Any, checkpoints: Any) -> Any:
@@ -408,7 +430,7 @@ def check_proof(data: bytes, chain_id: bytes, validators: Any, checkpoints: Any)
         chain_id: The trusted chain id.
         validators: The trusted genesis validators, each a list of name, organisation, chamber
             number, consensus key and node key.
-        checkpoints: Trusted hashes of base blocks, by epoch (see :func:`verify_set_changes`).
+        checkpoints: Trusted hashes of base blocks, by epoch (see :func:`verify_epochs`).
 
     Returns:
         A dictionary of the proven facts. It always has ``height``, ``time_ms``,
@@ -429,23 +451,29 @@ def check_proof(data: bytes, chain_id: bytes, validators: Any, checkpoints: Any)
     require(is_for_chain, code, f"expected a proof for network {chain_id.hex()}")
     try:
         parts = decode_parts(content[body_start:])
-        certified_header, verified_checkpoints = verify_set_changes(
-            parts, chain_id, validators, checkpoints
-        )
-        history_path, header, claim = parts  # `header` is the header of the claim's block.
-        facts, state_root, receipts_root = verify_claim(chain_id, header, claim)
-        # LC4: the certified header commits to the execution result of the claim's block.
-        history_root = merkle_root_from_path(
-            leaf=tagged_hash(
-                "MBI-HIST-v1", block_hash(chain_id, header), state_root, receipts_root
-            ),
-            index=header[HEADER_HEIGHT],
-            count=certified_header[HEADER_EXECUTED_HEIGHT] + 1,
-            path=history_path,
-            code="light_not_executed",
-        )
     except MALFORMED_INPUT as error:
         raise ProofRejected(f"{code}: the file is malformed: {error}") from error
+    # `header` is the header of the claim's block.
+    *changes, certified_header, certificate, history_path, header, claim = parts
+
+    epochs = [*changes, (certified_header, certificate, None)]
+    verified_checkpoints = verify_epochs(chain_id, epochs, validators)
+    for epoch, base_hash in checkpoints.items():
+        require(
+            f"{epoch}:{base_hash.hex()}" in verified_checkpoints,
+            "light_checkpoint_mismatch",
+            f"the proof ends before epoch {epoch}, or opens that epoch with a different block",
+        )
+
+    facts, state_root, receipts_root = verify_claim(chain_id, header, claim)
+    # LC4: the certified header commits to the execution result of the claim's block.
+    history_root = merkle_root_from_path(
+        leaf=tagged_hash("MBI-HIST-v1", block_hash(chain_id, header), state_root, receipts_root),
+        index=header[HEADER_HEIGHT],
+        count=certified_header[HEADER_EXECUTED_HEIGHT] + 1,
+        path=history_path,
+        code="light_not_executed",
+    )
     require(
         history_root == certified_header[HEADER_HISTORY_ROOT],
         "light_not_executed",
@@ -455,7 +483,7 @@ def check_proof(data: bytes, chain_id: bytes, validators: Any, checkpoints: Any)
         "height": header[HEADER_HEIGHT],
         "time_ms": header[HEADER_TIME_MS],
         "certified_by_height": certified_header[HEADER_HEIGHT],
-        "set_changes": len(verified_checkpoints) - 1,
+        "set_changes": len(changes),
         "checkpoints": verified_checkpoints,
         **facts,
     }

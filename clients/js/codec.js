@@ -95,7 +95,7 @@ export function unhex(digits) {
   return Uint8Array.from(pairs, (pair) => parseInt(pair, 16));
 }
 
-function concat(...parts) {
+function concat(parts) {
   const result = new Uint8Array(parts.reduce((size, part) => size + part.length, 0));
   let offset = 0;
   for (const part of parts) {
@@ -115,7 +115,7 @@ export function tagged(tag, ...parts) {
   const isTag = typeof tag === "string" && /^[ -~]+$/.test(tag) && tag.length <= DOMAIN_TAG_BYTES;
   expect(isTag, "tag", `1 to ${DOMAIN_TAG_BYTES} ASCII characters`, tag);
   for (const part of parts) expect(part instanceof Uint8Array, "part", "a Uint8Array", part);
-  return concat(utf8Encoder.encode(tag.padEnd(DOMAIN_TAG_BYTES, "\0")), ...parts);
+  return concat([utf8Encoder.encode(tag.padEnd(DOMAIN_TAG_BYTES, "\0")), ...parts]);
 }
 
 /**
@@ -163,7 +163,7 @@ function packNumber(value, { fixedCode, fixedLimit, codes }) {
   if (value < fixedLimit) return Uint8Array.of(fixedCode + Number(value));
   const digits = BigInt(value).toString(16);
   const width = [1, 2, 4, 8].find((bytes) => codes[bytes] && digits.length <= 2 * bytes);
-  return concat([codes[width]], unhex(digits.padStart(2 * width, "0")));
+  return concat([[codes[width]], unhex(digits.padStart(2 * width, "0"))]);
 }
 
 function packInteger(value) {
@@ -183,13 +183,13 @@ export function pack(value) {
   if (value === null) return Uint8Array.of(NIL);
   if (typeof value === "boolean") return Uint8Array.of(value ? TRUE : FALSE);
   if (typeof value === "number" || typeof value === "bigint") return packInteger(value);
-  if (value instanceof Uint8Array) return concat(packNumber(value.length, BINARY), value);
+  if (value instanceof Uint8Array) return concat([packNumber(value.length, BINARY), value]);
   if (Array.isArray(value))
-    return concat(packNumber(value.length, ARRAY), ...Array.from(value, pack));
+    return concat([packNumber(value.length, ARRAY), ...Array.from(value, pack)]);
   const isText = typeof value === "string" && !LONE_SURROGATE.test(value);
   expect(isText, "value", "null, a boolean, an integer, Unicode text, bytes or an array", value);
   const bytes = utf8Encoder.encode(value);
-  return concat(packNumber(bytes.length, STRING), bytes);
+  return concat([packNumber(bytes.length, STRING), bytes]);
 }
 
 const malformed = (message) => new MbiError("malformed_encoding", message);

@@ -69,6 +69,91 @@ function check(condition, code, message) {
   if (!condition) throw new MbiError(code, message);
 }
 
+// --- Shapes (protocol section 10.3) --------------------------------------------------------------
+// A shape is a function that returns whether a decoded value has the right types and lengths.
+
+const PART_BYTES_MAX = 1024 * 1024;
+const STATE_KEY_BYTES_MAX = 255;
+const NESTING_MAX = 8;
+
+const structure =
+  (...shapes) =>
+  (value) =>
+    Array.isArray(value) &&
+    value.length === shapes.length &&
+    shapes.every((shape, index) => shape(value[index]));
+const arrayOf = (shape) => (value) => Array.isArray(value) && value.every((item) => shape(item));
+const exactly = (expected) => (value) => value === expected;
+/** The file is limited in parts, so that a verifier can decode one part at a time. */
+const part = (shape) => (value) => shape(value) && pack(value).length <= PART_BYTES_MAX;
+
+const isInteger = (value) => Number.isSafeInteger(value) && value >= 0;
+const isString = (value) => typeof value === "string";
+const isBytes = (value) => value instanceof Uint8Array;
+const isHash = (value) => isBytes(value) && value.length === HASH_BYTES;
+const isSignature = (value) => isBytes(value) && value.length === SIGNATURE_BYTES;
+const isStateKey = (value) => isBytes(value) && value.length <= STATE_KEY_BYTES_MAX;
+const isAny = (value, depth = NESTING_MAX) =>
+  !Array.isArray(value) || (depth > 0 && value.every((item) => isAny(item, depth - 1)));
+
+const isPath = arrayOf(isBytes);
+const isHeader = structure(
+  ...HEADER_FIELDS.map((name) => (/_(hash|root)$/.test(name) ? isHash : isInteger)),
+);
+const isCertificate = structure(
+  isInteger,
+  isInteger,
+  isInteger,
+  isInteger,
+  structure(isInteger, isHash),
+  isBytes,
+  isBytes,
+);
+const isValidator = structure(isString, isString, isInteger, isHash, isHash);
+const isTransaction = structure(...Array(6).fill(isAny), arrayOf(isHash), arrayOf(isSignature));
+const isTransactionClaim = structure(
+  exactly(TRANSACTION_CLAIM),
+  isBytes,
+  structure(isHash, isInteger, isString, isAny, isAny),
+  isInteger,
+  isPath,
+  isPath,
+  isHash,
+);
+const isStateClaim = structure(
+  exactly(STATE_CLAIM),
+  isStateKey,
+  structure(isStateKey, isStateKey, isBytes, isInteger, isInteger, isPath),
+  isHash,
+  isHash,
+);
+const isProof = structure(
+  isInteger,
+  isHash,
+  arrayOf(part(structure(isHeader, isCertificate, arrayOf(isValidator)))),
+  isHeader,
+  part(isCertificate),
+  part(isPath),
+  isHeader,
+  part((claim) => isTransactionClaim(claim) || isStateClaim(claim)),
+  isHash,
+);
+
+/** Decode canonical MessagePack of a given shape, or throw `code`. `name` starts the message. */
+function decode(bytes, shape, code, name) {
+  let value;
+  try {
+    value = unpack(bytes);
+  } catch (error) {
+    // This includes the stack overflow that deeply nested arrays cause.
+    throw new MbiError(code, `${name} is malformed: ${error.message}.`);
+  }
+  check(shape(value), code, `${name} has a field that is missing, surplus or of the wrong type.`);
+  return value;
+}
+
+// --- Verification --------------------------------------------------------------------------------
+
 /** Encode an integer as 8 big-endian bytes. */
 function uint64(value) {
   return unhex(value.toString(16).padStart(16, "0"));
@@ -95,11 +180,14 @@ async function readHeader(chain, values) {
   return header;
 }
 
+async function validatorSetHash(members) {
+  return hex(await taggedHash("MBI-VSET-v1", pack(members)));
+}
+
 /** Verify that a header names this validator set (LC1). */
 async function verifyMembers(header, members) {
-  const setHash = hex(await taggedHash("MBI-VSET-v1", pack(members)));
   check(
-    setHash === header.validator_set_hash,
+    (await validatorSetHash(members)) === header.validator_set_hash,
     "light_foreign_header",
     "The header names a different validator set.",
   );
@@ -119,9 +207,9 @@ async function verifyFinality(chain, header, members, { view, parentView, signat
   // Only the last block of an epoch (a boundary block) can be finalized in a later view than the
   // one in which it was first proposed.
   const isBoundary = header.next_validator_set_hash !== ZERO_HASH;
-  const isFinalizedInLaterView = header.view <= parentView && parentView < view;
+  const isReproposal = isBoundary && header.view <= parentView;
   check(
-    view === header.view || (isBoundary && isFinalizedInLaterView),
+    parentView < view && (view === header.view || isReproposal),
     code,
     "The certificate belongs to a different view.",
   );
@@ -218,7 +306,7 @@ export async function verifyBlock(block, chainId, fetchBlock) {
  *   transaction's `id`, its bytes as `tx`, and its receipt's `code`. A state proof adds the `key`,
  *   its `value` (null if the key is absent) and `next_key`, the next larger key in the state (empty
  *   if there is none). Bytes are in hex.
- * @throws {Error} If the file is malformed or a check fails.
+ * @throws {MbiError} If the file is malformed or a check fails.
  */
 export async function verifyProof(bytes, trusted) {
   // A misspelled or malformed checkpoint would otherwise be ignored, and protect against nothing.
@@ -237,7 +325,7 @@ export async function verifyProof(bytes, trusted) {
     "The proof file is damaged: its checksum does not match.",
   );
   const [version, chain, setChanges, lastHeader, certificate, historyPath, claimHeader, claim] =
-    unpack(bytes);
+    decode(bytes, isProof, "light_damaged_proof", "The proof file");
   check(
     version === PROOF_VERSION && hex(chain) === chainId,
     "light_damaged_proof",
@@ -248,7 +336,17 @@ export async function verifyProof(bytes, trusted) {
     .sort((a, b) => (a.consensus_key < b.consensus_key ? -1 : 1))
     .map(validatorToWire);
   const epochs = [...setChanges, [lastHeader, certificate]];
-  const certified = await verifyEpochs(chain, epochs, genesisMembers, checkpoints);
+  const headers = await verifyEpochs(chain, epochs, genesisMembers);
+  for (const [epoch, checkpoint] of Object.entries(checkpoints)) {
+    const code = "light_checkpoint_mismatch";
+    check(epoch in headers, code, `The proof ends before epoch ${epoch}, which has a checkpoint.`);
+    const openingHash = headers[epoch].previous_boundary_hash;
+    check(
+      checkpoint === openingHash,
+      code,
+      `Epoch ${epoch} opens with block ${openingHash}, but the checkpoint is ${checkpoint}.`,
+    );
+  }
 
   const header = await readHeader(chain, claimHeader);
   const { facts, stateRoot, receiptsRoot } =
@@ -259,7 +357,9 @@ export async function verifyProof(bytes, trusted) {
   // The last header of the proof is now known to be final. Its history root, the Merkle root over
   // all executed blocks, must contain the claimed block with these state and receipts roots (LC4).
   const leaf = await taggedHash("MBI-HIST-v1", unhex(header.hash), stateRoot, receiptsRoot);
-  const root = await merkleRoot(leaf, header.height, certified.executed_height + 1, historyPath);
+  const certified = headers.at(-1);
+  const count = certified.executed_height + 1;
+  const root = await merkleRoot(leaf, header.height, count, historyPath, "light_not_executed");
   check(
     hex(root) === certified.history_root,
     "light_not_executed",
@@ -272,44 +372,37 @@ export async function verifyProof(bytes, trusted) {
  * Follow the validator sets from the genesis through one final header per epoch (LC1 and LC3).
  * @param {Array[]} epochs One `[header, certificate, nextMembers]` per epoch, from epoch 0. The
  *   last entry has no `nextMembers`.
- * @returns {Promise<object>} The last header, which is then known to be final.
+ * @returns {Promise<object[]>} The header of each epoch, which is then known to be final.
  */
-async function verifyEpochs(chain, epochs, genesisMembers, checkpoints) {
-  const reachesCheckpoints = Object.keys(checkpoints).every(
-    (epoch) => Number(epoch) < epochs.length,
-  );
-  check(
-    reachesCheckpoints,
-    "light_checkpoint_mismatch",
-    "The proof ends before the epoch of a checkpoint.",
-  );
-
+async function verifyEpochs(chain, epochs, genesisMembers) {
   let members = genesisMembers;
-  let previous = null;
+  const headers = [];
   for (const [epoch, [headerValues, certificate, nextMembers]] of epochs.entries()) {
     const header = await readHeader(chain, headerValues);
-    const openingHash = header.previous_boundary_hash;
-    const followsPrevious =
-      previous === null ||
-      (previous.hash === openingHash &&
-        previous.next_validator_set_hash === header.validator_set_hash);
+    const followsPrevious = epoch === 0 || headers.at(-1).hash === header.previous_boundary_hash;
     check(
       header.version === HEADER_VERSION && header.epoch === epoch && followsPrevious,
       "light_foreign_header",
       `The header for epoch ${epoch} does not belong to that epoch.`,
     );
-    const checkpoint = checkpoints[epoch] ?? openingHash; // An epoch without a checkpoint passes.
-    check(
-      checkpoint === openingHash,
-      "light_checkpoint_mismatch",
-      `Epoch ${epoch} opens with block ${openingHash}, but the checkpoint is ${checkpoint}.`,
-    );
     await verifyMembers(header, members);
     await verifyFinality(chain, header, members, readVotes(certificate, header, members));
+    headers.push(header);
+    if (!nextMembers) break;
+
+    check(
+      header.next_validator_set_hash !== ZERO_HASH,
+      "light_not_a_boundary",
+      `The header for epoch ${epoch} does not end that epoch.`,
+    );
+    check(
+      header.next_validator_set_hash === (await validatorSetHash(nextMembers)),
+      "light_wrong_members",
+      `The validators listed for epoch ${epoch + 1} do not match the header.`,
+    );
     members = nextMembers;
-    previous = header;
   }
-  return previous;
+  return headers;
 }
 
 /** Extract the votes from a decoded certificate, in the form that {@link verifyFinality} takes. */
@@ -335,7 +428,6 @@ function readVotes(certificate, header, members) {
   const bitsInLastByte = members.length % 8 || 8;
   // The bitmap must have no extra bytes or bits, and no signature bytes may be left over.
   const isExact =
-    bitmap instanceof Uint8Array &&
     bitmap.length === Math.ceil(members.length / 8) &&
     bitmap.at(-1) >> bitsInLastByte === 0 &&
     signatureBytes.length === offset;
@@ -361,9 +453,14 @@ async function verifyTransactionClaim(chain, header, claim) {
 
   // The transaction's last field holds the signatures, which cover all other fields. The field
   // before it holds the public keys.
-  const body = unpack(wire);
+  const body = decode(wire, isTransaction, "invalid_proof", "The transaction");
   const signatures = body.pop();
   const publicKeys = body.at(-1);
+  check(
+    signatures.length === publicKeys.length,
+    "invalid_proof",
+    "The transaction does not have exactly one signature per signer.",
+  );
   const message = tagged("MBI-TX-v1", chain, pack(body));
   for (const [keyIndex, key] of publicKeys.entries()) {
     const isValid = await verifyAsync(signatures[keyIndex], message, key);
@@ -388,16 +485,8 @@ async function verifyTransactionClaim(chain, header, claim) {
  * that no key lies between those two.
  */
 async function verifyStateClaim(claim) {
-  const [tag, claimedKey, stateProof, stateRoot, receiptsRoot] = claim;
+  const [, claimedKey, stateProof, stateRoot, receiptsRoot] = claim;
   const [leafKey, nextKey, value, index, count, path] = stateProof;
-  // The leaf encodes the length of a key in one byte.
-  const isKey = (key) => key instanceof Uint8Array && key.length < 256;
-  const isWellFormed =
-    tag === STATE_CLAIM &&
-    [claimedKey, leafKey, nextKey].every(isKey) &&
-    value instanceof Uint8Array;
-  check(isWellFormed, "invalid_proof", "The claim is malformed.");
-
   const leaf = await taggedHash(
     "MBI-STATE-v1",
     Uint8Array.of(leafKey.length),
@@ -429,14 +518,11 @@ async function verifyStateClaim(claim) {
  * @param {number} index The position of the leaf, from 0.
  * @param {number} count The number of leaves in the tree.
  * @param {Uint8Array[]} path The concatenated hashes of the siblings on each level, lowest first.
+ * @param {string} [code] The code of the error if the index or the path does not fit the tree.
  * @returns {Promise<Uint8Array>}
  */
-async function merkleRoot(leaf, index, count, path) {
-  check(
-    Number.isInteger(index) && index >= 0 && index < count,
-    "invalid_proof",
-    "The leaf index is outside the tree.",
-  );
+async function merkleRoot(leaf, index, count, path, code = "invalid_proof") {
+  check(index < count, code, "The leaf index is outside the tree.");
   let hash = leaf;
   let position = index;
   let levelSize = count;
@@ -445,7 +531,7 @@ async function merkleRoot(leaf, index, count, path) {
     const groupSize = Math.min(MERKLE_ARITY, levelSize - (position - slot));
     check(
       levelSize > 1 && siblings.length === HASH_BYTES * (groupSize - 1),
-      "invalid_proof",
+      code,
       "The Merkle path does not match the shape of the tree.",
     );
     const left = siblings.subarray(0, HASH_BYTES * slot);
@@ -454,6 +540,6 @@ async function merkleRoot(leaf, index, count, path) {
     position = Math.floor(position / MERKLE_ARITY);
     levelSize = Math.ceil(levelSize / MERKLE_ARITY);
   }
-  check(levelSize === 1, "invalid_proof", "The Merkle path ends below the root.");
+  check(levelSize === 1, code, "The Merkle path ends below the root.");
   return taggedHash("MBI-ROOT-v1", uint64(count), hash);
 }

@@ -30,7 +30,6 @@ from ledger.values import (
     TITLE_SEPARATOR,
     Digest,
     Epoch,
-    TimeField,
     Wire,
     encode,
     time_text,
@@ -328,10 +327,9 @@ def verify_proof(data: bytes, genesis: Genesis, trusted_hashes: dict[Epoch, Dige
     facts: Json = {"chain_id": chain.hex()}
     try:
         facts |= check_proof(data, chain, validators, trusted_hashes)
-        # The checker does not check the types of values that a quorum of validators has signed.
-        msgspec.convert(facts["time_ms"], TimeField)
         is_transaction_proof = "id" in facts
         if is_transaction_proof:
+            # The checker does not read the operations and the events, so decoding them may fail.
             receipt = msgspec.msgpack.decode(encode(facts["receipt"]), type=Receipt)
             return facts | {
                 "id": facts["id"].hex(),

@@ -50,8 +50,8 @@ from mbi import check_proof
 from mbi.check_proof import (
     ProofRejected,
     merkle_root_from_path,
+    verify_epochs,
     verify_finalization,
-    verify_set_changes,
 )
 from node.blocks.pool import PoolBlock
 from p2p.messages import Message
@@ -584,9 +584,7 @@ def _verify_chain(checker: Checker, process: Process) -> None:
             proof_parts.append(members)
     if latest_header is None:
         return
-    verify_set_changes(
-        iter([len(changes), *changes, *proof_parts[:2]]), universe.chain_id, genesis, {}
-    )
+    verify_epochs(universe.chain_id, [*changes, [*proof_parts[:2], None]], genesis)
     coverage["light client accepted"] += 1
     executed = latest_header.executed_height
     roots = checker.roots[latest_header.executed_height]

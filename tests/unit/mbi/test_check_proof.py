@@ -297,6 +297,12 @@ class TestHostileFiles:
                 if (forged := msgpack.packb(holder[0])) != wire:
                     failure_code(edited(set_field(forged, CLAIM, 1)))
 
+    def test_part_may_have_1_mib_and_no_more(self) -> None:
+        framing_bytes = 6
+        for size, code in ((2**20, "light_not_executed"), (2**20 + 1, "light_damaged_proof")):
+            path = [bytes(size - framing_bytes)]
+            assert failure_code(edited(set_field(path, HISTORY_PATH))) == code
+
     @pytest.mark.parametrize(
         "middle",
         [
@@ -311,7 +317,7 @@ class TestHostileFiles:
         file = self.file(middle)
         tracemalloc.start()
         try:
-            assert failure_code(file) in ("light_damaged_proof", "light_foreign_header")
+            assert failure_code(file) == "light_damaged_proof"
             assert tracemalloc.get_traced_memory()[1] < 4 * len(file) + 2**20
         finally:
             tracemalloc.stop()
