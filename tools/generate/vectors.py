@@ -73,7 +73,7 @@ from tests.support.genesis import (
     make_key,
     validator,
 )
-from tools.generate import certificates, genesis_rules, limits, spellings
+from tools.generate import certificates, genesis_rules, limits, proof_cases, spellings
 from tools.generate.chains import (
     assets,
     authority,
@@ -489,6 +489,9 @@ DOCUMENTS = {
     "candidates-bodies": bodies.document,
     "candidates-limits": bodies.limits_document,
     "certificates": certificates.document,
+    "proofs-format": proof_cases.file_format,
+    "proofs-finality": proof_cases.finality,
+    "proofs-claims": proof_cases.claims,
 }
 """The function that generates each vector file, by file name."""
 
