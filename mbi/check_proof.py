@@ -54,7 +54,7 @@ DIGEST_PREFIX = b"\xc4\x20"
 HASH = range(HASH_BYTES, HASH_BYTES + 1)
 SIGNATURE = range(SIGNATURE_BYTES, SIGNATURE_BYTES + 1)
 STATE_KEY = range(256)
-ANY = 8
+ANY = 8  # An opaque value, whose arrays are nested at most this deep.
 INTEGER_LIMIT = 2**53
 HEADER = (
     int, int, int, int, HASH, int, int, HASH, int, int, HASH, HASH, int, HASH, HASH, HASH, HASH
