@@ -133,7 +133,8 @@ def settlement_key(settlement: Settlement) -> bytes:
     proposal = ProposeSettlement(
         None, 1, settlement.legs, settlement.witnesses, settlement.lock, UNTIL_MS
     )
-    return Settlement.key(settlement_id(address("alice"), proposal))
+    proposer = settlement.proposal.proposer if settlement.proposal else address("alice")
+    return Settlement.key(settlement_id(proposer, proposal))
 
 
 def base_records() -> dict[bytes, Record]:
@@ -404,6 +405,16 @@ INVALID: dict[str, list[tuple[str, Patch]]] = {
             change(settlement_key(EXCHANGE), until_ms=UNTIL_MS + 1),
         ),
         ("an id for another salt", change(settlement_key(EXCHANGE), "/proposal", salt=2)),
+        ("a leg to its own giver", resettle(HASH_LOCKED, legs=(leg("alice", "alice", 30),))),
+        ("a hash lock with a witness", resettle(HASH_LOCKED, witnesses=(address("bank"),))),
+        (
+            "a hash lock with two legs",
+            resettle(HASH_LOCKED, legs=(leg("alice", "bob", 10), leg("alice", "bob", 20))),
+        ),
+        (
+            "an order that its owner is to confirm",
+            resettle(ORDER, waiting=(ORDER.legs[0].giver,)) + change(MONEY, supply="975"),
+        ),
         ("an open exchange without proposal", resettle(EXCHANGE, proposal=None)),
         ("an open exchange with a hold", resettle(EXCHANGE, hold=HOLD)),
         ("an open exchange with agencies", resettle(EXCHANGE, agencies=ORDER.agencies)),
@@ -485,6 +496,8 @@ VALID: dict[str, list[tuple[str, Patch]]] = {
         )
     ],
     "7": [
+        ("an unknown proposer", resettle(EXCHANGE, proposal=Proposal(address("nobody"), 1))),
+        ("a charge with an expiry", change(PLOT, "/encumbrances/0", until_ms=1)),
         (
             "another order of the validators changes the chain id",
             change("", validators=[SECOND, FIRST]),
