@@ -118,6 +118,7 @@ def _encoding() -> list[Case]:
         ("a float in the events", DAMAGED, _with_events([1.5])),
         ("an extension type in the events", DAMAGED, _with_events([Ext(1, b"x")])),
         ("-2 in the events", DAMAGED, _with_events([-2])),
+        ("events that are nested 8 deep", OK, _with_events(_nested(8))),
         ("events that are nested 9 deep", DAMAGED, _with_events(_nested(9))),
     ]
 

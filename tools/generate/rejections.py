@@ -250,6 +250,7 @@ REJECTED: dict[str, list[Case]] = {
     ],
     "2.1": [
         ("version 2", with_fields(version=2), "unsupported_version"),
+        ("version 2^64-1", with_fields(version=2**64 - 1), "unsupported_version"),
         ("version 0", with_fields(version=0), "unsupported_version"),
         ("a sender of 19 bytes", with_fields(sender=BOB[:19]), "malformed_encoding"),
         ("no operation", with_fields(operations=[]), "malformed_encoding"),

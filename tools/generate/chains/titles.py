@@ -90,6 +90,16 @@ def _burning(script: Script) -> None:
     )
 
 
+def _owners_without_shares(script: Script) -> None:
+    script.section = "4.5"
+    barn = f"{LAND}:BARN"
+    caveat = caveat_on(barn, 1, "carol", script.chain.until(), owner="bob")
+    script.prepare("land", make.title("BARN", alice=1), caveat)
+    charge = charge_on(barn, 2, "bank", "alice", "bob")
+    script.check("a caveat binds a named owner who signs", "consent_missing", "alice+bob", charge)
+    script.check("a caveat on a named owner who does not sign is ignored", "ok", "alice", charge)
+
+
 def _registrar(script: Script) -> None:
     """Replace the registrar, and then take its authority away in both possible ways."""
     script.section = "4.1"
@@ -109,6 +119,13 @@ def _registrar(script: Script) -> None:
     check("the former registrar consents", "consent_missing", "alice+land", sale)
     check("the new registrar consents, and the title is not stored", "ok", "alice+surveyor", sale)
     check("a caveat with an expiry keeps its holder", "consent_missing", "bob+surveyor", sale)
+    offer = make.propose_settlement(
+        until_ms, make.leg("alice", "dave", park, 1), witnesses=("surveyor",)
+    )
+    affirmation = make.affirm(script.propose("alice", offer))
+    check("a delivery that removes no charge does not store it", "ok", "surveyor", affirmation)
+    withdrawal = AuthoriseHolder(None, park, address("alice"), False)
+    check("a withdrawn authorisation does not store it", "ok", "surveyor", withdrawal)
     check("a changed title stores the new registrar and terms", "ok", "surveyor", caveat)
 
     def check_authority(reason: str, code: str) -> None:
@@ -141,5 +158,6 @@ def document() -> dict[str, Any]:
     script = Script(make_jurisdiction(licences, records_by_key(*assets)))
     _registration(script)
     _burning(script)
+    _owners_without_shares(script)
     _registrar(script)
     return script.document()
