@@ -141,6 +141,41 @@ def _confirming(script: Script) -> None:
     )
 
 
+def _after_earlier_operations(script: Script, order: Digest, until_ms: int) -> None:
+    """Change an account and then act with it in the same transaction. ``order`` stays open."""
+    check = script.check
+    script.section = "3.3"
+    check(
+        "an actor that has just left an agency still belongs to it",
+        "not_organisation_admin",
+        "officer+bank",
+        AdoptAccount(address("bank"), "bank", address("officer")),
+        cancel(order),
+    )
+    check(
+        "an actor that has just joined an agency does not yet belong to it",
+        "not_party",
+        "carol+police",
+        AdoptAccount(address("police"), "police", address("carol")),
+        cancel(order),
+    )
+    check(
+        "a second account that has just moved has its new sponsor",
+        "not_organisation_admin",
+        "police+customs+surveyor",
+        AdoptAccount(address("customs"), "customs", address("surveyor")),
+        _hold("alice", until_ms, second="surveyor"),
+    )
+    new_keys = SetKeys(None, (key_weight("police 2"),), 1, 1)
+    check(
+        "an agency acts with the keys that it has just set",
+        "insufficient_signatures",
+        "police",
+        new_keys,
+        cancel(order),
+    )
+
+
 def _lifting(script: Script) -> None:
     check = script.check
     until_ms = _start_afresh(script)
@@ -161,37 +196,7 @@ def _lifting(script: Script) -> None:
         cancel(first),
         signers=desk,
     )
-
-    script.section = "3.3"
-    check(
-        "an actor that has just left an agency still belongs to it",
-        "not_organisation_admin",
-        "officer+bank",
-        AdoptAccount(address("bank"), "bank", address("officer")),
-        cancel(first),
-    )
-    check(
-        "an actor that has just joined an agency does not yet belong to it",
-        "not_party",
-        "carol+police",
-        AdoptAccount(address("police"), "police", address("carol")),
-        cancel(first),
-    )
-    check(
-        "a second account that has just moved has its new sponsor",
-        "not_organisation_admin",
-        "police+customs+surveyor",
-        AdoptAccount(address("customs"), "customs", address("surveyor")),
-        _hold("alice", until_ms, second="surveyor"),
-    )
-    new_keys = SetKeys(None, (key_weight("police 2"),), 1, 1)
-    check(
-        "an agency acts with the keys that it has just set",
-        "insufficient_signatures",
-        "police",
-        new_keys,
-        cancel(first),
-    )
+    _after_earlier_operations(script, first, until_ms)
 
     script.section = "4.7"
     check("the first agency lifts, and second is ignored", "ok", "police", cancel(first, "mallory"))
