@@ -83,7 +83,7 @@ spec:
             - {name: p2p, containerPort: 26100}
             - {name: http, containerPort: 26101}
           resources: {{ toJson $values.resources }}
-          # After a crash, a node needs about 5 s per million records to start, and a restart would begin that work
+          # After a crash, a node needs 5 to 7 s per million records to start, and a restart would begin that work
           # again. The probe therefore waits for a day.
           startupProbe:
             httpGet: {path: /healthz, port: http}
