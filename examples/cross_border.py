@@ -79,12 +79,12 @@ class Payment:
     def find(self) -> mbi.Settlement | None:
         """Find the settlement by the giver's idempotency key. Ignore one with other terms."""
         try:
-            anchor = self.client.get(f"/v1/anchors/{self.leg.giver}", reference=self.reference)
+            used = self.client.get(f"/v1/idempotency-keys/{self.leg.giver}", key=self.reference)
         except mbi.ApiProblem as problem:
             if problem.status == 404:
                 return None
             raise
-        receipt = self.client.receipt(anchor["transaction"])
+        receipt = self.client.receipt(used["transaction_id"])
         for event in receipt.events if receipt else ():
             if event.type == "leg_proposed":
                 found = self.client.settlement(event.data["settlement"])

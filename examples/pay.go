@@ -33,10 +33,7 @@ func main() {
 	transfer := object{"type": "transfer", "to": os.Args[3], "asset": "issuer/MYR", "amount": os.Args[4]}
 	idempotencyKey := os.Args[5]
 
-	var prepared struct {
-		Sender, Message, Prefix string
-		RequestHash             string `json:"request_hash"`
-	}
+	var prepared struct{ Message, Prefix string }
 	call(api+"/transactions/prepare", object{
 		"public_key":      hex.EncodeToString(key.Public().(ed25519.PublicKey)),
 		"operations":      []object{transfer},
@@ -45,43 +42,43 @@ func main() {
 	signature := ed25519.Sign(key, must(hex.DecodeString(prepared.Message)))
 
 	var outcome struct {
-		ID, Status, Code string
-		Height           int64
+		ID, Status string
+		OriginalID string `json:"original_id"`
 	}
 	signed := object{"tx": prepared.Prefix + hex.EncodeToString(signature)}
-	call(api+"/transactions?wait=finalized&timeout=30", signed, &outcome)
+	response := call(api+"/transactions?wait=finalized&timeout=30", signed, &outcome)
 
 	// HTTP status 200 does not mean that the payment succeeded.
-	switch {
-	case outcome.Status == "finalized":
+	switch outcome.Status {
+	case "finalized":
 		fmt.Println("paid in", outcome.ID)
-	case outcome.Code == "anchor_exists":
-		var anchor struct{ Document, Transaction string }
-		query := fmt.Sprintf("?reference=%s&min_height=%d", idempotencyKey, outcome.Height)
-		call(api+"/anchors/"+prepared.Sender+query, nil, &anchor)
-		if anchor.Document != prepared.RequestHash {
-			log.Fatal("the key was used for a different request")
-		}
-		fmt.Println("paid earlier in", anchor.Transaction)
+	case "duplicate":
+		fmt.Println("paid earlier in", outcome.OriginalID)
 	default:
-		log.Fatalf("transaction %s: %s %s", outcome.ID, outcome.Status, outcome.Code)
+		fail(string(response))
 	}
 }
 
-// call posts a JSON body, or sends a GET request if the body is nil, and decodes the response.
-func call(url string, body object, result any) {
+// call posts a JSON body, decodes the response into result, and returns the response's text.
+func call(url string, body object, result any) []byte {
 	client := http.Client{Timeout: time.Minute}
-	var response *http.Response
-	if body == nil {
-		response = must(client.Get(url))
-	} else {
-		response = must(client.Post(url, "application/json", bytes.NewReader(must(json.Marshal(body)))))
+	response, err := client.Post(url, "application/json", bytes.NewReader(must(json.Marshal(body))))
+	if err != nil {
+		fail(err.Error())
 	}
 	defer response.Body.Close()
-	text := must(io.ReadAll(response.Body))
-	if response.StatusCode >= 300 || json.Unmarshal(text, result) != nil {
-		log.Fatalf("%s: %s", response.Status, text)
+	text, err := io.ReadAll(response.Body)
+	if err != nil || response.StatusCode >= 300 || json.Unmarshal(text, result) != nil {
+		fail(fmt.Sprintf("%s: %s", response.Status, text))
 	}
+	return text
+}
+
+// fail ends the program. A pending, failed or rejected attempt does not show that nothing is paid.
+func fail(reason string) {
+	log.Println(reason)
+	log.Println("Not confirmed. An attempt with this idempotency key may have paid, or may still pay.")
+	log.Fatal("Inspect the original_id if there is one. Otherwise repeat with the same key.")
 }
 
 // loadKey reads an unencrypted key file, such as one that `mbi keys export --out` has written.

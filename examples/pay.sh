@@ -10,8 +10,14 @@ url=${1%/} key_file=$2 to=$3 amount=$4 idempotency_key=$5
 message=$(mktemp)
 trap 'rm "$message"' EXIT
 
-fail() { echo "$1" >&2; exit 1; }
-call() { response=$(curl -sS --fail-with-body "$@") || fail "$response"; }
+# A pending, failed or rejected attempt does not show that nothing is paid.
+fail() {
+    echo "$response" >&2
+    echo "Not confirmed. An attempt with this idempotency key may have paid, or may still pay." >&2
+    echo "Inspect the original_id if there is one. Otherwise repeat with the same key." >&2
+    exit 1
+}
+call() { response=$(curl -sS --fail-with-body "$@") || fail; }
 field() { printf '%s' "$response" | jq -r ".$1"; }
 
 public_key=$(openssl pkey -in "$key_file" -pubout -outform DER | tail -c 32 | xxd -p -c 64)
@@ -19,19 +25,15 @@ request=$(jq -n --arg key "$public_key" --arg to "$to" --arg amount "$amount" \
     --arg id "$idempotency_key" '{public_key: $key, idempotency_key: $id,
     operations: [{type: "transfer", to: $to, asset: "issuer/MYR", amount: $amount}]}')
 call "$url/v1/transactions/prepare" --json "$request"
-sender=$(field sender) prefix=$(field prefix) request_hash=$(field request_hash)
+prefix=$(field prefix)
 
 field message | xxd -r -p >"$message"
 signature=$(openssl pkeyutl -sign -rawin -inkey "$key_file" -in "$message" | xxd -p -c 64)
 call "$url/v1/transactions?wait=finalized&timeout=30" --json "{\"tx\": \"$prefix$signature\"}"
 
 # HTTP status 200 does not mean that the payment succeeded.
-if [ "$(field status)" = finalized ]; then
-    echo "paid in $(field id)"
-elif [ "$(field code)" = anchor_exists ]; then
-    call "$url/v1/anchors/$sender?reference=$idempotency_key&min_height=$(field height)"
-    [ "$(field document)" = "$request_hash" ] || fail "the key was used for a different request"
-    echo "paid earlier in $(field transaction)"
-else
-    fail "$response"
-fi
+case $(field status) in
+    finalized) echo "paid in $(field id)" ;;
+    duplicate) echo "paid earlier in $(field original_id)" ;;
+    *) fail ;;
+esac

@@ -80,6 +80,7 @@ def check_and_sign(client: mbi.Client, text: str, agreed: Payment, key: mbi.Sign
         received.sender == expected.sender
         and received.operations == expected.operations
         and received.memo == expected.memo
+        and received.idempotency_key == expected.idempotency_key  # Or it could pay twice.
         and received.until <= expected.until + timedelta(minutes=5)  # Clocks differ a little.
     )
     if not is_agreed_payment:
@@ -88,7 +89,10 @@ def check_and_sign(client: mbi.Client, text: str, agreed: Payment, key: mbi.Sign
 
 
 def pay(client: mbi.Client, payment: Payment, keys: list[mbi.Key]) -> mbi.Receipt:
-    """Pass the transaction from party to party, as their systems would, and submit it."""
+    """Pass the transaction from party to party, as their systems would, and submit it.
+
+    If the payment was made earlier, this raises `mbi.DuplicateTransaction`, which names it.
+    """
     text = draft(client, payment, [key.public_key for key in keys]).to_json()
     for key in keys:
         text = check_and_sign(client, text, payment, key)

@@ -108,7 +108,7 @@ class InvalidText(InvalidValueError):
 
 
 class InvalidName(InvalidValueError):
-    """An organisation id, asset id or reference does not match its required pattern."""
+    """An id, a reference or an idempotency key does not match its required pattern."""
 
 
 class InvalidField(InvalidValueError):
@@ -144,6 +144,10 @@ class InvalidSigners(TransactionError):
 
 class InvalidSignature(TransactionError):
     """A signature failed verification."""
+
+
+class OperationsMissing(TransactionError):
+    """A transaction without operations must have an idempotency key and no memo."""
 
 
 class InvalidOperation(TransactionError):

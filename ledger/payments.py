@@ -66,11 +66,11 @@ def apply_ordinary_payment(
         The event, and the new balances of the sender and the receiver. The result is None for any
         other transaction, and the context is then unchanged.
     """
-    transfer = transaction.operations[0]
-    if type(transfer) is not Transfer:
-        return None
     sender = ordinary_sender(transaction, context, context.time_ms)
     if sender is None:
+        return None
+    transfer = transaction.operations[0]
+    if type(transfer) is not Transfer:
         return None
 
     # Each lookup inlines `context.record`, to save a call: it tries the records that this block has

@@ -109,6 +109,7 @@ TIME_TEXT_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999, which is the last time that RFC 3339 can express."""
 UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
+_ANCHOR_REFERENCE = re.compile(ANCHOR_REFERENCE_PATTERN, re.ASCII)
 _ORGANISATION_ID = re.compile(ORGANISATION_PATTERN)
 _ASSET_ID = re.compile(f"({ORGANISATION_PATTERN})/({ASSET_CODE_PATTERN})")
 
@@ -123,8 +124,18 @@ def validate_organisation_id(text: str) -> None:
 
 def validate_anchor_reference(text: str) -> None:
     """Raise InvalidName unless ``text`` is a well-formed reference of an anchor."""
-    if re.fullmatch(ANCHOR_REFERENCE_PATTERN, text) is None:
+    if _ANCHOR_REFERENCE.fullmatch(text) is None:
         raise InvalidName(f"expected a reference matching {ANCHOR_REFERENCE_PATTERN}, got {text!r}")
+
+
+def validate_idempotency_key(text: str) -> None:
+    """Raise InvalidName unless ``text`` is an idempotency key, which has a reference's form."""
+    if _ANCHOR_REFERENCE.fullmatch(text) is None:
+        raise InvalidName(
+            "expected an idempotency key of 1 to 64 letters, digits and the characters . _ : / - "
+            f"that begins with a letter or digit, got {text[:80]!r}; for any other id, use its "
+            "SHA-256 hash in hex"
+        )
 
 
 def validate_title_reference(text: str) -> None:

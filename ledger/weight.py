@@ -34,6 +34,8 @@ INSERT_WEIGHT: Final = 40
 AUTHORITY_WEIGHT: Final = 15
 """Checking that an account has signed. At worst, the account has 16 keys, and each is looked up
 among the 32 signatures that a transaction can carry."""
+IDEMPOTENCY_KEY_WEIGHT: Final = 40
+"""Looking up an idempotency key, and storing and indexing its entry."""
 
 TRANSACTION_WEIGHT_MAX: Final = 250_000
 """The limit on a transaction's weight, which is enough for 100 operations with 16 keys each. A

@@ -25,6 +25,7 @@ require_own_packages()
 
 from mbi.errors import (  # noqa: E402 - this imports `ledger`, so the check comes first
     ApiProblem,
+    DuplicateTransaction,
     IdempotencyConflict,
     IntegrityViolation,
     MbiError,
@@ -81,6 +82,7 @@ __all__ = [
     "AsyncClient",
     "Client",
     "Deposit",
+    "DuplicateTransaction",
     "Event",
     "IdempotencyConflict",
     "IntegrityViolation",

@@ -62,7 +62,7 @@ HEADER = (
 CERTIFICATE = (int, int, int, int, (int, HASH), bytes, bytes)
 SET_CHANGE = (HEADER, CERTIFICATE, [(str, str, int, HASH, HASH)])
 PATH = [bytes]
-TRANSACTION = (ANY, ANY, ANY, ANY, ANY, ANY, [HASH], [SIGNATURE])
+TRANSACTION = (ANY, ANY, ANY, ANY, ANY, ANY, ANY, [HASH], [SIGNATURE])
 TRANSACTION_CLAIM_TAG = 1
 STATE_CLAIM_TAG = 2
 CLAIM = {
@@ -85,7 +85,7 @@ HEADER_NEXT_VALIDATOR_SET_HASH = 15
 HEADER_PREVIOUS_BOUNDARY_HASH = 16
 VALIDATOR_CHAMBER = 2
 VALIDATOR_CONSENSUS_KEY = 3
-TRANSACTION_SIGNERS = 6
+TRANSACTION_SIGNERS = 7
 RECEIPT_TRANSACTION_ID = 0
 RECEIPT_CODE = 2
 
@@ -515,6 +515,8 @@ def main(proof_file: str, genesis_file: str, chain_id: str, *checkpoints: str) -
     data = Path(proof_file).read_bytes()
     facts = check_proof(data, bytes.fromhex(chain_id), validators, trusted_hashes)
     print(json.dumps(facts, default=bytes.hex, indent=1))
+    if facts.get("code") == "idempotency_duplicate":
+        sys.exit("proven: the transaction had no effect, because it repeats an earlier request")
     if facts.get("code", "ok") != "ok" or facts.get("present") is False:
         sys.exit("proven: the transaction failed, or the record does not exist")
 

@@ -11,7 +11,8 @@ The numbers in this tree are the exit codes. An error without one has the code o
     ├── IntegrityViolation   5  a node's data fails verification
     └── OperationFailed      1  the node rejected the request, or the transaction failed
         ├── ApiProblem          the HTTP API returned a problem document (RFC 9457)
-        ├── TransactionError    the request certainly had no effect
+        ├── DuplicateTransaction    an earlier transaction has carried out the same request
+        ├── TransactionError    this attempt certainly had no effect
         │   ├── TransactionRejected    no node accepted the transaction
         │   ├── TransactionFailed      the transaction is in a final block, but broke a rule
         │   └── IdempotencyConflict    the idempotency key belongs to a different request
@@ -142,8 +143,30 @@ class ApiProblem(OperationFailed):
         self.request_id = request_id
 
 
+class DuplicateTransaction(OperationFailed):
+    """A signed transaction repeats a request that an earlier one has carried out.
+
+    It is not a new payment to its receiver. It is no :class:`TransactionError` either, because the
+    payment was made, and must be neither refunded nor signed again.
+    """
+
+    code = "idempotency_duplicate"
+
+    def __init__(self, transaction_id: str, original_id: str) -> None:
+        super().__init__(
+            f"transaction {transaction_id} is a duplicate and has no effect: transaction "
+            f"{original_id} carried out the same request earlier; do not sign it again"
+        )
+        self.original_id = original_id
+        """The id of the transaction that carried out the request, in hex."""
+
+
 class TransactionError(OperationFailed):
-    """A request certainly had no effect."""
+    """This attempt of a request certainly had no effect.
+
+    An earlier attempt whose outcome was unknown may still succeed. Before you refund such a
+    request, call :meth:`mbi.Account.give_up`.
+    """
 
     code = "transaction_error"
 
@@ -168,9 +191,10 @@ class TransactionFailed(TransactionError):
 
 
 class IdempotencyConflict(TransactionError):
-    """The idempotency key was already used for a different request.
+    """The idempotency key was already used for a different request, or was given up.
 
-    ``transaction_id`` identifies the transaction of that earlier request.
+    ``transaction_id`` identifies the transaction that used the key. Inspect it before you use
+    another key, because it may be the same payment.
     """
 
     code = "idempotency_conflict"

@@ -42,17 +42,16 @@ class Event:
 class Receipt:
     """The record of a request that has taken effect and is final."""
 
-    id: str | None
-    """The transaction id in hex. It is None only if ``replayed`` is true and the node does not have
-    the earlier transaction: either the node has deleted that old block, or the idempotency key was
-    already recorded in the network's initial state."""
+    id: str
+    """The transaction id in hex."""
     height: int | None
-    """The height of the transaction's block. It is None if ``id`` is None."""
+    """The height of the transaction's block. It is None if the node knows the transaction only by
+    its idempotency key: the node has pruned that block, or the key came with the genesis."""
     replayed: bool = False
     """Whether an earlier request with the same idempotency key had already taken effect. The other
     fields then describe that earlier transaction."""
     events: tuple[Event, ...] = field(default=(), repr=False)
-    """The effects of the operations, in order. The tuple is empty if ``id`` is None."""
+    """The effects of the operations, in order. The tuple is empty if ``height`` is None."""
 
     @property
     def settlement_id(self) -> str:

@@ -94,6 +94,8 @@ class ConsensusRunner:
             spawned_keys: The keys of those tasks that are still running.
         """
         self._driver = driver
+        self.halt_reason: str | None = None
+        """The reason why the engine has halted, or None while it has not."""
         self._home = home
         self._writer = writer
         self._network = network
@@ -259,7 +261,7 @@ class ConsensusRunner:
         self.post(ports.TimerFired(timer))
 
     def _halt(self, effect: ports.Halt) -> None:
-        """Save the evidence for a halt and leave the network. The node keeps serving HTTP reads.
+        """Save the evidence for a halt and leave the network. HTTP then only explains the halt.
 
         The engine halts when it detects a safety violation, for example because a second process
         is running with this validator's keys. Peers keep one connection per node id, so if this
@@ -268,6 +270,7 @@ class ConsensusRunner:
         The halt is recorded in the home directory, so that a supervisor's restart cannot make the
         node vote again.
         """
+        self.halt_reason = effect.reason
         path = self._home.path / f"halt-{now_ms()}.json"
         path.write_text(json.dumps(asdict(effect), default=_to_json, indent=2))
         self._home.record_halt(effect.reason, evidence=path)

@@ -44,6 +44,9 @@ class Cursor(Protocol):
     def at_or_before(self, key: bytes, /) -> tuple[bytes, bytes]:
         """Return the entry with the greatest key <= ``key``. At worst, that is ``LOWEST_KEY``."""
 
+    def get(self, key: bytes, /) -> bytes | None:
+        """Return the value of a key, or None if the key does not exist."""
+
 
 class KeyValueStore(Protocol):
     """An ordered map from bytes to bytes. Reading corrupt data raises ``StoreCorrupt``."""

@@ -64,8 +64,10 @@ TABLE_BYTES: Final = 8 * 1024 * 1024
 """Size of a table file. It is above the default of 2 MB, so that more of the database fits into the
 :data:`OPEN_FILES_MAX` files that can be open at once."""
 
-OPEN_FILES_MAX: Final = 256
-"""Maximum number of files that the database keeps open. Sockets need file descriptors too."""
+OPEN_FILES_MAX: Final = 1000
+"""Maximum number of files that the database keeps open. A lookup in a table that is not open costs
+hundreds of microseconds. LevelDB maps up to 1,000 tables per process into memory, and these hold no
+file descriptor. Each further open table would take one away from the sockets."""
 
 COMPACTION_NICENESS: Final = 6
 """Nice value of the compaction thread. On a busy machine it gets a quarter of a normal thread's CPU
@@ -117,6 +119,15 @@ class LevelDBCursor:
             if iterator.key() != key:
                 iterator.prev()
             return iterator.item()
+        except (plyvel.Error, RuntimeError) as error:
+            raise self._convert_error(key, error) from error
+
+    def get(self, key: bytes, /) -> bytes | None:
+        """Return the value of a key, or None. This saves the step back of ``at_or_before``."""
+        iterator = self._iterator
+        try:
+            iterator.seek(key)
+            return iterator.value() if iterator.key() == key else None
         except (plyvel.Error, RuntimeError) as error:
             raise self._convert_error(key, error) from error
 

@@ -33,6 +33,9 @@ a       topic, zero byte,         empty                 Links an asset to a hold
         address or settlement id                        a settlement that locks its funds;
                                                         see ``storage.relations``
 s       state key                 StateRecord           The ledger state after the head block
+l       number of the first       [IdempotencyEntry,    Up to 16 entries of the log of used
+        entry 8                   ...]                  idempotency keys
+k       key hash 32               number 8              The key under ``l`` that has this entry
 p       page key                  digests               A page of the history tree
 v       epoch 8, view 8, kind 1   Vote                  A vote that this validator signed
 q       epoch 8, view 8, kind 1   Certificate           A certificate of a recent view
@@ -63,6 +66,7 @@ from msgspec import Struct
 
 from consensus.messages import Certificate, Proposal
 from ledger.block import BLOCK_TRANSACTIONS_MAX, Block, Header
+from ledger.idempotency import IdempotencyEntry
 from ledger.merkle import ARITY
 from ledger.state import StateRecord
 from ledger.transaction import Receipt
@@ -76,7 +80,7 @@ if TYPE_CHECKING:
 
     from storage.kv import Batch, KeyValueStore
 
-SCHEMA_VERSION: Final = 7
+SCHEMA_VERSION: Final = 8
 """Version of the layout. A database with another version is rejected at startup."""
 
 IDENTITY_KEY: Final = b"m/identity"
@@ -320,6 +324,9 @@ CHUNK_DIGESTS: Final = Table[ChunkDigests](b"g", ChunkDigests, "chunk digests")
 TOTALS: Final = Table[int](b"", int, "total")
 """The values of totals. The table has no prefix, because a :class:`Topic` already includes it."""
 STATE: Final = Table[StateRecord](b"s", StateRecord, "state record")
+IDEMPOTENCY_LOG: Final = Table[Sequence[IdempotencyEntry]](
+    b"l", list[IdempotencyEntry], "idempotency keys"
+)
 VOTES: Final = Table[Vote](b"v", Vote, "vote")
 VIEW_CERTIFICATES: Final = Table[Certificate](b"q", Certificate, "certificate")
 PROPOSALS: Final = Table[Proposal](b"o", Proposal, "proposal")
@@ -334,6 +341,7 @@ ACCOUNT_TOPIC_PREFIX: Final = TOPIC_PREFIX + bytes((_TopicKind.ACCOUNT, ADDRESS_
 SUPPLY_PREFIX: Final = TOPIC_PREFIX + bytes((_TopicKind.SUPPLY,))
 LOCKED_PREFIX: Final = TOPIC_PREFIX + bytes((_TopicKind.LOCKED,))
 HISTORY_PAGE_PREFIX: Final = b"p"
+IDEMPOTENCY_INDEX_PREFIX: Final = b"k"
 
 ENCODED_INDEXES: Final = tuple(index.to_bytes(2, "big") for index in range(BLOCK_TRANSACTIONS_MAX))
 """The 2-byte encoding of each transaction index in a block. A lookup in this tuple is four times as

@@ -7,10 +7,12 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from ledger.idempotency import IdempotencyEntry
 from ledger.merkle import DenseTree, Level
 from ledger.state import StateRecord, build_tree
 from ledger.values import DIGEST_BYTES, Digest
 from storage.errors import StorageError, StoreCorrupt
+from storage.idempotency import find_idempotency_entry, put_idempotency_entries
 from storage.kv import prefix_end
 from storage.relations import put_relations
 from storage.schema import (
@@ -42,9 +44,9 @@ class StateStore:
         self._cursor = store.cursor()
 
     def refresh(self) -> None:
-        """Make the blocks that were written so far visible to ``predecessor``.
+        """Make the blocks that were written so far visible to the lookups.
 
-        Its calls share a cursor, because creating one costs more than a lookup.
+        They share a cursor, because creating one costs more than a lookup.
         """
         self._cursor = self._store.cursor()
 
@@ -60,6 +62,10 @@ class StateStore:
             raise self.damage_at(key)
         found_key = full_key.removeprefix(STATE.prefix)
         return found_key, STATE.decode(self._store, found_key, data)
+
+    def idempotency_entry(self, key_hash: Digest) -> IdempotencyEntry | None:
+        """Return the entry of an idempotency key, or None if the key is unused."""
+        return find_idempotency_entry(self._store, self._cursor, key_hash)
 
     def records(self) -> Iterator[tuple[bytes, StateRecord]]:
         """Iterate over all records in ascending order of keys."""
@@ -102,7 +108,7 @@ class StateStore:
 
 
 def put_state(batch: Batch, store: KeyValueStore, outcome: BlockOutcome) -> None:
-    """Write into a batch how a block changes the state, history tree, relations and totals.
+    """Write into a batch a block's changes to the state and to the tables that follow from it.
 
     Args:
         batch: The batch to add to.
@@ -115,6 +121,7 @@ def put_state(batch: Batch, store: KeyValueStore, outcome: BlockOutcome) -> None
         put(prefix + key, encode(record))
     for key, page in outcome.history_writes:
         put(HISTORY_PAGE_PREFIX + key, page)
+    put_idempotency_entries(batch, outcome.first_idempotency_number, outcome.idempotency_entries)
     put_relations(batch, outcome)
     if outcome.height == 0:
         add_to_totals(batch, store, totals_in_records(outcome.state_writes), height=None)

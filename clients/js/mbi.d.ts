@@ -26,6 +26,8 @@ export interface Transaction {
   until_ms: number;
   operations: readonly Operation[];
   memo: string;
+  /** Leave this field out for a transaction without an idempotency key. */
+  idempotency_key?: string;
 }
 
 export interface SignedTransaction {
@@ -41,11 +43,13 @@ export interface Outcome {
   detail: string | null;
   height: number | null;
   index: number | null;
+  /** For the code `idempotency_conflict`, the transaction that used the idempotency key. */
+  original_id?: string | null;
 }
 
-/** `id` and `height` are null for a replay of a request whose block the node does not have. */
 export interface Receipt {
-  id: string | null;
+  id: string;
+  /** Null if the node could not name the block, for example because it has pruned it. */
   height: number | null;
   /** Whether an earlier call with the same idempotency key made the transaction. */
   replayed: boolean;
@@ -56,11 +60,11 @@ export interface SigningOptions {
   memo?: string;
   /** The time until the transaction expires, at most ten minutes. The default is one minute. */
   validForMs?: number;
+  /** Public text that matches `[A-Za-z0-9][A-Za-z0-9._:/-]{0,63}`, such as an invoice number. */
+  idempotencyKey?: string;
 }
 
 export interface SendingOptions extends SigningOptions {
-  /** Public text that matches `[A-Za-z0-9][A-Za-z0-9._:/-]{0,63}`, such as an invoice number. */
-  idempotencyKey?: string;
   /** Send the secret of a hash lock even if the claim may fail, which publishes the secret. */
   secretIsPublic?: boolean;
 }
@@ -83,14 +87,16 @@ export class MbiError extends Error {
   constructor(code: string, message: string, fields?: object);
   /**
    * A code of the node (`/problems` lists them), or `unreachable`, `unexpected_response`,
-   * `wrong_chain`, `idempotency_conflict`, `expiry_close` or `outcome_unknown`. An invalid argument
-   * has the code `invalid_field`.
+   * `wrong_chain`, `expiry_close` or `outcome_unknown`. An invalid argument has the code
+   * `invalid_field`.
    */
   code: string;
   /** The HTTP status, if the error is a response. */
   status?: number;
-  /** The transaction that `send` made, or for a conflict the one that used the key. */
-  transactionId?: string | null;
+  /** The transaction that `send` made. */
+  transactionId?: string;
+  /** For `idempotency_duplicate` and `idempotency_conflict`, the transaction that used the key. */
+  originalId?: string;
 }
 
 export class Client {
@@ -129,12 +135,6 @@ export function sign(
   key: Key | Signer,
   transaction: Transaction,
 ): Promise<SignedTransaction>;
-export function idempotencyRecord(
-  schema: Schema,
-  key: string,
-  operations: readonly Operation[],
-  memo: string,
-): Promise<Extract<Operation, { type: "anchor_record" }>>;
 
 export function formatAddress(bytes: Uint8Array): string;
 export function parseAddress(address: string, path?: string): Uint8Array;

@@ -128,13 +128,20 @@ const TRANSACTION_VERSION = 1;
 const YEAR_2000_MS = 946_684_800_000;
 const IDEMPOTENCY_KEY = /^[A-Za-z0-9][A-Za-z0-9._:/-]{0,63}$/;
 
-function operationsToWire(schema, operations, countMax = OPERATIONS_MAX) {
+function operationsToWire(schema, operations) {
   const anyOperation = { kind: "union", members: schema.operations };
-  const wire = toWire(operations, list(anyOperation, countMax), "operations");
+  const wire = toWire(operations, list(anyOperation, OPERATIONS_MAX), "operations");
   for (const [index, operation] of operations.entries()) {
     rejectSeconds(operation.until_ms, `operations[${index}].until_ms`);
   }
   return wire;
+}
+
+/** An empty or undefined key is an error, because paying without the key would not be safe. */
+function idempotencyKeyToWire(key, path) {
+  const isKey = typeof key === "string" && IDEMPOTENCY_KEY.test(key);
+  expect(isKey, path, `text that matches ${IDEMPOTENCY_KEY}`, key);
+  return key;
 }
 
 /** Reject a time before the year 2000. The exception is 0, which lifts a freeze. */
@@ -148,7 +155,8 @@ function rejectSeconds(timeMs, path) {
  * @param chainId The network's chain id, in hex.
  * @param key The result of {@link newKey}, or an outside signer: an object with a `publicKey` in
  *   hex and a method `sign(message)`, which returns the 64 bytes of an Ed25519 signature.
- * @param transaction Its `sender`, `nonce`, `until_ms`, `operations` and `memo`.
+ * @param transaction Its `sender`, `nonce`, `until_ms`, `operations` and `memo`, and
+ *   optionally its `idempotency_key`.
  * @returns The transaction's `id`, and its encoding with the signature as `tx`, both in hex.
  * @throws {MbiError} With the code `invalid_field`, if a field is unknown, missing or invalid.
  */
@@ -170,7 +178,9 @@ export async function sign(schema, chainId, key, transaction) {
 
 /** Validate a transaction, and return its fields without the signature and the message to sign. */
 function encodeBody(schema, chainId, signer, transaction) {
-  validateKeys(transaction, ["sender", "nonce", "until_ms", "operations", "memo"], "transaction");
+  const names = ["sender", "nonce", "until_ms", "operations", "memo", "idempotency_key"];
+  validateKeys(transaction, names, "transaction");
+  const hasKey = "idempotency_key" in transaction;
   const { sender, nonce, until_ms: untilMs, operations, memo } = transaction;
   const publicKey = toWire(signer.publicKey, BYTES_32, "key.publicKey");
   const body = [
@@ -180,29 +190,12 @@ function encodeBody(schema, chainId, signer, transaction) {
     toWire(untilMs, TIME, "until_ms"),
     operationsToWire(schema, operations),
     toWire(memo, MEMO, "memo"),
+    hasKey ? idempotencyKeyToWire(transaction.idempotency_key, "idempotency_key") : "",
     [publicKey],
   ];
   rejectSeconds(untilMs, "until_ms");
   const message = tagged("MBI-TX-v1", toWire(chainId, BYTES_32, "chainId"), pack(body));
   return { body, message, publicKey };
-}
-
-/**
- * Return the operation that records an idempotency key. It must come first in the transaction.
- * @param schema The response of `GET /v1/schema`.
- * @param key The idempotency key, such as an invoice number.
- * @param operations The transaction's other operations.
- * @param memo The transaction's memo.
- */
-export async function idempotencyRecord(schema, key, operations, memo) {
-  const isKey = typeof key === "string" && IDEMPOTENCY_KEY.test(key);
-  expect(isKey, "idempotencyKey", `text that matches ${IDEMPOTENCY_KEY}`, key);
-  const request = pack([
-    operationsToWire(schema, operations, OPERATIONS_MAX - 1),
-    toWire(memo, MEMO, "memo"),
-  ]);
-  const document = hex(await taggedHash("MBI-REQUEST-v1", request));
-  return { type: "anchor_record", reference: key, document };
 }
 
 // --- The HTTP client -----------------------------------------------------------------------------
@@ -220,9 +213,18 @@ const TIMEOUT = integer(1, 2 ** 31 - 1);
 /** The time that a settlement must have left when its secret is sent. No transaction lives longer. */
 const CLAIM_MARGIN_MS = 600_000;
 const BLANK_SECRET = "00".repeat(32);
+/** The codes after which a transaction can never take effect, even if a node has accepted it. */
+const CONCLUSIVE_CODES = ["expired", "idempotency_duplicate", "idempotency_conflict"];
 
 const isClaim = (operation) => operation.type === "affirm_settlement" && Boolean(operation.secret);
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+function conflictError(idempotencyKey, originalId) {
+  const message =
+    `the idempotency key ${idempotencyKey} was used for a different request, or was given up; ` +
+    `inspect transaction ${originalId} before you use another key`;
+  return new MbiError("idempotency_conflict", message, { originalId });
+}
 
 /** Split a URL into a base URL and an Authorization header. An error never quotes the URL. */
 function parseUrl(text) {
@@ -317,6 +319,7 @@ export class Client {
       const retryAfterMs = 1000 * Math.min(retryAfterS, RETRY_AFTER_S_MAX);
       if (!RATE_LIMIT_CODES.includes(problem.code) || retries === RATE_LIMIT_RETRIES) {
         const fields = { ...problem, status: response.status, retryAfterMs };
+        if (problem.original_id) fields.originalId = problem.original_id;
         throw new MbiError(problem.code, problem.detail, fields);
       }
       await sleep(retryAfterMs);
@@ -362,8 +365,9 @@ export class Client {
    * @param operations The operations in their JSON form, for example
    *   `{ type: "transfer", to, asset, amount: "100" }`. Amounts are strings that count the
    *   asset's smallest unit: with two decimals, "100" means 1.00.
-   * @param options `memo` is public text. `validForMs` is the time until the transaction expires.
-   *   It is measured on this device's clock, except on a development network, whose clock can move.
+   * @param options `memo` and `idempotencyKey` are public text. `validForMs` is the time until the
+   *   transaction expires. It is measured on this device's clock, except on a development network,
+   *   whose clock can move.
    */
   async sign(key, sender, operations, options = {}) {
     const { schema, chainId, transaction } = await this.#draft(sender, operations, options);
@@ -372,7 +376,7 @@ export class Client {
 
   /** Return a transaction with a nonce and an expiry, and what is needed to encode it. */
   async #draft(sender, operations, options) {
-    validateKeys(options, ["memo", "validForMs"], "options");
+    validateKeys(options, ["memo", "validForMs", "idempotencyKey"], "options");
     const { memo = "", validForMs = 60_000 } = options;
     toWire(validForMs, VALIDITY, "validForMs");
     const schema = await this.schema();
@@ -380,6 +384,9 @@ export class Client {
     const nowMs = status.dev ? status.now_ms : Date.now();
     const [nonce] = crypto.getRandomValues(new BigUint64Array(1));
     const transaction = { sender, nonce, until_ms: nowMs + validForMs, operations, memo };
+    if ("idempotencyKey" in options) {
+      transaction.idempotency_key = idempotencyKeyToWire(options.idempotencyKey, "idempotencyKey");
+    }
     return { schema, chainId: status.chain_id, transaction };
   }
 
@@ -388,11 +395,19 @@ export class Client {
    * Submitting the same transaction again is always safe: it is executed at most once.
    * @returns The outcome. Check its `status`: only `finalized` means success, and `pending` means
    *   that the transaction was not yet final when the wait ended.
-   * @throws {MbiError} If the node rejects the transaction.
+   * @throws {MbiError} If the node rejects the transaction. The code `idempotency_duplicate` means
+   *   that the transaction `originalId` carried out the request earlier: this one is not a new
+   *   payment, and the request must not be signed again.
    */
   async submit(signed) {
     validateKeys(signed, ["id", "tx"], "signed");
-    return this.request("/v1/transactions?wait=finalized", { tx: signed.tx });
+    const outcome = await this.request("/v1/transactions?wait=finalized", { tx: signed.tx });
+    if (outcome.status === "duplicate") {
+      const originalId = outcome.original_id;
+      const message = `transaction ${originalId} carried out this request earlier; do not sign it again`;
+      throw new MbiError(outcome.code, message, { originalId });
+    }
+    return outcome;
   }
 
   /**
@@ -400,56 +415,66 @@ export class Client {
    *
    * One call takes effect at most once. With an `idempotencyKey`, all calls of one sender with that
    * key together take effect at most once, from any program and at any time. A transaction that
-   * fails does not use up its key.
+   * fails does not use up its key, and does not cancel an earlier attempt that is still pending.
    *
    * A claim that fails still publishes the secret of its hash lock. A secret is therefore sent only
    * if a simulation without it succeeds, and the settlement has at least ten minutes left.
    * @param key The result of {@link newKey}, or an outside signer as for {@link sign}.
    * @param sender The address of the sending account.
    * @param operations The operations, as for {@link Client#sign}.
-   * @param options `idempotencyKey`, which is public, and the options of {@link Client#sign}.
-   *   `secretIsPublic: true` sends a secret unchecked, for the second claimant of a swap.
+   * @param options The options of {@link Client#sign}. `secretIsPublic: true` sends a secret
+   *   unchecked, for the second claimant of a swap.
    * @returns The transaction's `id` and `height`. `replayed` says that an earlier call made it.
-   * @throws {MbiError} `idempotency_conflict` if the key was used for other operations or another
-   *   memo, `outcome_unknown` if the transaction may still take effect or may have done so, or the
-   *   code with which it was rejected or failed. `transactionId` names the transaction.
+   * @throws {MbiError} `idempotency_conflict` if the transaction `originalId` used the key for
+   *   another request, `outcome_unknown` if the transaction `transactionId` may still take effect
+   *   or may have done so, or the code with which that transaction was rejected or failed.
    */
   async send(key, sender, operations, options = {}) {
     validateKeys(options, ["memo", "validForMs", "idempotencyKey", "secretIsPublic"], "options");
-    const { idempotencyKey, secretIsPublic, ...signingOptions } = options;
-    const { memo = "" } = signingOptions;
+    const { secretIsPublic, ...signingOptions } = options;
+    const { idempotencyKey, memo = "" } = signingOptions;
     const deadlineMs = performance.now() + this.#timeoutMs;
-    const schema = await this.schema();
-    operationsToWire(schema, operations);
-    // The caller could change its objects while this call waits, after the key's hash was made.
-    const allOperations = structuredClone(operations);
-    // A key that is undefined is an error, because paying without the key would not be safe.
-    const hasKey = "idempotencyKey" in options;
-    const record = hasKey && (await idempotencyRecord(schema, idempotencyKey, allOperations, memo));
-    if (hasKey) allOperations.unshift(record);
-    let holdsPrivateSecret = secretIsPublic !== true && allOperations.some(isClaim);
+    const wireOperations = operationsToWire(await this.schema(), operations);
+    // The caller could change its objects while this call waits, but all attempts must be the same.
+    const ownOperations = structuredClone(operations);
+    const encodedRequest = pack([wireOperations, toWire(memo, MEMO, "memo")]);
+    const requestHash = hex(await taggedHash("MBI-REQUEST-v1", encodedRequest));
+    const findOriginal = async () =>
+      idempotencyKey ? this.#findOriginal(sender, idempotencyKey, requestHash) : null;
+
+    let signed = await this.sign(key, sender, ownOperations, signingOptions);
+    if (secretIsPublic !== true && ownOperations.some(isClaim)) {
+      // The simulation blanks the secret, so it would take a true repeat for a conflict.
+      const earlier = await findOriginal();
+      if (earlier) return earlier;
+      try {
+        await this.#checkClaims(key, sender, ownOperations, signingOptions);
+      } catch (error) {
+        const concurrent = error.code === "idempotency_conflict" && (await findOriginal());
+        if (concurrent) return concurrent;
+        throw error;
+      }
+    }
 
     for (;;) {
-      const signed = await this.sign(key, sender, allOperations, signingOptions);
-      const earlier = hasKey && (await this.#findReceipt(sender, record, 0));
-      if (earlier) return earlier;
-      if (holdsPrivateSecret) await this.#checkClaims(key, sender, allOperations, signingOptions);
-      holdsPrivateSecret = false;
-
-      const { status, code, detail, height } = await this.#awaitOutcome(signed, deadlineMs);
+      const outcome = await this.#awaitOutcome(signed, deadlineMs, findOriginal);
+      const { status, code, detail, height, original_id: originalId } = outcome;
       if (status === "finalized") return { id: signed.id, height, replayed: false };
-      if (hasKey && code === "anchor_exists") {
-        // Another call has just used the key, unless one of the caller's own records exists.
-        const concurrent = await this.#findReceipt(sender, record, height ?? 0);
-        if (concurrent) return concurrent;
+      if (code === "idempotency_duplicate") {
+        // The outcome is certain, so a failed lookup of the height must not replace it.
+        const original = await findOriginal().catch(() => null);
+        return original ?? { id: originalId, height: null, replayed: true };
       }
+      if (code === "idempotency_conflict") throw conflictError(idempotencyKey, originalId);
       // Only an expired transaction can be replaced, because it can never be executed.
       if (code !== "expired" || performance.now() >= deadlineMs) {
         const failure = status === "failed" ? await this.#explainFailure(signed.id, height) : null;
-        const message = `the transaction did not take effect: ${failure ?? detail ?? code}`;
+        let message = `the transaction did not take effect: ${failure ?? detail ?? code}`;
+        if (idempotencyKey) message += "; this does not cancel other attempts with the same key";
         throw new MbiError(code, message, { transactionId: signed.id });
       }
       await sleep(RESUBMIT_AFTER_MS);
+      signed = await this.sign(key, sender, ownOperations, signingOptions);
     }
   }
 
@@ -487,41 +512,54 @@ export class Client {
     }
   }
 
-  /** Return the receipt of the transaction that used an idempotency key, or null if none did. */
-  async #findReceipt(sender, { reference, document }, heightMin) {
-    const query = new URLSearchParams({ reference, min_height: heightMin });
-    const anchor = await this.request(`/v1/anchors/${sender}?${query}`).catch((error) => {
+  /**
+   * Return the receipt of the transaction that used an idempotency key, or null if none did.
+   * Throw `idempotency_conflict` if that transaction made another request.
+   */
+  async #findOriginal(sender, idempotencyKey, requestHash) {
+    const query = new URLSearchParams({ key: idempotencyKey });
+    const entry = await this.request(`/v1/idempotency-keys/${sender}?${query}`).catch((error) => {
       if (error.code === "not_found") return null;
       throw error;
     });
-    if (anchor === null) return null;
-    if (anchor.document !== document) {
-      const message = `the idempotency key ${reference} was already used for a different request`;
-      throw new MbiError("idempotency_conflict", message, { transactionId: anchor.transaction });
-    }
-    return { id: anchor.transaction, height: anchor.height, replayed: true };
+    if (entry === null) return null;
+    const { transaction_id: id, height } = entry;
+    if (entry.request_hash !== requestHash) throw conflictError(idempotencyKey, id);
+    return { id, height, replayed: true };
   }
 
   /** Submit the same bytes until their outcome is certain, or throw `outcome_unknown`. */
-  async #awaitOutcome(signed, deadlineMs) {
+  async #awaitOutcome(signed, deadlineMs, findOriginal) {
     // Once a node may have accepted the transaction, a later rejection proves nothing.
     let mayBeAccepted = false;
     for (;;) {
       let outcome;
       let isTemporary = false;
+      let isPruned = false;
       try {
         outcome = await this.submit(signed);
         mayBeAccepted = true;
       } catch (error) {
         outcome = { status: "rejected", code: error.code, detail: error.message };
+        outcome.original_id = error.originalId;
         outcome.retryAfterMs = error.retryAfterMs;
         isTemporary = error.status === 429 || error.status === 503;
-        // The status is 410 if the node has pruned the blocks that could hold the transaction.
-        const isRejection = error.status >= 400 && error.status < 500 && error.status !== 410;
+        // The node has pruned the blocks that could hold the transaction, but it keeps used keys.
+        isPruned = error.status === 410;
+        const isRejection = error.status >= 400 && error.status < 500 && !isPruned;
         mayBeAccepted ||= !isRejection;
       }
       const isFinal = ["finalized", "failed"].includes(outcome.status);
-      if (isFinal || outcome.code === "expired") return outcome;
+      if (isFinal || CONCLUSIVE_CODES.includes(outcome.code)) return outcome;
+
+      if (isPruned) {
+        const original = await findOriginal().catch((error) => {
+          if (error.code === "idempotency_conflict") throw error;
+          return null; // The outcome is still unknown.
+        });
+        if (original?.id === signed.id) return { status: "finalized", height: original.height };
+        if (original) return { code: "idempotency_duplicate", original_id: original.id };
+      }
 
       const isLate = performance.now() >= deadlineMs;
       if (!mayBeAccepted && (isLate || !isTemporary)) return outcome;

@@ -110,7 +110,7 @@ const isCertificate = structure(
   isBytes,
 );
 const isValidator = structure(isString, isString, isInteger, isHash, isHash);
-const isTransaction = structure(...Array(6).fill(isAny), arrayOf(isHash), arrayOf(isSignature));
+const isTransaction = structure(...Array(7).fill(isAny), arrayOf(isHash), arrayOf(isSignature));
 const isTransactionClaim = structure(
   exactly(TRANSACTION_CLAIM),
   isBytes,

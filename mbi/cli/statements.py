@@ -86,7 +86,17 @@ def account_statement(
     lines = statement["items"]
     output = session.output
     output.document(statement)
-    columns = ("time", "block", "kind", "asset", "amount", "balance", "counterparty", "memo")
+    columns = (
+        "time",
+        "block",
+        "kind",
+        "asset",
+        "amount",
+        "balance",
+        "counterparty",
+        "memo",
+        "idempotency key",
+    )
     output.table(columns, map(_statement_row, lines))
     output.note(f"Lines: {len(lines)}. {statement_csv.describe_period(statement)}", style="")
 
@@ -120,6 +130,7 @@ def _statement_row(line: Mapping[str, Any]) -> list[Any]:
         grouped_units_text(int(line["balance"]), line["decimals"]),
         counterparty,
         line["memo"],
+        line["idempotency_key"],
     ]
 
 

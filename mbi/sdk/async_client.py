@@ -253,6 +253,11 @@ class AsyncAccount:
         transfer = ops.Transfer(to=to, asset=asset, amount=amount)
         return await self.send(transfer, memo=memo, idempotency_key=idempotency_key)
 
+    async def give_up(self, idempotency_key: str) -> Receipt:
+        """Make sure that a request can never take effect. See :meth:`mbi.Account.give_up`."""
+        receipt: Receipt = await self._run(self._sender.give_up(idempotency_key))
+        return receipt
+
     async def send_many(self, requests: Iterable[Request]) -> list[Receipt | TransactionError]:
         """Send each request in its own transaction. See :meth:`mbi.Account.send_many`."""
         steps = self._sender.send_many(requests)

@@ -105,6 +105,13 @@ class Client:
         are those of :meth:`Account.send`. A rejection with the reason ``expired`` means that the
         transaction can never take effect. Any other rejection applies only to this attempt: if the
         same transaction was also submitted elsewhere, it can still take effect.
+
+        The receipt is always that of this very transaction, which may have become final long ago.
+        A payee must therefore book each receipt's ``id`` only once.
+
+        Raises:
+            DuplicateTransaction: Another transaction with the same idempotency key has carried out
+                the request, so this one pays nothing.
         """
         return self._run(sending.submit(self._pool, transaction, secret_is_public=secret_is_public))
 
@@ -136,6 +143,7 @@ class Client:
         Raises:
             TransactionRejected: The simulation fails with the code in ``reason``, or the reason is
                 ``expiry_close`` because the settlement has less than ten minutes left.
+            IdempotencyConflict: A different request has used the transaction's idempotency key.
             Unreachable: The node is not ready, so the claim might wait until the expiry.
             IntegrityViolation: The node reports terms that do not match the settlement's id.
         """
@@ -169,6 +177,7 @@ class Client:
 
         Raises:
             TransactionFailed: The transaction is in a final block, but had no effect.
+            DuplicateTransaction: It is in a final block, but repeats an earlier transaction.
             OutcomeUnknown: The transaction may be in an old block that the nodes have deleted.
         """
         return self._run(queries.receipt(self._pool, transaction_id))
@@ -189,8 +198,8 @@ class Client:
 
         Returns:
             The document of ``GET /v1/transactions/{id}``. Its ``status`` is ``finalized``,
-            ``failed``, ``expired`` or ``rejected``. A transaction that this node has rejected can
-            still take effect if another node has it.
+            ``duplicate``, ``failed``, ``expired`` or ``rejected``. A transaction that this node has
+            rejected can still take effect if another node has it.
 
         Raises:
             UsageError: The id is malformed.
@@ -351,11 +360,11 @@ class Account:
         """Sign and submit one transaction, whose operations take effect together or not at all.
 
         Args:
-            *operations: From 1 to 100 operations, or at most 99 with an idempotency key.
+            *operations: From 1 to 100 operations.
             memo: Public text of at most 256 bytes.
             idempotency_key: A public name for this request, such as an invoice number. With it, the
-                request takes effect at most once, even if it is sent again. The key is recorded by
-                one additional operation (see :class:`mbi.Request`).
+                request takes effect at most once, even if it is sent again. :class:`mbi.Request`
+                gives its form.
             secret_is_public: Send the secret of a hash lock without :meth:`Client.check_claims`.
                 This is for the second claimant of a swap, who has read it on the other ledger.
 
@@ -365,8 +374,9 @@ class Account:
 
         Raises:
             UsageError: An argument is invalid, so nothing was sent.
-            TransactionError: The request had no effect. The error's ``reason`` gives the cause.
-            Unreachable: No node accepted the transaction in time, so it had no effect.
+            TransactionError: This attempt had no effect. The error's ``reason`` gives the cause. An
+                earlier attempt may still succeed, unless you call :meth:`give_up`.
+            Unreachable: No node accepted the transaction in time, so this attempt had no effect.
             OutcomeUnknown: The transaction may have taken effect, or may still do so.
         """
         request = Request(
@@ -407,6 +417,24 @@ class Account:
 
         transfer = Transfer(to=to, asset=asset, amount=amount)
         return self.send(transfer, memo=memo, idempotency_key=idempotency_key)
+
+    def give_up(self, idempotency_key: str) -> Receipt:
+        """Make sure that a request can never take effect, for example before you refund it.
+
+        This uses up the key with a transaction that has no operations (protocol section 2.8). It is
+        safe to repeat. Never give up a submitted claim of a hash lock, whose secret is already out.
+
+        Returns:
+            The receipt of giving up. No request with this key has taken effect, or ever will.
+
+        Raises:
+            IdempotencyConflict: It is too late. The error's ``transaction_id`` names the
+                transaction that has succeeded with this key.
+            OutcomeUnknown: The key may not be given up. Do not refund, and repeat this call.
+            UsageError: The key is malformed, or the nodes serve another chain.
+        """
+        receipt: Receipt = self._run(self._sender.give_up(idempotency_key))
+        return receipt
 
     def send_many(self, requests: Iterable[Request]) -> list[Receipt | TransactionError]:
         """Send each request in its own transaction, with at most 500 transactions in flight.

@@ -16,7 +16,6 @@ from dataclasses import fields, is_dataclass
 from decimal import Decimal
 from typing import Any, Final
 
-from ledger.idempotency import idempotency_record
 from ledger.json_codec import operation_from_json, validate_asset_ids
 from ledger.operation import Operation as LedgerOperation
 from ledger.transaction import OPERATIONS_MAX
@@ -31,8 +30,6 @@ _EXPONENT_MAX: Final = 100
 
 def ledger_operations(request: Request, decimals: Mapping[str, int]) -> list[LedgerOperation]:
     """Return the ledger operations to sign for a request.
-
-    If the request has an idempotency key, an operation that stores the key is added at the front.
 
     Args:
         request: The request to convert.
@@ -56,9 +53,6 @@ def ledger_operations(request: Request, decimals: Mapping[str, int]) -> list[Led
             converted = operation_from_json(document, name)
             validate_asset_ids(converted, name)
             operations.append(converted)
-        if request.idempotency_key is not None:
-            key_operation = idempotency_record(request.idempotency_key, operations, request.memo)
-            operations.insert(0, key_operation)
     return operations
 
 
@@ -68,11 +62,12 @@ def _validate_shape(request: Request) -> None:
     for operation in request.operations:
         if not isinstance(operation, ops.Operation):
             raise UsageError(f"expected an operation from mbi.ops, got {type(operation).__name__}")
-    if not isinstance(request.memo, str) or not isinstance(request.idempotency_key, str | None):
-        raise UsageError("the memo and the idempotency key must be strings")
-    count_max = OPERATIONS_MAX if request.idempotency_key is None else OPERATIONS_MAX - 1
-    if not 1 <= len(request.operations) <= count_max:
-        raise UsageError(f"expected 1 to {count_max} operations, got {len(request.operations)}")
+    if not isinstance(request.memo, str):
+        raise UsageError(f"the memo must be a string, got {type(request.memo).__name__}")
+    if not 1 <= len(request.operations) <= OPERATIONS_MAX:
+        raise UsageError(
+            f"expected 1 to {OPERATIONS_MAX} operations, got {len(request.operations)}"
+        )
 
 
 def _structure_to_json(

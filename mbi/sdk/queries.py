@@ -19,9 +19,12 @@ from typing import Any, Final
 import msgspec
 
 from ledger.errors import LedgerError
+from ledger.idempotency import IdempotencyDuplicate, request_hash
 from ledger.values import UNIX_EPOCH, units_text
 from mbi.errors import (
     ApiProblem,
+    DuplicateTransaction,
+    IdempotencyConflict,
     IntegrityViolation,
     MbiError,
     OutcomeUnknown,
@@ -33,6 +36,7 @@ from mbi.results import Event, Json, Receipt
 from mbi.sdk.pool import Call, NodePool
 from mbi.sdk.requests import validate_address
 from mbi.sdk.steps import MSGPACK, SNAPSHOT, Emit, Read, Sleep, Steps
+from mbi.sdk.transactions import Transaction
 from mbi.sdk.urls import Query
 
 SNAPSHOT_PATH: Final = "/v1/snapshot"
@@ -47,7 +51,7 @@ which begins with one. The node waits if the proof needs a block that is not fin
 POLL_FIRST_S: Final = 0.05
 """First interval between two requests for a transaction's status. It doubles each time."""
 POLL_S_MAX: Final = 1.0
-FINAL_STATUSES: Final = frozenset({"finalized", "failed", "rejected", "expired"})
+FINAL_STATUSES: Final = frozenset({"finalized", "duplicate", "failed", "rejected", "expired"})
 """The statuses that end a wait. A ``failed`` transaction is in a block, but broke a rule."""
 VALID_FOR_MS: Final = 300_000
 """The lifetime of a new transaction. Nodes accept an expiry time only if it is within the *validity
@@ -270,6 +274,8 @@ def receipt(pool: NodePool, transaction_id: str) -> Steps[Receipt | None]:
     document = yield from transaction(pool, transaction_id)
     if document["status"] == "finalized":
         return to_receipt(document)
+    if document["status"] == "duplicate":
+        raise DuplicateTransaction(transaction_id, document["original_id"])
     if document["status"] == "failed":
         raise to_failure(document)
     if may_be_pruned(document):
@@ -306,6 +312,46 @@ def wait(
             raise OutcomeUnknown(message + cause, transaction_ids=[transaction_id])
         yield Sleep(pause_s)
         pause_s = min(2 * pause_s, POLL_S_MAX)
+
+
+def used_key_outcome(pool: NodePool, attempt: Transaction) -> Steps[Json | None]:
+    """Look up a transaction's idempotency key, without showing the node the transaction.
+
+    Returns:
+        None if the transaction has no key or the key is unused. Otherwise the ``status``, ``code``,
+        ``detail`` and ``original_id`` with which a node would answer a submission.
+    """
+    key = attempt.idempotency_key
+    if key is None:
+        return None
+    entry = yield from find(pool, f"/v1/idempotency-keys/{attempt.sender}", key=key)
+    if entry is None:
+        return None
+    original_id = entry["transaction_id"]
+    own_hash = request_hash(attempt.decoded.transaction.operations, attempt.memo)
+    if entry["request_hash"] == own_hash.hex():
+        status, code = "duplicate", IdempotencyDuplicate.code
+        detail = f"transaction {original_id} has carried out this request; do not sign it again"
+    else:
+        status, code = "rejected", IdempotencyConflict.code
+        use = "given up" if entry["is_given_up"] else "used for a different request"
+        detail = f"the idempotency key {key} was {use}; inspect transaction {original_id} first"
+    return {"status": status, "code": code, "detail": detail, "original_id": original_id}
+
+
+def original_receipt(pool: NodePool, original_id: str, *, replayed: bool) -> Steps[Receipt]:
+    """Return the receipt of a transaction that is known to have used an idempotency key."""
+    document = yield from transaction(pool, original_id)
+    if document["status"] == "finalized":
+        return to_receipt(document, replayed=replayed)
+    # Its block was pruned, or the genesis took the key over from an earlier chain.
+    return Receipt(id=original_id, height=None, replayed=replayed)
+
+
+def to_conflict(outcome: Json) -> IdempotencyConflict:
+    """Return the exception for an outcome with the code ``idempotency_conflict``."""
+    code = outcome["code"]
+    return IdempotencyConflict(f"{code}: {outcome['detail']}", code, outcome["original_id"])
 
 
 def to_receipt(document: Json, *, replayed: bool = False) -> Receipt:

@@ -27,7 +27,7 @@ class Request:
     """Operations that take effect together or not at all, in one transaction.
 
     Args:
-        *operations: From 1 to 100 operations, or at most 99 with an idempotency key.
+        *operations: From 1 to 100 operations.
         memo: Public text of at most 256 bytes.
         idempotency_key: A public name for this request, such as an invoice number. Of all requests
             that an account ever sends with the same idempotency key, at most one takes effect. The

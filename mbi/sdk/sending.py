@@ -9,10 +9,9 @@ rules make retries safe (ADR 0042):
    unknown.
 3. A transaction that any node may have accepted can take effect until it expires. If a later
    attempt is rejected for a reason other than expiry, the client therefore keeps trying.
-4. A transaction's first operation records the request's idempotency key on the chain, and fails if
-   the account has used that key before (``ledger.idempotency``). A request with a key is therefore
-   safe to repeat even after the application has crashed. The record is an *anchor*: a hash (its
-   ``document``) stored under a name (its ``reference``), here the request's hash under the key.
+4. Every attempt carries the request's idempotency key, and the chain lets at most one of them
+   succeed (``ledger.idempotency``). A request with a key is therefore safe to repeat even after the
+   application has crashed.
 5. A transaction with the secret of a hash lock is sent only if it is expected to succeed
    (:mod:`mbi.sdk.simulation`).
 
@@ -30,11 +29,10 @@ from typing import Final
 import msgspec
 
 from ledger.errors import Expired
-from ledger.idempotency import idempotency_record
-from ledger.instruments.anchors import AnchorExists, AnchorRecord
 from ledger.operation import Operation
 from mbi.errors import (
     ApiProblem,
+    DuplicateTransaction,
     IdempotencyConflict,
     MbiError,
     OutcomeUnknown,
@@ -70,8 +68,6 @@ class _Submission(msgspec.Struct, kw_only=True):
 
     transaction: Transaction
     """The current transaction. It has no signatures until it is about to be submitted."""
-    key_record: AnchorRecord | None
-    """The operation that records the idempotency key, if the request has one."""
     secret_is_public: bool
     """Whether the caller has turned off rule 5."""
     signers: Sequence[Signer] = ()
@@ -89,7 +85,7 @@ class _Submission(msgspec.Struct, kw_only=True):
     def is_safe_to_repeat(self) -> bool:
         """Whether the request takes effect at most once even if the caller sends it again."""
         is_signed_by_caller = not self.signers  # The caller would send the same bytes again.
-        return self.key_record is not None or is_signed_by_caller
+        return self.transaction.idempotency_key is not None or is_signed_by_caller
 
 
 class Sender:
@@ -117,18 +113,38 @@ class Sender:
                 raise UsageError(
                     f"nothing was sent, because of request {index}: {error}"
                 ) from error
-        keys = Counter(item.key_record.reference for item in submissions if item.key_record)
+        keys = Counter(item.transaction.idempotency_key for item in submissions)
         for key, count in keys.items():
-            if count > 1:
+            if key is not None and count > 1:
                 raise UsageError(f"nothing was sent, because {count} requests have the key {key}")
         _reject_shared_secrets(submissions)
         return (yield from _complete_all(self._pool, submissions))
 
+    def give_up(self, idempotency_key: str) -> Steps[Receipt]:
+        """Send the empty request, which only uses up an idempotency key."""
+        try:
+            submission = yield from self._submission((), Request(idempotency_key=idempotency_key))
+            (result,) = yield from _complete_all(self._pool, [submission])
+            return _require_receipt(result)
+        except (UsageError, IdempotencyConflict):
+            raise
+        except MbiError as error:
+            # Other errors would say that nothing happened, and so invite a refund.
+            raise OutcomeUnknown(
+                f"the idempotency key {idempotency_key} may not be given up yet, so its request "
+                f"may still take effect; do not refund it, and repeat this call: {error}"
+            ) from error
+
     def _prepare(self, request: Request) -> Steps[_Submission]:
         """Validate a request by building its transaction, which is signed only later."""
+        operations = yield from self._convert(request)
+        return (yield from self._submission(operations, request))
+
+    def _submission(self, operations: Sequence[Operation], request: Request) -> Steps[_Submission]:
         transaction = Transaction.from_operations(
-            (yield from self._convert(request)),
+            operations,
             memo=request.memo,
+            idempotency_key=request.idempotency_key,
             chain_id=(yield from queries.chain_id(self._pool)),
             sender=self.address,
             signers=[signer.public_key for signer in self._signers],
@@ -136,7 +152,6 @@ class Sender:
         )
         return _Submission(
             transaction=transaction,
-            key_record=_key_record(transaction),
             secret_is_public=request.secret_is_public,
             signers=self._signers,
             needs_signing=True,
@@ -160,13 +175,13 @@ def submit(pool: NodePool, transaction: Transaction, *, secret_is_public: bool) 
         keys = ", ".join(key.hex() for key in transaction.missing_signers)
         raise UsageError(f"transaction {transaction.id} still needs the signatures of: {keys}")
     yield from queries.require_chain(pool, transaction.chain_id)
-    submission = _Submission(
-        transaction=transaction,
-        key_record=_key_record(transaction),
-        secret_is_public=secret_is_public,
-    )
+    submission = _Submission(transaction=transaction, secret_is_public=secret_is_public)
     (result,) = yield from _complete_all(pool, [submission])
-    return _require_receipt(result)
+    receipt = _require_receipt(result)
+    if receipt.replayed:
+        # The caller may be the payee, who must not take an earlier payment for a new one.
+        raise DuplicateTransaction(transaction.id, original_id=receipt.id)
+    return receipt
 
 
 def _reject_shared_secrets(submissions: Sequence[_Submission]) -> None:
@@ -180,16 +195,6 @@ def _reject_shared_secrets(submissions: Sequence[_Submission]) -> None:
                 "lock; put all claims with that secret into one request"
             )
         seen |= own
-
-
-def _key_record(transaction: Transaction) -> AnchorRecord | None:
-    """Return the transaction's first operation if it records an idempotency key."""
-    first, *others = transaction.decoded.transaction.operations
-    if not isinstance(first, AnchorRecord):
-        return None
-    # An anchor can have other purposes. It records a key only if it holds this request's hash.
-    is_key_record = first == idempotency_record(first.reference, others, transaction.memo)
-    return first if is_key_record else None
 
 
 def _require_receipt(result: Result) -> Receipt:
@@ -252,10 +257,6 @@ class _Batch:
 
     def complete(self) -> Steps[None]:
         """Give every submission its result, or raise an error if there is no progress."""
-        # A transaction with a used idempotency key would fail, but would still be added to a block.
-        # Looking up the idempotency keys first avoids that.
-        for submission in self._submissions:
-            submission.result = yield from self._earlier_result(submission)
         # Signing in hardware can be slow, so the timeout starts only after the first signatures.
         yield from self._sign()
         yield from self._withhold_unsafe_claims()
@@ -289,6 +290,7 @@ class _Batch:
             transaction = Transaction.from_operations(
                 previous.decoded.transaction.operations,
                 memo=previous.memo,
+                idempotency_key=previous.idempotency_key,
                 chain_id=previous.chain_id,
                 sender=previous.sender,
                 signers=previous.decoded.transaction.signers,
@@ -306,8 +308,8 @@ class _Batch:
             if submission.result is None and not submission.secret_is_public:
                 try:
                     yield from check_claims(self._pool, submission.transaction)
-                except TransactionRejected as rejection:
-                    submission.result = rejection
+                except TransactionError as error:
+                    submission.result = error
 
     def _submit(self, submissions: Sequence[_Submission]) -> Steps[float]:
         """Submit transactions, and return the pause in seconds before any is submitted again."""
@@ -329,7 +331,7 @@ class _Batch:
         # Record all acceptances first, because handling another outcome can raise an error.
         for submission, outcome in zip(submissions, outcomes, strict=True):
             submission.is_accepted = outcome["status"] in ("pending", "finalized", "failed")
-            submission.may_take_effect |= submission.is_accepted or outcome["status"] == "unknown"
+            submission.may_take_effect |= outcome["status"] != "rejected"
         pause_s = 0.0
         for submission, outcome in zip(submissions, outcomes, strict=True):
             if not submission.is_accepted:
@@ -342,11 +344,15 @@ class _Batch:
         """Give the submission a result, mark it for signing, or leave it to be submitted again."""
         code = outcome["code"]
         self._last_reason = f"{code}: {outcome['detail']}"
-        if outcome["status"] == "unknown":
+        if outcome["status"] == "duplicate" or code == IdempotencyConflict.code:
+            submission.result = yield from self._final_result(submission, outcome)
+            self._extend_deadline()
+        elif outcome["status"] == "unknown":
             # The transaction is so old that it could be in a block that the node has pruned.
-            submission.result = yield from self._earlier_result(submission)
-            if submission.result is None:
+            used = yield from queries.used_key_outcome(self._pool, submission.transaction)
+            if used is None:
                 raise OutcomeUnknown(self._last_reason)
+            submission.result = yield from self._final_result(submission, used)
         elif code == Expired.code:
             # If the request was already signed again, and the new transaction expired before any
             # node accepted it, the local clock must be wrong. Signing once more would not help.
@@ -378,7 +384,7 @@ class _Batch:
             document = documents.get(transaction_id)
             if document is None:
                 document = yield from self._pool.get(f"/v1/transactions/{transaction_id}")
-            if document["status"] in ("finalized", "failed"):
+            if document["status"] in ("finalized", "duplicate", "failed"):
                 submission.result = yield from self._final_result(submission, document)
                 self._extend_deadline()
             elif document["status"] != "pending":
@@ -405,45 +411,20 @@ class _Batch:
             yield Sleep(min(RESUBMIT_PAUSE_S, self._remaining_s()))
             return True
         self._last_reason = outcome["detail"] or ""
+        if outcome["status"] == "duplicate":
+            submission.is_accepted = False  # Submitting it again gives its result without a wait.
         return bool(outcome["status"] != "pending")
 
-    def _final_result(self, submission: _Submission, document: Json) -> Steps[Result]:
-        """Return the result of an executed transaction, given the API's JSON form of it."""
-        if document["status"] == "finalized":
-            return queries.to_receipt(document)
-        earlier = None
-        if document["code"] == AnchorExists.code:
-            # Another program may have used the idempotency key since this client looked it up.
-            earlier = yield from self._earlier_result(submission)
-        return earlier or queries.to_failure(document)
-
-    def _earlier_result(self, submission: _Submission) -> Steps[Result | None]:
-        """Look up the request's idempotency key on the chain.
-
-        Returns:
-            None if the request has no key or the key is unused. Otherwise the original receipt if
-            the key was used for the same request, or a conflict if it was used for another one.
-        """
-        record = submission.key_record
-        if record is None:
-            return None
-        path = f"/v1/anchors/{submission.transaction.sender}"
-        anchor = yield from queries.find(self._pool, path, reference=record.reference)
-        if anchor is None:
-            return None
-        original_id = anchor["transaction"]
-        is_same_request = anchor["document"] == record.document.hex()  # Compare request hashes.
-        if not is_same_request:
-            where = f" in transaction {original_id}" if original_id else ""
-            message = (
-                f"{IdempotencyConflict.code}: the key {record.reference} was used for a different "
-                f"request{where}; use a new key if this request is meant to take effect too"
+    def _final_result(self, submission: _Submission, outcome: Json) -> Steps[Result]:
+        """Return the result for an outcome that no further attempt could change."""
+        if outcome["status"] == "finalized":
+            return queries.to_receipt(outcome)
+        if outcome["status"] == "duplicate":
+            original_id = outcome["original_id"]
+            is_replay = original_id != submission.transaction.id
+            return (
+                yield from queries.original_receipt(self._pool, original_id, replayed=is_replay)
             )
-            return IdempotencyConflict(message, IdempotencyConflict.code, original_id)
-        if original_id is not None:
-            document = yield from queries.transaction(self._pool, original_id)
-            if document["status"] == "finalized":
-                return queries.to_receipt(document, replayed=True)
-        # The request has taken effect, but its transaction is not available. Either its block was
-        # pruned, or the genesis took the record over from an earlier chain.
-        return Receipt(id=None, height=None, replayed=True)
+        if outcome["code"] == IdempotencyConflict.code:
+            return queries.to_conflict(outcome)
+        return queries.to_failure(outcome)

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from ledger.crypto import sha256, verify_many
 from ledger.errors import Expired
+from ledger.idempotency import IdempotencyDuplicate
 from ledger.instruments.settlements import (
     BLANK_SECRET,
     AffirmSettlement,
@@ -44,9 +45,12 @@ that lives longer, so no block can include the claim after the settlement has ex
 SUBMITTED_CODES: Final = {
     "pending": "already_pending",
     "finalized": "already_final",
+    "duplicate": "already_final",
     "failed": "already_final",
 }
 """The code of a simulation for each status of a transaction that was submitted before."""
+_EARLIER_CODES: Final = {*SUBMITTED_CODES.values(), IdempotencyDuplicate.code}
+"""The codes which say that the same operations were sent before, and may have taken effect."""
 _ENDED: Final = "the settlement has just ended"
 
 
@@ -58,25 +62,27 @@ def simulate(pool: NodePool, transaction: Transaction) -> Steps[Json]:
     body = simulation_body(decoded)
     simulation: Json = yield from queries.post(pool, SIMULATE_PATH, body, repeatable=True)
     if claims(decoded):
-        simulation = yield from _correct_for_secrets(pool, decoded, simulation)
+        simulation = yield from _correct_for_secrets(pool, transaction, simulation)
     status = yield from pool.get("/v1/status")
     until_ms = decoded.transaction.until_ms
     # A transaction that was submitted before may have taken effect. Calling it expired would invite
     # the caller to sign a replacement.
-    was_submitted = simulation["code"] in SUBMITTED_CODES.values()
+    was_submitted = simulation["code"] in _EARLIER_CODES
     if was_submitted or until_ms >= status["now_ms"]:
         return simulation
     return _failed(simulation, Expired.code, f"it was valid until {time_text(until_ms)}")
 
 
-def _correct_for_secrets(
-    pool: NodePool, decoded: DecodedTransaction, simulation: Json
-) -> Steps[Json]:
-    """Make the two checks that the node could not make, because it was given blank secrets."""
+def _correct_for_secrets(pool: NodePool, transaction: Transaction, simulation: Json) -> Steps[Json]:
+    """Make the checks that the node could not make, because it was given blank secrets."""
+    decoded = transaction.decoded
     # Blanking a secret changes the transaction's id, so the node could not recognize it.
     document = yield from pool.get(f"/v1/transactions/{decoded.id.hex()}")
     if code := SUBMITTED_CODES.get(document["status"]):
         return _failed(simulation, code, "it has already been submitted")
+    # It also changes the request, so the node would take a true repeat for a conflict.
+    if used := (yield from queries.used_key_outcome(pool, transaction)):
+        return _failed(simulation, used["code"], used["detail"])
     if not simulation["would_succeed"]:
         return simulation
     for index, claim in claims(decoded).items():
@@ -113,8 +119,11 @@ def check_claims(pool: NodePool, transaction: Transaction) -> Steps[None]:
     """Implement :meth:`mbi.Client.check_claims`."""
     if not claims(transaction.decoded):
         return
+    used = yield from queries.used_key_outcome(pool, transaction)
+    if used and used["status"] != "duplicate":
+        raise queries.to_conflict(used)
     simulation = yield from simulate(pool, transaction)
-    if simulation["code"] in SUBMITTED_CODES.values():
+    if simulation["code"] in _EARLIER_CODES:
         return  # The secret is already public, and the caller needs the outcome.
     if not simulation["would_succeed"]:
         raise _withheld(transaction, simulation["code"], simulation["detail"])

@@ -22,6 +22,7 @@ from ledger.values import (
     encode,
     format_address,
     parse_address,
+    validate_idempotency_key,
 )
 from mbi.errors import UsageError
 from mbi.results import Json
@@ -38,8 +39,8 @@ class Transaction:
     """An immutable transaction, for offline signing and for signing by several parties.
 
     One party calls :meth:`build`. Each signer reads the transaction with :meth:`from_json`, checks
-    its ``sender``, ``operations`` and ``memo``, and calls :meth:`sign`. Any party can then pass the
-    signed transaction to :meth:`mbi.Client.submit`.
+    its ``sender``, ``operations``, ``memo`` and ``idempotency_key``, and calls :meth:`sign`. Any
+    party can then pass the signed transaction to :meth:`mbi.Client.submit`.
     """
 
     def __init__(self, wire: bytes, *, chain_id: str) -> None:
@@ -82,6 +83,7 @@ class Transaction:
         return cls.from_operations(
             ledger_operations(request, decimals={}),
             memo=request.memo,
+            idempotency_key=request.idempotency_key,
             chain_id=chain_id,
             sender=sender,
             signers=signers,
@@ -94,6 +96,7 @@ class Transaction:
         operations: Sequence[Operation],
         *,
         memo: str,
+        idempotency_key: str | None,
         chain_id: str,
         sender: str,
         signers: Iterable[bytes],
@@ -103,7 +106,11 @@ class Transaction:
         public_keys = list(signers)
         if not all(isinstance(key, bytes) for key in public_keys):
             raise UsageError("expected the signers as public keys in bytes, such as key.public_key")
+        if not isinstance(idempotency_key, str | None):
+            raise UsageError(f"the idempotency key must be a string, got {idempotency_key!r}")
         with as_usage_error():
+            if idempotency_key is not None:  # On the wire, an empty text would mean no key.
+                validate_idempotency_key(idempotency_key)
             # `keys` is empty, so `sign_transaction` signs nothing. It lists the `cosigners` as the
             # signers, and fills their signatures with zeros.
             wire = sign_transaction(
@@ -115,6 +122,7 @@ class Transaction:
                 memo=memo,
                 keys=(),
                 cosigners=map(PublicKey, public_keys),
+                idempotency_key=idempotency_key or "",
             )
         return cls(wire, chain_id=chain_id)
 
@@ -171,6 +179,11 @@ class Transaction:
     def memo(self) -> str:
         """The public note, which may be empty."""
         return self.decoded.transaction.memo
+
+    @property
+    def idempotency_key(self) -> str | None:
+        """The sender's name for the request. The same payment under another key pays again."""
+        return self.decoded.transaction.idempotency_key or None
 
     @property
     def until(self) -> datetime:

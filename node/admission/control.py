@@ -78,7 +78,7 @@ QUEUE_FULL: Final = CapacityRejection(
 )
 SOURCE_PAUSED: Final = CapacityRejection(
     "too_many_rejections",
-    "this client recently submitted too many invalid or duplicate transactions; retry later",
+    "this client recently submitted too many invalid or already known transactions; retry later",
 )
 
 
@@ -352,8 +352,7 @@ class AdmissionControl:
             self._peer_waste.charge(batch.source, weight)
             return
         self._client_waste.charge(batch.source, weight)
-        if request.on_wasted is not None:
-            request.on_wasted(weight / 1_000_000)  # A unit of weight is about a microsecond.
+        request.charge_cpu_time(weight)
 
     def _reject(self, submission: Submission, rejection: CapacityRejection) -> None:
         """Reject a transaction without decoding it, and remember when it may be retried."""

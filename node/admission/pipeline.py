@@ -4,7 +4,8 @@ Transactions wait in the validation queue undecoded. They leave it in groups of 
 which is an estimate of their CPU time (``ledger.weight``). Each group passes through these steps,
 cheapest first:
 
-1. Decode and weigh each transaction, and check its nonce, expiry and sender's authority.
+1. Decode and weigh each transaction, and check its nonce, expiry and sender's authority. For a
+   client's transaction, first look up its idempotency key.
 2. Verify the signatures of the whole group together.
 3. Check any new public keys in the operations. This is expensive, so it is done only for
    transactions with valid signatures. The rest of the group does not wait for this step.
@@ -28,10 +29,11 @@ from typing import Final
 from consensus.ports import PeerId
 from ledger.block_rules import validate_weight
 from ledger.errors import InvalidSignature, LedgerError
-from ledger.execution import AdmissionRules
+from ledger.execution import AdmissionRules, find_original
+from ledger.idempotency import IdempotencyDuplicate, used_key_error
 from ledger.transaction import DecodedTransaction, decode_transaction, signature_items, wire_hash
 from ledger.values import Digest
-from ledger.weight import BLOCK_WEIGHT_MAX, size_weight
+from ledger.weight import BLOCK_WEIGHT_MAX, IDEMPOTENCY_KEY_WEIGHT, size_weight
 from node.admission.control import RETRY_AFTER_S, AdmissionControl
 from node.admission.keys import KeyValidator
 from node.admission.queue import Submission, SubmitResult
@@ -244,7 +246,13 @@ class Admission:
         rules = AdmissionRules(core.state, core.now_ms(), core.chain.head().header.time_ms)
         are_all_new = self._are_all_new(decoded)
         for submission, transaction in decoded:
-            result = None if are_all_new else self._duplicate_result(transaction)
+            result = None
+            # Gossip is exempt. A peer that admitted a repeat just before its key was used keeps it
+            # pending until it is in a block, where it gets the same answer (ADR 0049).
+            if transaction.transaction.idempotency_key and submission.batch.request is not None:
+                result = self._used_key_result(transaction)
+            if result is None and not are_all_new:
+                result = self._taken_nonce_result(transaction)
             if result is None:
                 try:
                     submission.organisation = rules.validate(transaction).organisation
@@ -280,7 +288,7 @@ class Admission:
         keys = KeyValidator(self._core.cpu_timers, slice_weight)
         while True:
             submission, transaction = await queue.get()
-            result = self._duplicate_result(transaction)
+            result = self._taken_nonce_result(transaction)
             if result is None:
                 try:
                     transaction = await keys.validate(transaction)
@@ -339,7 +347,7 @@ class Admission:
             are_all_new = self._are_all_new(candidates)
             has_room = mempool.has_ample_room(sum(item.weight for _, item in candidates))
             for submission, transaction in candidates:
-                result = None if are_all_new else self._duplicate_result(transaction)
+                result = None if are_all_new else self._taken_nonce_result(transaction)
                 if result is None and not has_room:
                     result = self._capacity_result(submission, transaction)
                 if result is not None:
@@ -365,7 +373,7 @@ class Admission:
         """Return whether the nonce keys are distinct and neither pending nor finalized.
 
         This is almost always true, and one check per group is much cheaper than calling
-        :meth:`_duplicate_result` for each transaction.
+        :meth:`_taken_nonce_result` for each transaction.
         """
         nonce_keys = {transaction.nonce_key for _, transaction in candidates}
         return (
@@ -384,7 +392,26 @@ class Admission:
             return None
         return self._reject(transaction.id, rejection.code, rejection.detail, RETRY_AFTER_S)
 
-    def _duplicate_result(self, transaction: DecodedTransaction) -> SubmitResult | None:
+    def _used_key_result(self, transaction: DecodedTransaction) -> SubmitResult | None:
+        """Return the result for a transaction whose idempotency key another one has used."""
+        original = find_original(self._core.state, transaction.transaction)
+        if original is None or original.transaction_id == transaction.id:
+            return None
+        if self._core.chain.locate_transaction(transaction.id) is not None:
+            return SubmitResult(id=transaction.id, status="finalized")  # It has its own receipt.
+        error = used_key_error(transaction.transaction, original)
+        is_duplicate = isinstance(error, IdempotencyDuplicate)
+        if not is_duplicate:
+            self.rejected[error.code] += 1
+        return SubmitResult(
+            id=transaction.id,
+            status="duplicate" if is_duplicate else "rejected",
+            code=error.code,
+            detail=str(error),
+            original_id=original.transaction_id,
+        )
+
+    def _taken_nonce_result(self, transaction: DecodedTransaction) -> SubmitResult | None:
         """Return the result for a transaction whose nonce is taken, or None if it is free."""
         pending = self._core.mempool.get_by_nonce_key(transaction.nonce_key)
         if pending is not None:
@@ -458,6 +485,11 @@ class Admission:
         # A client's batch has a request that awaits the result. A gossip batch has a peer instead.
         if batch.request is not None:
             batch.request.set_result(submission.index, result)
+            if result.status == "duplicate":
+                # Repeating a request is the intended use of its key, so it never leads to a pause.
+                weight = size_weight(len(submission.wire)) + IDEMPOTENCY_KEY_WEIGHT
+                batch.request.charge_cpu_time(weight)
+                return
         elif batch.peer is not None:
             # The peer is not at fault if this node has no room for the transaction.
             if result.code in (MEMPOOL_FULL.code, SENDER_QUOTA.code):

@@ -35,8 +35,9 @@ class SubmitResult(Struct, array_like=True, frozen=True, gc=False):
 
     id: Digest | None
     """The transaction id. None if the bytes are malformed or were rejected before decoding."""
-    status: Literal["accepted", "known", "finalized", "pruned", "rejected"]
+    status: Literal["accepted", "known", "finalized", "duplicate", "pruned", "rejected"]
     """``known`` means already pending. ``finalized`` means executed, successfully or not.
+    ``duplicate`` means that another transaction with its idempotency key made the same request.
     ``pruned`` means so old that it may have been executed in a block that this node has pruned."""
     code: str | None = None
     """The stable error code of a rejection."""
@@ -44,6 +45,8 @@ class SubmitResult(Struct, array_like=True, frozen=True, gc=False):
     """The explanation of a rejection."""
     retry_after_s: int | None = None
     """Seconds after which the same bytes may be submitted again, if the rejection is temporary."""
+    original_id: Digest | None = None
+    """The other transaction that has used the idempotency key, for a duplicate or a conflict."""
 
 
 @dataclass(slots=True, eq=False)
@@ -62,6 +65,11 @@ class ClientRequest:
     """Monotonic time after which the request no longer waits for capacity."""
     results: dict[int, SubmitResult] = field(default_factory=dict)
     """The results so far, by index in the request."""
+
+    def charge_cpu_time(self, weight: int) -> None:
+        """Count the work for a transaction that was not admitted against the client's CPU time."""
+        if self.on_wasted is not None:
+            self.on_wasted(weight / 1_000_000)  # A unit of weight is about a microsecond.
 
     def set_result(self, index: int, result: SubmitResult) -> None:
         """Record the result of one transaction, and complete the request if it was the last."""

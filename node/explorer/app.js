@@ -185,16 +185,17 @@ function Footer() {
 
 /**
  * The whole document. The page component receives the parts of the path as properties: for
- * asset/issuer/MYR, `pageName` is "asset" and `id` is "issuer/MYR". On a different chain the page
- * gets a new key, which discards all its data.
+ * asset/issuer/MYR, `pageName` is "asset" and `id` is "issuer/MYR". On a different chain, and when
+ * the node halts because its ledger may be wrong, the page gets a new key, which discards its data.
  */
 function App({ path, Page }) {
-  const { isStale, chainChanges } = useLive();
+  const { isStale, chainChanges, network } = useLive();
+  const pageKey = `${chainChanges} ${network?.state === "halted"} ${path}`;
   const [pageName, ...idSegments] = path.split("/").map(decodeSegment);
   return html`
     <${Header} path=${path} />
     <main id="content" class=${isStale ? "stale" : ""} tabindex="-1">
-      <${Page} key="${chainChanges} ${path}" pageName=${pageName} id=${idSegments.join("/")} />
+      <${Page} key=${pageKey} pageName=${pageName} id=${idSegments.join("/")} />
     </main>
     <${Footer} />`;
 }

@@ -20,7 +20,7 @@ export const live = {
   status: null,
   /** The latest state of consensus, as /v1/consensus shows it, or null until it has arrived. */
   network: null,
-  /** The most recent blocks, newest first. */
+  /** The most recent blocks, newest first. A halted node serves none. */
   blocks: [],
   /** The device's time at the last successful poll, or 0 before the first one. */
   updatedMs: 0,
@@ -95,6 +95,7 @@ async function isSameChain(status, blocks) {
   if (status.chain_id !== live.status.chain_id) return false;
   const [shown] = live.blocks;
   const [latest] = blocks;
+  if (!shown || !latest) return true; // The node is halted, or it was.
   if (latest.height < shown.height) {
     // Another node behind the same load balancer can be behind, and so can a restored node.
     const isCatchingUp = status.network_height >= shown.height;
@@ -114,7 +115,7 @@ async function isSameChain(status, blocks) {
 
 async function poll() {
   const [status, network] = await Promise.all([request("/v1/status"), request("/v1/consensus")]);
-  const blocks = await fetchBlocks(status);
+  const blocks = network.state === "halted" ? [] : await fetchBlocks(status);
   const chainChanges = live.chainChanges + ((await isSameChain(status, blocks)) ? 0 : 1);
   followClock(status);
   // This also causes the redraw that advances relative times such as "3 s".

@@ -228,7 +228,7 @@ function describePurchase(legs, decimals) {
   return [...sentence, ",", "including", ...shares];
 }
 
-// --- Transactions that are pending or have failed ------------------------------------------------
+// --- Transactions without events -----------------------------------------------------------------
 
 /** For each operation type, a function that returns the words after "alice could not". */
 const OPERATION_PHRASES = {
@@ -270,34 +270,35 @@ const OPERATION_PHRASES = {
 /** The words before such a phrase, by transaction status. Any other status gets "could not". */
 const AUXILIARY_VERBS = { pending: "is waiting to", finalized: "did" };
 
-function describeOperation(operation, transaction) {
-  const [verb, ...rest] = OPERATION_PHRASES[operation.type](operation);
-  const auxiliary = AUXILIARY_VERBS[transaction.status] ?? "could not";
-  return [account(operation.source ?? transaction.sender), `${auxiliary} ${verb}`, ...rest];
+/** Describe a transaction by its first operation. One without any gives up its idempotency key. */
+function describeRequest(transaction) {
+  const { status, operations, sender } = transaction;
+  const [operation] = operations;
+  const subject = account(operation?.source ?? sender);
+  const key = `the idempotency key “${transaction.idempotency_key}”`;
+  if (!operation && status === "finalized") return [subject, "gave up", key];
+
+  const phrase = operation ? OPERATION_PHRASES[operation.type](operation) : ["give up", key];
+  if (status === "duplicate") {
+    const original = html`<a href="tx/${transaction.original_id}">an earlier request</a>`;
+    return [subject, "sent a duplicate", "of", original, "to", ...phrase];
+  }
+  const [verb, ...rest] = phrase;
+  return [subject, `${AUXILIARY_VERBS[status] ?? "could not"} ${verb}`, ...rest];
 }
 
 // --- Whole transactions --------------------------------------------------------------------------
 
-/**
- * Leave out a record that precedes other operations or events. It normally holds an idempotency
- * key or an invoice number, and says nothing about what the transaction does.
- */
-function withoutLeadingRecord(items) {
-  const hasRecord = items.length > 1 && ["anchor_record", "anchored"].includes(items[0].type);
-  return hasRecord ? items.slice(1) : items;
-}
-
 /** Return the event that best summarizes a transaction, or undefined if it has no events. */
 function mainEvent({ events }) {
-  const candidates = withoutLeadingRecord(events);
-  const delivery = candidates.find(({ type }) => type === "delivered");
+  const delivery = events.find(({ type }) => type === "delivered");
   // What a transaction does with a new asset says more than the asset's creation.
-  return delivery ?? candidates.find(({ type }) => type !== "asset_created") ?? candidates[0];
+  return delivery ?? events.find(({ type }) => type !== "asset_created") ?? events[0];
 }
 
 /** Count the operations that the sentence about `event` omits. One settlement counts as one. */
 function countOtherOperations(event, transaction) {
-  const operations = withoutLeadingRecord(transaction.operations);
+  const { operations } = transaction;
   const isAboutOneSettlement =
     event?.type === "delivered" &&
     transaction.events.every(({ settlement }) => !settlement || settlement === event.settlement);
@@ -327,7 +328,7 @@ export function Sentence({ transaction, isRow = false }) {
   const event = mainEvent(transaction);
   const parts = event
     ? EVENT_SENTENCES[event.type](event, transaction)
-    : describeOperation(withoutLeadingRecord(transaction.operations)[0], transaction);
+    : describeRequest(transaction);
   const otherCount = countOtherOperations(event, transaction);
   const note = html` <span class="muted">(and ${formatCount(otherCount, "more operation")})</span>`;
   const href = isRow ? `tx/${transaction.id}` : null;

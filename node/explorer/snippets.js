@@ -49,8 +49,9 @@ export const SNIPPETS = [
     write: curl,
     note:
       "Paste this into a shell that has curl 7.82, OpenSSL 3, jq and xxd. Only the status " +
-      "“finalized” means success. You sign bytes that the node built, so use this method only " +
-      "with your own node, over loopback or TLS.",
+      "“finalized” means that this transaction paid, and “duplicate” that an earlier one did. " +
+      "You sign bytes that the node built, so use this method only with your own node, over " +
+      "loopback or TLS.",
   },
   {
     language: "Python",

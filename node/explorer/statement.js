@@ -145,7 +145,8 @@ function Line({ line, namesAsset }) {
   const isDebit = line.amount.startsWith("-");
   const parties = { [counterparty]: { name: line.counterparty_name } };
   const label = KIND_LABELS[line.kind];
-  const notes = [namesAsset && line.asset, counterparty && label, line.memo].filter(Boolean);
+  const key = line.idempotency_key && `Idempotency key: ${line.idempotency_key}`;
+  const notes = [namesAsset && line.asset, counterparty && label, line.memo, key].filter(Boolean);
 
   return html`<tr>
     <td><a class="row-link" href="tx/${line.transaction_id}"><time>${hoursAndMinutes}</time></a></td>

@@ -56,6 +56,7 @@ from node.errors import NodeError
 from node.home.directory import DATA, read_genesis
 from node.sync.fetches import BadResponse, decode_and_match
 from storage.chain import ChainStore, put_chunk_digests, put_receipts
+from storage.idempotency import verify_idempotency_keys
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, KeyValueStore, MemoryBatch, MemoryStore, prefix_end
 from storage.leveldb import LevelDBStore
 from storage.schema import (
@@ -399,7 +400,7 @@ def audit_home(home: Path, on_block: Callable[[int], None]) -> Report:
         Mismatch: A block breaks a rule, or stored data differs from the replay.
         HomeError: The genesis file is unusable.
         OpenError: The database cannot be opened, or belongs to another chain.
-        StoreCorrupt: A record in the database is damaged.
+        StoreCorrupt: A record is damaged, or the idempotency keys do not match the state.
     """
     genesis = read_genesis(home)
     with closing(LevelDBStore.open(home / DATA)) as store:
@@ -409,6 +410,7 @@ def audit_home(home: Path, on_block: Callable[[int], None]) -> Report:
         chain = ChainStore(store, genesis_chain_id)
         verify_chain = _verify_retained if chain.first_height else _replay_store
         report = verify_chain(genesis, store, chain, on_block)
+        verify_idempotency_keys(store)
         for _record in store.iterate(LOWEST_KEY, HIGHEST_KEY):
             pass  # Reading a record verifies its checksum.
         return report

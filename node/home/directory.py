@@ -44,6 +44,7 @@ from p2p.identity import Identity
 from storage.chain import ChainStore
 from storage.errors import replacement_advice
 from storage.files import path_exists
+from storage.idempotency import idempotency_entries
 from storage.kv import Batch, KeyValueStore
 from storage.leaf_file import LeafFile
 from storage.leveldb import LevelDBStore
@@ -392,13 +393,14 @@ def read_validator_keys(home: Path, config: NodeConfig, genesis: Genesis) -> tup
     )
 
 
-def export_genesis(home: Path, validators: tuple[Validator, ...], anchors_since_ms: int) -> Genesis:
+def export_genesis(home: Path, validators: tuple[Validator, ...], since_ms: int) -> Genesis:
     """Return the genesis of a new network that starts from the ledger state of a stopped node.
 
     The arguments after ``home`` are those of ``ledger.genesis.successor_genesis``.
 
     Raises:
-        TooLarge: The state has more records than any genesis file can hold.
+        TooLarge: The records or the idempotency keys cannot fit into a genesis file.
+        StoreCorrupt: A record or the log of idempotency keys is damaged.
         HomeError: The genesis file is unusable, or the state is damaged.
         OpenError: The database is missing or in use, or belongs to another chain.
     """
@@ -412,5 +414,10 @@ def export_genesis(home: Path, validators: tuple[Validator, ...], anchors_since_
         records = ((key, record) for key, record in entries if record is not None)
         head_ms = database.chain.head().header.time_ms
         return successor_genesis(
-            genesis, records, head_ms, validators, anchors_since_ms=anchors_since_ms
+            genesis,
+            records,
+            head_ms,
+            validators,
+            idempotency_entries=idempotency_entries(store),
+            since_ms=since_ms,
         )

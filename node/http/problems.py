@@ -4,8 +4,8 @@ Every error has a stable code, which is the name of its class in snake case. The
 two places: the subclasses of :class:`Problem` in this module, and the errors in ``ledger.errors``.
 
 ``/v1/problems`` and the explorer explain each code with the docstring of its class, so a new code
-is documented automatically. The first line of the docstring is the title. For a :class:`Problem`,
-the remaining text is the advice to the client.
+is documented automatically. The first line of the docstring is the title. Any later paragraphs are
+the advice to the client.
 """
 
 from __future__ import annotations
@@ -130,15 +130,20 @@ def problem_kinds() -> dict[str, ProblemKind]:
 
 
 def _describe_ledger_error(error: type[LedgerError]) -> ProblemKind:
-    """Explain a ledger error. The advice depends only on whether the error is permanent."""
-    title, _ = _title_and_advice(error)
+    """Explain a ledger error. Its default advice depends on whether the error is permanent."""
+    title, own_advice = _title_and_advice(error)
     is_malformed = issubclass(error, EncodingError | InvalidValueError)
-    if error.permanent:
-        advice = "This transaction can never be accepted. Correct the cause and sign a new one."
+    if own_advice:
+        advice = own_advice
+    elif error.permanent:
+        advice = (
+            "This transaction can never be accepted. Correct the cause and sign a new one, with "
+            "the same idempotency key."
+        )
     else:
         advice = (
             "If the transaction was rejected, the same bytes may be accepted later. If it failed "
-            "in a block, correct the cause and sign a new transaction."
+            "in a block, correct the cause and sign a new one, with the same idempotency key."
         )
     return ProblemKind(
         code=error.code, status=400 if is_malformed else 422, title=title, advice=advice
@@ -298,7 +303,7 @@ class SenderQuota(Problem):
 
 
 class TooManyRejections(Problem):
-    """This client recently submitted too many invalid or duplicate transactions.
+    """This client recently submitted too many invalid or already known transactions.
 
     Fix the cause of the earlier rejections, wait for the time in `Retry-After`, and submit again.
     """
@@ -362,6 +367,15 @@ class NotReady(Problem):
     """The node is not ready.
 
     The checks field of the response shows the cause. Retry later, or use another node.
+    """
+
+    status = 503
+
+
+class Halted(Problem):
+    """The node has detected a safety violation, so its copy of the ledger may be wrong.
+
+    Use another node, and check there what this node last told you. /v1/status gives the reason.
     """
 
     status = 503

@@ -65,6 +65,7 @@ from node.http.limits.connection import CONNECTION
 from node.http.problems import (
     COMMON_HEADERS,
     BadRequest,
+    Halted,
     HeightNotReached,
     InvalidCursor,
     InvalidParameter,
@@ -371,6 +372,13 @@ def _decode_cursor(request: web.Request, cursor: str) -> bytes:
 # --- Routes ---------------------------------------------------------------------------------------
 
 
+_SERVED_AFTER_HALT: Final = re.compile(
+    r"/v1/(status|consensus|peers|evidence|genesis|schema|problems.*)|/(?!v1/|dev/).*"
+)
+"""The paths that a halted node still serves. They explain its state, and do not read the ledger,
+which may differ from that of the other nodes. Paths outside the API are probes and web pages."""
+
+
 class Parameter(NamedTuple):
     """A path or query parameter of a route."""
 
@@ -452,6 +460,9 @@ class Route:
         if self._request_argument is not None:
             arguments[self._request_argument] = request
 
+        halt_reason = node.runner.halt_reason
+        if halt_reason is not None and not _SERVED_AFTER_HALT.fullmatch(self.path):
+            raise Halted(f"this node has halted ({halt_reason}); use another node")
         if "min_height" in arguments:
             await wait_for_height(node, arguments.pop("min_height"))
         # A new block becomes readable in the database (node.chain) just before node.progress is

@@ -28,6 +28,7 @@ COLUMNS: Final = (
     "counterparty_name",
     "memo",
     "settlement",
+    "idempotency_key",
 )
 
 HEADING: Final = "\ufeff" + ",".join(COLUMNS) + "\r\n"
@@ -54,6 +55,7 @@ def format_lines(lines: Iterable[Mapping[str, Any]]) -> str:
             "counterparty_name": _escape_formulas(line["counterparty_name"] or ""),
             "memo": _escape_formulas(line["memo"] or ""),
             "settlement": line["settlement"],
+            "idempotency_key": line["idempotency_key"],
         }
         for line in lines
     )

@@ -14,6 +14,8 @@ from typing import Any, Final, Literal
 from msgspec import Struct, field
 
 from ledger.errors import InvariantViolation
+from ledger.execution import find_original
+from ledger.idempotency import IdempotencyConflict, IdempotencyDuplicate, used_key_error
 from ledger.json_codec import field_types, union_members
 from ledger.movements import movements
 from ledger.registry import AnyEvent, AnyOperation, event_accounts
@@ -43,7 +45,11 @@ PAGE_BYTES: Final = 64 * 1024
 size by a factor of a thousand, so a limit on their number is not enough. This limit keeps a page to
 about 0.1 s of CPU time."""
 
-TransactionStatus = Literal["pending", "finalized", "failed", "rejected", "expired", "unknown"]
+TransactionStatus = Literal[
+    "pending", "finalized", "duplicate", "failed", "rejected", "expired", "unknown"
+]
+
+_USED_KEY_CODES: Final = (IdempotencyDuplicate.code, IdempotencyConflict.code)
 
 
 class Outcome(ResponseModel):
@@ -54,15 +60,19 @@ class Outcome(ResponseModel):
     they were decoded."""
     status: TransactionStatus
     """`pending`: waiting for a block. `finalized`: executed successfully in a final block.
-    `failed`: included in a final block, but its operations had no effect. `rejected`: not accepted
-    by this node. `expired`: not included before its `until_ms`, so it can never be executed.
-    `unknown`: this node has no record of it."""
+    `duplicate`: the transaction `original_id` carried out this request earlier, so this one has no
+    effect; do not sign the request again. `failed`: included in a final block, but its operations
+    had no effect. `rejected`: not accepted by this node. `expired`: not included before its
+    `until_ms`, so it can never be executed. `unknown`: this node has no record of it."""
     code: str | None = None
-    """The error code if the transaction failed, expired or was rejected. `/problems/CODE` explains
-    each code."""
+    """The error code if the transaction is a duplicate, failed, expired or was rejected.
+    `/problems/CODE` explains each code."""
     detail: str | None = None
     """An explanation of the error. For a pending transaction, the reason why the network is not
     finalizing transactions, if there is one."""
+    original_id: Digest | None = None
+    """The transaction that has used the idempotency key. It is set for a duplicate, and for the
+    code `idempotency_conflict`."""
     height: Height | None = None
     """The height of the block that contains the transaction."""
     index: int | None = None
@@ -111,6 +121,8 @@ class Transaction(Outcome):
     sender: Address | None = None
     memo: str | None = None
     """Public text that the sender attached."""
+    idempotency_key: str | None = None
+    """The sender's name for the request. At most one transaction of a sender succeeds with it."""
     until_ms: TimeMs | None = None
     """The expiry time: the latest block time at which the transaction can be included."""
     weight: int | None = None
@@ -133,13 +145,19 @@ class Transaction(Outcome):
 
 
 def find_outcome(node: Node, transaction_id: Digest) -> Outcome:
-    """Look up the status of a transaction, without reading or decoding the transaction itself."""
+    """Look up the status of a transaction, without describing its contents."""
     location = node.chain.locate_transaction(transaction_id)
     if location is not None:
         receipt = node.queries.receipt(location.height, location.index)
         if receipt is None:
             raise InvariantViolation("chain_index", f"block {location.height} has no receipts")
-        return Outcome(**_final_outcome_fields(receipt, location))
+        fields = _final_outcome_fields(receipt, location)
+        if receipt.code in _USED_KEY_CODES:  # Only the transaction itself has the key.
+            block = node.chain.require_executed(location.height)
+            wire = node.queries.transaction(block, location.index).wire
+            decoded = decode_transaction(node.chain_id, wire, validate_keys=False)
+            fields |= _explanation_fields(node, decoded, receipt)
+        return Outcome(**fields)
     if node.mempool.get_by_id(transaction_id) is not None:
         return Outcome(id=transaction_id, status="pending", detail=node.readiness.reason)
     dropped = node.mempool.drop_reason(transaction_id)
@@ -157,11 +175,11 @@ def find_outcome(node: Node, transaction_id: Digest) -> Outcome:
 
 def _final_outcome_fields(receipt: Receipt, location: Location) -> dict[str, Any]:
     """Return the fields of :class:`Outcome` for a transaction in a final block."""
-    succeeded = receipt.code == OK_CODE
+    statuses = {OK_CODE: "finalized", IdempotencyDuplicate.code: "duplicate"}
     return {
         "id": receipt.transaction_id,
-        "status": "finalized" if succeeded else "failed",
-        "code": None if succeeded else receipt.code,
+        "status": statuses.get(receipt.code, "failed"),
+        "code": None if receipt.code == OK_CODE else receipt.code,
         "height": location.height,
         "index": location.index,
         "operation_index": failed_operation_index(receipt),
@@ -171,6 +189,21 @@ def _final_outcome_fields(receipt: Receipt, location: Location) -> dict[str, Any
 def failed_operation_index(receipt: Receipt) -> int | None:
     """Return the position of the operation that failed, or None if no operation failed."""
     return None if receipt.operation_index == NO_OPERATION else receipt.operation_index
+
+
+def _explanation_fields(
+    node: Node, decoded: DecodedTransaction, receipt: Receipt
+) -> dict[str, Any]:
+    """Return the fields of :class:`Outcome` that say why a final transaction had no effect."""
+    if receipt.code == OK_CODE:
+        return {}
+    if receipt.code not in _USED_KEY_CODES:
+        return {"detail": _failure_detail(decoded, receipt)}
+    original = find_original(node.state, decoded.transaction)
+    if original is None:
+        raise InvariantViolation("idempotency_index", f"the key of {decoded.id.hex()} is missing")
+    detail = str(used_key_error(decoded.transaction, original))
+    return {"detail": detail, "original_id": original.transaction_id}
 
 
 def _failure_detail(decoded: DecodedTransaction, receipt: Receipt) -> str:
@@ -215,7 +248,7 @@ def final_transactions(node: Node, height: Height, indices: Sequence[int]) -> It
         decoded = decode_transaction(node.chain_id, wire, validate_keys=False)
         yield Transaction(
             time_ms=block.header.time_ms,
-            detail=None if receipt.code == OK_CODE else _failure_detail(decoded, receipt),
+            **_explanation_fields(node, decoded, receipt),
             **_final_outcome_fields(receipt, Location(height, index)),
             **content_fields(node, decoded, receipt.events),
         )
@@ -244,6 +277,7 @@ def content_fields(
     return {
         "sender": body.sender,
         "memo": body.memo or None,
+        "idempotency_key": body.idempotency_key or None,
         "until_ms": body.until_ms,
         "weight": decoded.weight,
         "operations": body.operations,

@@ -9,9 +9,12 @@ from typing import Final
 from tests.cluster.cluster import Cluster, Node, paused
 from tests.cluster.load import RATE, Load
 from tests.cluster.waiting import wait_until
+from tests.support.wallet import SignedTransaction
 
 FILE_BYTES_MAX: Final = 128 * 1024
 """A file size limit that the database soon exceeds under load, but the node's log does not."""
+KEYS: Final = 100
+"""The number of keyed payments in each stage at the time of a crash."""
 
 
 def kill(node: Node, _: Load) -> None:
@@ -81,6 +84,34 @@ def test_no_finalized_transaction_is_lost_when_all_nodes_are_killed(cluster: Clu
     cluster.finalize_one(cluster.nodes[0])
     assert cluster.assert_equal_chains() > height_before
     cluster.assert_on_every_node(load.finalized)
+
+
+def test_keyed_payments_that_are_repeated_around_a_crash_pay_once(cluster: Cluster) -> None:
+    """When the nodes are killed, the first attempts are final, in flight or not yet sent."""
+    first, *_, observer = cluster.nodes
+    before = cluster.balance(first, "bob")
+    wallet = cluster.wallet()
+    payment = [cluster.payment()]
+
+    def sign_all() -> list[SignedTransaction]:
+        return [wallet.sign(payment, idempotency_key=f"crash-{n}") for n in range(3 * KEYS)]
+
+    attempts = sign_all()
+    final, in_flight = attempts[:KEYS], attempts[KEYS : 2 * KEYS]
+    first.api.submit_batch([attempt.wire for attempt in final])
+    cluster.wait_converged()
+    first.api.submit_batch([attempt.wire for attempt in in_flight])
+    for node in cluster.nodes:
+        node.kill()
+    cluster.start()
+
+    for node in (observer, first):
+        outcomes = node.api.submit_batch([repeat.wire for repeat in sign_all()])
+        assert "rejected" not in {outcome["status"] for outcome in outcomes}
+        assert [item["original_id"] for item in outcomes[:KEYS]] == [item.id for item in final]
+    cluster.assert_equal_chains()
+    for node in cluster.nodes:
+        assert cluster.balance(node, "bob") == before + 3 * KEYS
 
 
 def test_chain_halts_while_two_of_four_validators_are_stopped(cluster: Cluster) -> None:

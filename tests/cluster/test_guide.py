@@ -10,6 +10,7 @@ the same order, ignoring whitespace.
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import subprocess
@@ -19,6 +20,7 @@ from typing import Final
 
 import pytest
 
+from ledger.values import time_text
 from mbi import Client, Key, Receipt
 from mbi.localnet.sample import populate
 from tests.cluster.cluster import Cluster
@@ -125,12 +127,15 @@ def test_exported_genesis_carries_the_state_to_a_new_network(guide_network: Clus
     )
     alice = Key.load(guide_network.network.accounts_directory / "alice.pem")
 
-    def pay_order() -> Receipt:
+    def pay_order(key: str) -> Receipt:
         with Client(node.entry.http) as client:
             payee = guide_network.address("bob")
-            return client.account(alice).pay(payee, "1", "issuer/MYR", idempotency_key="order_17")
+            return client.account(alice).pay(payee, "1", "issuer/MYR", idempotency_key=key)
 
-    assert not pay_order().replayed
+    dropped = pay_order("order_16")
+    kept = pay_order("order_17")
+    dropped_ms, kept_ms = (node.api.transaction(each.id)["time_ms"] for each in (dropped, kept))
+    assert dropped_ms < kept_ms
     before = [mbi_json(query) for query in queries]
     validator = node.api.get("/v1/genesis")["validators"][0]
     guide_network.stop()
@@ -140,14 +145,20 @@ def test_exported_genesis_carries_the_state_to_a_new_network(guide_network: Clus
         f'[[validators]]\nname = "new"\nconsensus_key = "{validator["consensus_key"]}"\n'
         f'node_key = "{validator["node_key"]}"\n'
     )
-    mbi(f"genesis export {node.home} member.toml --out genesis.json --yes")
+    export = f"genesis export {node.home} member.toml --yes"
+    mbi(f"{export} --out genesis.json")
+    shown = mbi(f"{export} --out recent.json --drop-anchors-before {time_text(kept_ms)}")
+    assert "can pay twice" in shown.err
+    *_, last = json.loads(Path("genesis.json").read_text())["idempotency_keys"]
+    assert json.loads(Path("recent.json").read_text())["idempotency_keys"] == [last]
     for name in ("data", "signer.json"):
         (node.home / name).rename(name)
     Path("genesis.json").replace(node.home / "genesis.json")
     mbi(f"node init --home {node.home}")
     guide_network.start()
     assert mbi_json("validators")["validators"][0]["name"] == "new"
-    assert pay_order().replayed, "an idempotency key of the old chain still prevents a payment"
+    for key, original in (("order_16", dropped), ("order_17", kept)):
+        assert pay_order(key) == Receipt(id=original.id, height=None, replayed=True)
     after = [mbi_json(query) for query in queries]
     for former, now in zip(before, after, strict=True):
         assert now.get("items") == former.get("items")

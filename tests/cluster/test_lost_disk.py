@@ -295,7 +295,7 @@ def test_validator_restored_from_a_full_backup_halts(cluster: Cluster, tmp_path:
     """
     damaged, stopped, *_ = cluster.validators
     stopped.kill()
-    cluster.finalize_one(damaged)
+    identifier = cluster.finalize_one(damaged)
     with paused(damaged):
         shutil.copytree(damaged.home, tmp_path / "copy")
     for _ in range(3):
@@ -313,6 +313,22 @@ def test_validator_restored_from_a_full_backup_halts(cluster: Cluster, tmp_path:
     assert status["state"] == "halted"
     assert "behind the network" not in status["reason"]
     assert damaged.api.request("GET", "/readyz/reads").status == 503
+    # Its ledger may be wrong, so it only explains its state.
+    alice = cluster.address("alice")
+    for path in (
+        f"/v1/transactions/{identifier}",
+        f"/v1/accounts/{alice}",
+        f"/v1/idempotency-keys/{alice}?key=a",
+        "/v1/blocks/1",
+        "/v1/events",
+        "/v1/snapshot",
+    ):
+        response = damaged.api.request("GET", path)
+        assert (response.status, response.document["code"]) == (503, "halted"), path
+    assert damaged.api.submit(cluster.transfer()[1]).document["code"] == "halted"
+    for path in ("/v1/evidence", "/v1/problems/halted", "/metrics", "/"):
+        assert damaged.api.request("GET", path).status == 200, path
+    assert "halted" in mbi(f"status --node {damaged.entry.http}", None).out
 
     damaged.kill()
     damaged.start()

@@ -93,8 +93,8 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
 
         def assert_no_second_payment(node: Node) -> None:
             replay = pay(node.entry.http, 1_000_000, key="invoice-1")
-            assert (replay.replayed, replay.id) == (True, None)
-            with pytest.raises(IdempotencyConflict):
+            assert (replay.replayed, replay.id, replay.height) == (True, original.id, None)
+            with pytest.raises(IdempotencyConflict, match=original.id):
                 pay(node.entry.http, 2_000_000, key="invoice-1")
             with pytest.raises(OutcomeUnknown):
                 Client(node.entry.http).receipt(original.id)
@@ -119,8 +119,11 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
             pay(url, 100_000)
         assert_no_second_payment(source)
 
-        # The command line reports an unknown outcome too (exit code 4), and not a failure.
+        # Without a key, the command line reports an unknown outcome (exit code 4), not a failure.
         assert "may have been executed" in mbi(f"tx submit {signed} {node_option}", 4).err
+        invoice = f"--to {bob} --asset {DEV_ASSET} --amount 10000 --idempotency-key invoice-1"
+        replay = mbi_json(f"tx send {invoice} --from {signer} {node_option}")
+        assert (replay["id"], replay["replayed"]) == (original.id, True)
         assert "ask an archive" in mbi(f"tx status {original.id} {node_option}", 4).err
         with mock.patch("mbi.cli.tx.sending.WAIT_TIMEOUT_S", 0):
             assert "ask an archive" in mbi(f"tx wait {original.id} {node_option}", 4).err

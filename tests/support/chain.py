@@ -270,6 +270,7 @@ class Chain:
         memo: str = "",
         until_ms: int | None = None,
         nonce: int | None = None,
+        idempotency_key: str = "",
     ) -> DecodedTransaction:
         """Return a transaction signed by the sender, or by the named keys."""
         self._nonce += 1
@@ -281,6 +282,7 @@ class Chain:
             operations,
             memo,
             [make_key(name) for name in signers or sender.split("+")],
+            idempotency_key=idempotency_key,
         )
         return decode_transaction(self.chain_id, wire)
 

@@ -174,8 +174,9 @@ def body_fields(
     operations: Sequence[bytes],
     memo: str,
     seeds: Sequence[bytes],
+    idempotency_key: str = "",
 ) -> list[bytes]:
-    """Encode the seven signed fields. The signers are the keys of the seeds."""
+    """Encode the eight signed fields. The signers are the keys of the seeds."""
     return [
         integer(1),
         binary(sender),
@@ -183,6 +184,7 @@ def body_fields(
         integer(until_ms),
         array(operations),
         text(memo),
+        text(idempotency_key),
         array([binary(key) for key in sorted(map(public_key_of, seeds))]),
     ]
 
@@ -209,6 +211,7 @@ def weight(wire: bytes, transaction: dict[str, Any]) -> int:
     """Return the weight of a transaction, given its wire bytes and its JSON form (section 2.7)."""
     size = len(wire)
     total = 20 + size // 8 + len(transaction["signers"]) * (50 + size // 256)
+    total += 40 if transaction["idempotency_key"] else 0
     for operation in transaction["operations"]:
         total += operation_weight(operation) + (0 if operation["source"] is None else 15)
     return total

@@ -31,10 +31,12 @@ class Wallet:
         self.sender = sender or address_of(keys[0].public_key)
         self._keys = keys
 
-    def transfer(self, asset: str, to: str, amount: int, memo: str = "") -> SignedTransaction:
+    def transfer(
+        self, asset: str, to: str, amount: int, memo: str = "", *, idempotency_key: str = ""
+    ) -> SignedTransaction:
         """Sign the transfer of an amount in minor units."""
         fields = {"asset": asset, "to": to, "amount": str(amount)}
-        return self.sign([operation("transfer", fields)], memo)
+        return self.sign([operation("transfer", fields)], memo, idempotency_key=idempotency_key)
 
     def sign(
         self,
@@ -44,6 +46,7 @@ class Wallet:
         nonce: int | None = None,
         valid_for_s: float = 300,
         cosigners: Iterable[PublicKey] = (),
+        idempotency_key: str = "",
     ) -> SignedTransaction:
         """Sign with all keys of the wallet, and leave room for the signatures of ``cosigners``."""
         until_ms = time.time_ns() // 1_000_000 + int(valid_for_s * 1000)
@@ -56,6 +59,7 @@ class Wallet:
             memo=memo,
             keys=self._keys,
             cosigners=cosigners,
+            idempotency_key=idempotency_key,
         )
         identifier = transaction_id(self.chain_id, wire).hex()
         return SignedTransaction(id=identifier, wire=wire, until_ms=until_ms)

@@ -35,10 +35,10 @@ for (const [language, { file, command }] of Object.entries(PROGRAMS)) {
     writeFileSync(join(cwd, file), await program.textContent());
     const [id] = execSync(command, { cwd, encoding: "utf8" }).match(/\b[0-9a-f]{64}\b/);
 
-    const { status, operations } = await client.request(`/v1/transactions/${id}`);
-    const [record, { to, amount }] = operations;
+    const transaction = await client.request(`/v1/transactions/${id}`);
+    const [{ to, amount }] = transaction.operations;
     assert.deepEqual(
-      [status, record.reference, to, amount],
+      [transaction.status, transaction.idempotency_key, to, amount],
       ["finalized", "invoice-17", accounts[1].address, "1250"],
     );
   });

@@ -35,7 +35,8 @@ for (const [name, [program, ...args]] of Object.entries(PROGRAMS)) {
     assert.deepEqual([first.status, repeated.status], [0, 0]);
     const conflicting = pay("501", key);
     assert.equal(conflicting.status, 1);
-    assert.match(conflicting.stderr, /different request/);
+    assert.match(conflicting.stderr, /idempotency_conflict/);
+    assert.ok(conflicting.stderr.includes(first.stdout.trim().slice(-64)));
     assert.equal(await bobsBalance(), before + 500n);
   });
 
@@ -45,6 +46,7 @@ for (const [name, [program, ...args]] of Object.entries(PROGRAMS)) {
       const { status, stdout, stderr } = pay(amount, `${name}-invoice-2`);
       assert.deepEqual([status, stdout], [1, ""]);
       assert.match(stderr, code);
+      assert.match(stderr, /may still pay.*the same key/s);
     }
   });
 }

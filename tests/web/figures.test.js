@@ -1,6 +1,6 @@
 // Tests that the explorer shows whole ids, whole lists and true figures.
 import assert from "node:assert/strict";
-import { createPrivateKey } from "node:crypto";
+import { createPrivateKey, sign } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { after, test } from "node:test";
 import { Client, newKey } from "../../clients/js/mbi.js";
@@ -139,6 +139,69 @@ test("a payment with a key and several recipients is summarized as part of the w
   const text = await waitForText(page, /in its block/);
   assert.match(text, /alice paid bob 1\.00 issuer\/MYR \(and 2 more operations\)/);
   assert.ok(text.includes(`Weight ${weight.toLocaleString("en")}`), text);
+  assert.match(text, /Idempotency key PAYROLL-1/);
+  await page.goto(`${nodeUrl}/account/${carol.address}`);
+  await page.locator(".statement").getByText("Idempotency key: PAYROLL-1").waitFor();
+  await page.close();
+});
+
+/** Sign a request of alice through `prepare`, which also accepts one without operations. */
+async function prepare(operations, idempotencyKey) {
+  const { publicKey } = await newKey(alice.private_key);
+  const request = { public_key: publicKey, operations, idempotency_key: idempotencyKey };
+  const { message, prefix } = await client.request("/v1/transactions/prepare", request);
+  const pem = readFileSync(`${keyDirectory}/alice.pem`);
+  return prefix + sign(null, Buffer.from(message, "hex"), pem).toString("hex");
+}
+
+/** Submit two attempts in one batch, so that both reach a block, and return the original first. */
+async function race(operations, otherOperations, idempotencyKey) {
+  const txs = await Promise.all(
+    [operations, otherOperations].map((each) => prepare(each, idempotencyKey)),
+  );
+  await client.request("/v1/transactions/batch", txs);
+  const outcomes = await Promise.all(
+    txs.map((tx) => client.request("/v1/transactions?wait=finalized&timeout=30", { tx })),
+  );
+  return outcomes[0].status === "finalized" ? outcomes : outcomes.reverse();
+}
+
+function paymentToBob(amount) {
+  return [{ type: "transfer", to: bob.address, asset: alice.asset, amount }];
+}
+
+test("a duplicate is neither final nor failed, and links to its original", async () => {
+  const [original, duplicate] = await race(paymentToBob("300"), paymentToBob("300"), "RACE-1");
+  const sentence = /alice sent a duplicate of an earlier request to pay bob 3\.00/;
+  const page = await openPage(nodeUrl);
+  for (const path of ["transactions", `block/${duplicate.height}`, `tx/${duplicate.id}`]) {
+    await page.goto(`${nodeUrl}/${path}`);
+    await waitForText(page, sentence);
+    const link = page.getByRole("link", { name: "an earlier request" }).first();
+    assert.equal(await link.getAttribute("href"), `tx/${original.id}`);
+  }
+  const text = await waitForText(page, /in its block/);
+  assert.match(text, /^Duplicate .*Do not sign it again/);
+  assert.doesNotMatch(text, /final|fail|error|sign a new/i);
+  await assertAccessible(page);
+  await page.close();
+});
+
+test("a conflict links to the transaction that used its key", async () => {
+  const [original, conflict] = await race(paymentToBob("1"), paymentToBob("2"), "RACE-2");
+  const page = await openPage(`${nodeUrl}/tx/${conflict.id}`);
+  assert.doesNotMatch(await waitForText(page, /Failed/), /sign a new/);
+  const link = page.getByRole("link", { name: "the original transaction" });
+  assert.equal(await link.getAttribute("href"), `tx/${original.id}`);
+  await page.close();
+});
+
+test("a transaction without operations gives up its key", async () => {
+  const [original, duplicate] = await race([], [], "RACE-3");
+  const page = await openPage(`${nodeUrl}/tx/${original.id}`);
+  await waitForText(page, /alice gave up the idempotency key “RACE-3”/);
+  await page.goto(`${nodeUrl}/tx/${duplicate.id}`);
+  await waitForText(page, /an earlier request to give up the idempotency key “RACE-3”/);
   await page.close();
 });
 

@@ -2,9 +2,39 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { Client, newKey } from "../../clients/js/mbi.js";
-import { accounts, assertAccessible, closeBrowser, nodeUrl, nodes, openPage } from "./browser.js";
+import {
+  accounts,
+  assertAccessible,
+  closeBrowser,
+  nodeUrl,
+  nodes,
+  openPage,
+  waitForText,
+} from "./browser.js";
 
 after(closeBrowser);
+
+test("a halted node explains its halt, and its earlier answers are discarded", async () => {
+  const network = await new Client(nodeUrl).request("/v1/consensus");
+  const reason = "the state root differs";
+  const page = await openPage(`${nodeUrl}/account/${accounts[0].address}`);
+  await waitForText(page, /Statement/);
+  await page.route("**/v1/**", (route) => {
+    const { pathname } = new URL(route.request().url());
+    if (pathname === "/v1/status") return route.continue();
+    if (pathname === "/v1/consensus")
+      return route.fulfill({ json: { ...network, state: "halted", halted: reason, reason } });
+    return route.fulfill({ status: 503, json: { code: "halted", detail: reason } });
+  });
+  await waitForText(page, /This page could not be loaded/);
+  await page.goto(nodeUrl);
+  await waitForText(page, /This node has halted.*The state root differs/s);
+  await page.getByText("Node halted", { exact: true }).waitFor();
+  await assertAccessible(page);
+  await page.unrouteAll({ behavior: "wait" });
+  await waitForText(page, /Validators/);
+  await page.close();
+});
 
 test("the explorer reports the loss of the quorum and names the offline validators", async () => {
   const page = await openPage(nodeUrl);

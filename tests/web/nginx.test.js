@@ -66,9 +66,8 @@ for (const [place, url] of Object.entries(PROXIES)) {
     const query = `min_height=${headers["mbi-height"]}`;
     const location = new URL(headers.location, `${url}/v1/transactions`);
     assert.equal((await call(`${location}?${query}`)).body.id, body.id);
-    const reference = encodeURIComponent(key);
-    const anchor = await call(`${url}/v1/anchors/${alice}?reference=${reference}&${query}`);
-    assert.equal(anchor.body.transaction, body.id);
+    const lookup = `${url}/v1/idempotency-keys/${alice}?key=${encodeURIComponent(key)}&${query}`;
+    assert.equal((await call(lookup)).body.transaction_id, body.id);
     assert.equal((await call(`${url}/v1/assets/issuer%2FMYR`, { method: "HEAD" })).status, 200);
   });
 
@@ -122,6 +121,7 @@ test("a stranger can read nothing about accounts and transactions, and cannot wr
     ...["/", `/account/${bob}`, `/v1/accounts/${bob}`, statement, "/v1/events", "/v1/genesis"],
     ...[`/v1/transactions/${id}`, `/v1/transactions/${id}/proof`, "/v1/search?q=alice"],
     ...[`/v1/blocks/${height}`, `/v1/blocks/${height}/transactions`],
+    `/v1/idempotency-keys/${alice}?key=invoice-1`,
     ...["01", "04", "08", "0b"].map((prefix) => `/v1/state/${prefix}${"ff".repeat(20)}/proof`),
     ...["/verify/..", "/explorer/..", "/v1/status/../.."].map((prefix) => prefix + statement),
     `${statement}&/verify`,

@@ -82,7 +82,7 @@ test("an invalid argument is rejected with its path", async () => {
     [/operations\[0\]: /, () => send([new Map(Object.entries(payment("1")))])],
     [/operations: /, () => send([])],
     [/operations: /, () => send(payment("1"))],
-    [/1 to 99 items/, () => send(Array(100).fill(payment("1")), { idempotencyKey: "A" })],
+    [/operations: /, () => send([], { idempotencyKey: "A" })],
     [/options\.idempotency_key/, () => send([payment("1")], { idempotency_key: "A" })],
     [/options: /, () => send([payment("1")], "rent")],
     [/memo: /, () => send([payment("1")], { memo: 7 })],
@@ -95,6 +95,8 @@ test("an invalid argument is rejected with its path", async () => {
   ];
   for (const idempotencyKey of [undefined, null, "", 7, "a b", "-a", "a\n", "a".repeat(65)]) {
     cases.push([/idempotencyKey: /, () => send([payment("1")], { idempotencyKey })]);
+    const sign = () => client.sign(key, alice.address, [payment("1")], { idempotencyKey });
+    cases.push([/idempotencyKey: /, sign]);
   }
   for (const [message, call] of cases) await assert.rejects(call, { ...INVALID, message });
 });
@@ -178,15 +180,6 @@ async function amountPaidDuring(action) {
 const pay = (through, amount, options) =>
   through.send(key, alice.address, [payment(amount)], options);
 
-test("idempotency records match the test vectors", async () => {
-  const { requests } = vectors("idempotency");
-  assert.ok(requests.length > 0);
-  for (const { key: reference, operations, memo, record } of requests) {
-    const computed = await mbi.idempotencyRecord(schema, reference, operations, memo);
-    assert.deepEqual({ ...computed, source: null }, record);
-  }
-});
-
 test("concurrent and repeated calls with one key pay once, and a changed call conflicts", async () => {
   const options = { idempotencyKey: "urn:order_17/../b", memo: "rent" };
   let receipts;
@@ -199,9 +192,21 @@ test("concurrent and repeated calls with one key pay once, and a changed call co
   assert.equal(original.replayed, false);
   for (const other of others) assert.deepEqual(other, { ...original, replayed: true });
 
-  const conflict = { code: "idempotency_conflict", transactionId: original.id };
+  const conflict = { code: "idempotency_conflict", originalId: original.id };
   await assert.rejects(pay(client, "8", options), conflict);
   await assert.rejects(pay(client, "7", { ...options, memo: "" }), conflict);
+});
+
+test("a signed repeat is not accepted as a new payment", async () => {
+  const options = { idempotencyKey: randomUUID() };
+  const { id: originalId } = await pay(client, "7", options);
+  for (const [amount, code] of [
+    ["7", "idempotency_duplicate"],
+    ["8", "idempotency_conflict"],
+  ]) {
+    const signed = await client.sign(key, alice.address, [payment(amount)], options);
+    await assert.rejects(client.submit(signed), { name: "MbiError", code, originalId });
+  }
 });
 
 test("a failed transaction names the operation that failed, and its accounts", async () => {
@@ -218,7 +223,8 @@ test("a time in seconds is not signed", async () => {
 
 test("a failed transaction does not use up its key", async () => {
   const options = { idempotencyKey: randomUUID() };
-  await assert.rejects(pay(client, "9999999999999", options), { code: "insufficient_balance" });
+  const failure = { code: "insufficient_balance", message: /does not cancel other attempts/ };
+  await assert.rejects(pay(client, "9999999999999", options), failure);
   assert.equal((await pay(client, "1", options)).replayed, false);
 });
 
@@ -248,6 +254,19 @@ test("a key prevents a second payment after a false report of expiry", async (co
   };
   const options = { idempotencyKey: randomUUID() };
   assert.equal(await amountPaidDuring(() => pay(new Client(proxy.url), "3", options)), 3n);
+});
+
+test("a key resolves the outcome on a node that has pruned the block", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  proxy.intercept = (request, response, pass) =>
+    request.method === "POST" ? pass(() => respondWithProblem(response, 410, "pruned")) : pass();
+  const pruned = new Client(proxy.url);
+  const options = { idempotencyKey: randomUUID() };
+  const original = await pay(pruned, "3", options);
+  assert.equal(original.replayed, false);
+  assert.deepEqual(await pay(pruned, "3", options), { ...original, replayed: true });
+  const conflict = { code: "idempotency_conflict", originalId: original.id };
+  await assert.rejects(pay(pruned, "4", options), conflict);
 });
 
 test("a call that never gets an outcome says that the outcome is unknown", async (context) => {
@@ -320,27 +339,29 @@ test("the declarations accept a correct program, reject mistakes and name every 
   }
 });
 
+/** Propose a settlement with a hash lock that expires after some minutes, and return its id. */
+async function lockFor(key, secret, minutes) {
+  const leg = { giver: key.address, receiver: bob.address, asset: alice.asset, amount: "1" };
+  const { now_ms: nowMs } = await client.request("/v1/status");
+  const { id } = await client.send(key, key.address, [
+    {
+      type: "propose_settlement",
+      salt: 0,
+      legs: [leg],
+      witnesses: [],
+      lock: createHash("sha256").update(secret, "hex").digest("hex"),
+      until_ms: nowMs + minutes * 60_000,
+    },
+  ]);
+  return (await client.request(`/v1/transactions/${id}`)).events[0].settlement;
+}
+
 async function checkHashLockGuard(key) {
-  const lockFor = async (secret, minutes) => {
-    const leg = { giver: key.address, receiver: bob.address, asset: alice.asset, amount: "1" };
-    const { now_ms: nowMs } = await client.request("/v1/status");
-    const { id } = await client.send(key, key.address, [
-      {
-        type: "propose_settlement",
-        salt: 0,
-        legs: [leg],
-        witnesses: [],
-        lock: createHash("sha256").update(secret, "hex").digest("hex"),
-        until_ms: nowMs + minutes * 60_000,
-      },
-    ]);
-    return (await client.request(`/v1/transactions/${id}`)).events[0].settlement;
-  };
   const claim = (settlement, secret, options) =>
     client.send(key, key.address, [{ type: "affirm_settlement", settlement, secret }], options);
   const withheld = (code) => ({ code, message: /the secret was not sent/ });
   const secret = randomBytes(32).toString("hex");
-  const [late, good] = [await lockFor(secret, 5), await lockFor(secret, 60)];
+  const [late, good] = [await lockFor(key, secret, 5), await lockFor(key, secret, 60)];
 
   await assert.rejects(claim(late, secret), withheld("expiry_close"));
   await assert.rejects(claim(good, "ab".repeat(32)), withheld("wrong_secret"));
@@ -351,6 +372,25 @@ async function checkHashLockGuard(key) {
 
 test("a secret is sent only if its claim is safe, or if it is public already", () =>
   checkHashLockGuard(key));
+
+test("a claim with a used key never sends its secret, and a repeat returns the original", async (context) => {
+  const secret = randomBytes(32).toString("hex");
+  const claim = { type: "affirm_settlement", settlement: await lockFor(key, secret, 60), secret };
+  const [paymentOptions, claimOptions] = [{ idempotencyKey: "P-1" }, { idempotencyKey: "C-1" }];
+  const { id: originalId } = await pay(client, "1", paymentOptions);
+
+  const proxy = await startProxy(context, client.url);
+  let posts = 0;
+  proxy.intercept = (request, response, pass) => {
+    if (request.method === "POST") posts += 1;
+    return pass();
+  };
+  const send = (options) => new Client(proxy.url).send(key, key.address, [claim], options);
+  await assert.rejects(send(paymentOptions), { code: "idempotency_conflict", originalId });
+  const original = await client.send(key, key.address, [claim], claimOptions);
+  assert.deepEqual(await send(claimOptions), { ...original, replayed: true });
+  assert.equal(posts, 0);
+});
 
 test("an outside signer's secret is guarded too, without an additional signature", async () => {
   signer.signatures = 0;

@@ -70,6 +70,11 @@ test("every operation has a sentence when it fails", async () => {
     assert.match(await summarize([], type), /^source could not (?!.*undefined)/);
 });
 
+test("a leading anchor is not hidden", async () => {
+  const events = [example("events", "anchored"), example("events", "transferred")];
+  assert.equal(await summarize(events), SENTENCES.anchored);
+});
+
 test("a sale names the buyer and the price, whichever leg comes first", async () => {
   const payment = { ...example("events", "delivered"), giver: "alice", to: "bob" };
   const bonds = { ...payment, giver: "bob", to: "alice", asset: "bank/BOND", amount: "10" };

@@ -75,6 +75,7 @@ def _make_history(devnet: Devnet) -> dict[str, Any]:
     )
     agency.send(hold)
     agency.send(ops.AttestDocument(organisation="gov-1", document=DOCUMENT_HASH))
+    alice.send(ops.AnchorRecord(reference=INVOICE, document=DOCUMENT_HASH))
     legs = [
         ops.Leg(giver=alice.address, receiver=bob, asset=MYR, amount="7.00"),
         ops.Leg(giver=bob, receiver=alice.address, asset=MYR, amount="5.00"),
@@ -120,6 +121,7 @@ def _record(devnet: Devnet, route_id: str, path: str, parameters: dict[str, Any]
     queries = {
         "search": "?q=alice",
         "find_anchor": f"?reference={INVOICE}",
+        "find_idempotency_key": f"?key={INVOICE}",
         "events": f"?topics=account:{parameters['address']}&after_height={parameters['block'] - 1}",
         "submit_transaction": "?wait=finalized",
     }

@@ -122,7 +122,8 @@ def transaction_claim(
     """Return a claim about a transaction, whose block contains the edited wire and receipt."""
     anchor = AnchorRecord(None, "A", OTHER)
     keys = [key.public_key for key in SIGNERS]
-    signed = body([1, address("alice"), 2**64 - 1, GENESIS_TIME_MS + 60_000, [anchor], "", keys])
+    until_ms = GENESIS_TIME_MS + 60_000
+    signed = body([1, address("alice"), 2**64 - 1, until_ms, [anchor], "", "invoice-1", keys])
     message = tag("MBI-TX-v1") + CHAIN_ID + encode(signed)
     wire_bytes = wire(encode([*signed, sign(message)]))
     outcome = receipt([sha256(message), 0, "anchor_exists", 0, []])

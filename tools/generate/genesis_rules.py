@@ -60,6 +60,7 @@ from tests.support.genesis import (
     make_organisation,
 )
 from tests.support.vectors import patched
+from tools.generate.chains.idempotency import genesis_entry
 from tools.generate.rejections import DOCUMENT, MIXED_KEY, TITLE, WEAK_KEY
 
 Patch = list[dict[str, Any]]
@@ -190,6 +191,7 @@ BASE = Genesis(
             reverse=True,
         )
     ),
+    idempotency_keys=(genesis_entry("alice", "a"), genesis_entry("alice", "b")),
     records=base_records(),
 )
 BASE_JSON = json.loads(genesis_json(BASE))
@@ -256,6 +258,7 @@ def freeze(name: str, until_ms: int) -> Patch:
 
 
 FIRST, SECOND = BASE_JSON["validators"]
+FIRST_ENTRY, SECOND_ENTRY = BASE_JSON["idempotency_keys"]
 FIRST_EPOCH = record_to_json(EpochRecord.key(0), genesis_records(BASE)[EpochRecord.key(0)])
 TITLE_COPY: dict[str, Any] = {"supply": "0", "encumbrances": []}
 
@@ -322,6 +325,13 @@ INVALID: dict[str, list[tuple[str, Patch]]] = {
         ),
         ("an epoch record", add("/records/epochs", [FIRST_EPOCH])),
         ("two records with the same key", add_copy(ANCHOR, time_ms=1)),
+        # Idempotency keys.
+        ("an entry of an idempotency key twice", add("/idempotency_keys/-", FIRST_ENTRY)),
+        (
+            "two different entries with one key hash",
+            change("/idempotency_keys/1", key_hash=FIRST_ENTRY["key_hash"], time_ms=1),
+        ),
+        ("an entry without its time", remove("/idempotency_keys/0", "time_ms")),
         # Validators.
         ("no validator", change("", validators=[])),
         ("a validator's name twice", change("/validators/1", name=FIRST["name"])),
@@ -474,6 +484,7 @@ VALID: dict[str, list[tuple[str, Patch]]] = {
     ],
     "2.6": [
         ("the default version and parameters", remove("", "version", "parameters")),
+        ("the default of the idempotency keys", remove("", "idempotency_keys")),
         ("the defaults of dev and faucet", remove("", "dev", "faucet")),
         (
             "the defaults of an account",
@@ -510,6 +521,11 @@ VALID: dict[str, list[tuple[str, Patch]]] = {
             "an omitted list and an empty list",
             remove("/records", "anchors") + change("/records", attestations=[]),
         ),
+        (
+            "another order of the idempotency keys changes the chain id and the state root",
+            change("", idempotency_keys=[SECOND_ENTRY, FIRST_ENTRY]),
+        ),
+        ("an entry from after the genesis time", change("/idempotency_keys/0", time_ms=UNTIL_MS)),
         ("one validator", remove("/validators", "1")),
         (
             "a validator of the other chamber",

@@ -87,7 +87,7 @@ def with_weight(weight: int, **fields: Any) -> bytes:
     """Return a transaction that weighs about 250,000. Eight bytes of its memo weigh one unit."""
     charges = [(17, None, TITLE, [BOB] * owners, CAROL, DOCUMENT) for owners in [16] * 59 + [13]]
     anchors = [(21, None, "a", DOCUMENT)] * 3
-    memo = "x" * (144 + 8 * (weight - 250_000))
+    memo = "x" * (143 + 8 * (weight - 250_000))
     return with_fields(**{"operations": charges + anchors, "memo": memo} | fields)
 
 
@@ -107,7 +107,13 @@ RANGES: dict[str, list[Range]] = {
     ],
     "2.1": [
         ("characters of the memo", None, 256, lambda n: with_fields(memo="x" * n)),
-        ("operations", 1, 100, lambda n: with_fields(operations=[(6, None, MYR, 1)] * n)),
+        (
+            "characters of the idempotency key",
+            None,
+            64,
+            lambda n: with_fields(idempotency_key="a" * n),
+        ),
+        ("operations", None, 100, lambda n: with_fields(operations=[(6, None, MYR, 1)] * n)),
     ],
     "3.1": [
         (

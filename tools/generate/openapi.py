@@ -80,7 +80,7 @@ EXPLORER_MEDIA_TYPES: Final = ("text/html", "text/javascript")
 """Routes with these media types serve the explorer, and are left out of the document."""
 
 RESOURCES: Final = {
-    "Transactions": ("transactions", "mempool"),
+    "Transactions": ("transactions", "idempotency-keys", "mempool"),
     "Accounts": ("accounts",),
     "Assets and titles": ("assets", "registers"),
     "Events and history": ("events", "history", "search"),

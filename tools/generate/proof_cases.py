@@ -307,7 +307,7 @@ def _state_proofs() -> list[Case]:
 
 
 def _signed_by(key: bytes, signature: bytes) -> bytes:
-    return _transaction(body=put([key], 6), sign=lambda _: [signature])
+    return _transaction(body=put([key], 7), sign=lambda _: [signature])
 
 
 def _transactions() -> list[Case]:
@@ -322,13 +322,18 @@ def _transactions() -> list[Case]:
         return zip215.sign(7, message, zip215.ORDER_8, zip215.ORDER_8)
 
     with_torsion = _transaction(
-        body=put([sign_with_torsion(b"")[0]], 6),
+        body=put([sign_with_torsion(b"")[0]], 7),
         sign=lambda message: [sign_with_torsion(message)[1]],
     )
     unreduced = zip215.LOW_ORDER_ENCODINGS[-1]
     no_point = (2).to_bytes(32, "little")
     return [
         ("the last of 17 transactions", OK, _transaction(index=16, count=17)),
+        (
+            "a duplicate",
+            OK,
+            _transaction(receipt=lambda old: [old[0], 0, "idempotency_duplicate", -1, []]),
+        ),
         ("a transaction that is not in the block", INVALID, _edited_transaction([OTHER], CLAIM, 4)),
         ("another index", INVALID, _edited_transaction(0, CLAIM, 3)),
         ("a receipt path that is too short", INVALID, _edited_transaction([], CLAIM, 5)),
@@ -337,9 +342,14 @@ def _transactions() -> list[Case]:
         (
             "wire bytes that are not canonical",
             INVALID,
-            _transaction(wire=lambda wire: b"\xdc\x00\x08" + wire[1:]),
+            _transaction(wire=lambda wire: b"\xdc\x00\x09" + wire[1:]),
         ),
-        ("a transaction of 9 fields", INVALID, _transaction(body=lambda body: [*body, body[-1]])),
+        (
+            "a transaction of 8 fields",
+            INVALID,
+            _transaction(body=lambda body: [*body[:6], body[7]]),
+        ),
+        ("a transaction of 10 fields", INVALID, _transaction(body=lambda body: [*body, body[-1]])),
         ("a float in a transaction", INVALID, _transaction(body=put(1.5, 2))),
         ("an invalid second signature", INVALID, signed(lambda both: [both[0], both[0]])),
         ("a signer without a signature", INVALID, signed(lambda both: both[:1])),

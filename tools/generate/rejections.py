@@ -127,7 +127,7 @@ REJECTED: dict[str, list[Case]] = {
         ("a missing last byte", BASE[:-1], "malformed_encoding"),
         ("empty input", b"", "malformed_encoding"),
         ("a map", b"\x80", "malformed_encoding"),
-        ("a long header of a short array", b"\xdc\x00\x08" + BASE[1:], "non_canonical_encoding"),
+        ("a long header of a short array", b"\xdc\x00\x09" + BASE[1:], "non_canonical_encoding"),
         (
             "a nonce in two bytes",
             BASE.replace(b"\x07\xcf", b"\xcc\x07\xcf", 1),
@@ -143,7 +143,7 @@ REJECTED: dict[str, list[Case]] = {
             "non_canonical_encoding",
         ),
         ("a transfer without amount", with_operation(7, None, BOB, MYR), "malformed_encoding"),
-        ("a ninth field", b"\x99" + BASE[1:] + b"\xc0", "malformed_encoding"),
+        ("a tenth field", b"\x9a" + BASE[1:] + b"\xc0", "malformed_encoding"),
         (
             "nil in a field that is not optional",
             with_operation(7, None, None, MYR, 5),
@@ -179,7 +179,7 @@ REJECTED: dict[str, list[Case]] = {
         ),
         (
             "a wrong type, checked before the canonical form",
-            b"\xdc\x00\x08" + with_fields(memo=1)[1:],
+            b"\xdc\x00\x09" + with_fields(memo=1)[1:],
             "malformed_encoding",
         ),
     ],
@@ -215,6 +215,14 @@ REJECTED: dict[str, list[Case]] = {
         ),
         ("a reference with an umlaut", with_operation(21, None, "INVÄ", DOCUMENT), "invalid_name"),
         ("an anchor reference that begins with _", with_anchor("_a"), "invalid_name"),
+        ("an idempotency key with a space", with_fields(idempotency_key="a b"), "invalid_name"),
+        ("an idempotency key with an umlaut", with_fields(idempotency_key="Ä"), "invalid_name"),
+        (
+            "an idempotency key that begins with _",
+            with_fields(idempotency_key="_a"),
+            "invalid_name",
+        ),
+        ("an idempotency key with a line feed", with_fields(idempotency_key="a\n"), "invalid_name"),
         ("a title reference in lower case", with_title("pn 49024"), "invalid_name"),
         ("a title reference with two spaces", with_title("PN  49024"), "invalid_name"),
         ("a title reference with a final space", with_title("PN 49024 "), "invalid_name"),
@@ -253,7 +261,13 @@ REJECTED: dict[str, list[Case]] = {
         ("version 2^64-1", with_fields(version=2**64 - 1), "unsupported_version"),
         ("version 0", with_fields(version=0), "unsupported_version"),
         ("a sender of 19 bytes", with_fields(sender=BOB[:19]), "malformed_encoding"),
-        ("no operation", with_fields(operations=[]), "malformed_encoding"),
+        ("nil as the idempotency key", with_fields(idempotency_key=None), "malformed_encoding"),
+        ("no operation and no idempotency key", with_fields(operations=[]), "operations_missing"),
+        (
+            "no operation, with an idempotency key and a memo",
+            with_fields(operations=[], idempotency_key="a", memo="x"),
+            "operations_missing",
+        ),
         (
             "101 operations",
             with_fields(operations=[(12, None, DOCUMENT)] * 101),
@@ -274,7 +288,7 @@ REJECTED: dict[str, list[Case]] = {
         ),
         (
             "the canonical form, checked before the version",
-            b"\xdc\x00\x08" + with_fields(version=2)[1:],
+            b"\xdc\x00\x09" + with_fields(version=2)[1:],
             "non_canonical_encoding",
         ),
         (
@@ -291,6 +305,21 @@ REJECTED: dict[str, list[Case]] = {
             "the memo, checked before the operations",
             with_fields(memo="\n", operations=[(21, None, "_", DOCUMENT)]),
             "invalid_text",
+        ),
+        (
+            "the memo, checked before the idempotency key",
+            with_fields(memo="\n", idempotency_key="_"),
+            "invalid_text",
+        ),
+        (
+            "the idempotency key, checked before the lack of operations",
+            with_fields(operations=[], idempotency_key="_", memo="x"),
+            "invalid_name",
+        ),
+        (
+            "the idempotency key, checked before the operations",
+            with_fields(idempotency_key="_", operations=[(21, None, "\n", DOCUMENT)]),
+            "invalid_name",
         ),
         (
             "an operation's text, checked before its other rules",
@@ -488,6 +517,10 @@ ACCEPTED: dict[str, list[tuple[str, bytes]]] = {
     "1.4": [
         ("an anchor reference with every kind of character", with_anchor("0aZ._:/-")),
         ("an anchor reference with dot parts", with_anchor("a//../.")),
+        (
+            "an idempotency key with every kind of character",
+            with_fields(idempotency_key="0aZ._:/-"),
+        ),
         ("a title reference with every kind of character", with_title("H.S.(D) 44-1/A 3")),
         ("a title reference with three dots as a part", with_title("1/...")),
         ("a memo of 256 bytes in 128 characters", with_fields(memo="é" * 128)),
@@ -496,7 +529,11 @@ ACCEPTED: dict[str, list[tuple[str, bytes]]] = {
         ("a memo that is in NFC but not in NFKC", with_fields(memo="\ufb01")),
         ("a combining mark that has no composed form", with_fields(memo="q\u0301")),
     ],
+    "2.1": [
+        ("an idempotency key without operations", with_fields(operations=[], idempotency_key="a")),
+    ],
     "2.7": [
+        ("a transfer with an idempotency key", with_fields(idempotency_key="a")),
         ("a transfer with a source", with_operation(7, CAROL, BOB, MYR, 5)),
         ("a transfer of a title", with_operation(7, None, BOB, TITLE, 1)),
         ("a burn of a title", with_operation(6, None, TITLE, 1)),
@@ -558,7 +595,7 @@ ACCEPTED: dict[str, list[tuple[str, bytes]]] = {
 def signed(wire: bytes, names: Sequence[str] = ("alice",)) -> bytes:
     """Replace a transaction's signers and signatures with those of the named keys."""
     keys = sorted(map(make_key, names), key=lambda key: key.public_key)
-    body = [*msgspec.msgpack.decode(wire)[:6], [key.public_key for key in keys]]
+    body = [*msgspec.msgpack.decode(wire)[:7], [key.public_key for key in keys]]
     preimage = TRANSACTION_TAG + CHAIN.chain_id + encode(body)
     return encode([*body, [key.sign(preimage) for key in keys]])
 

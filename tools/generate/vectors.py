@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from ledger.block import Block, block_hash, transactions_root
-from ledger.crypto import SigningKey, validate_public_key, verify
+from ledger.crypto import SigningKey, sha256, validate_public_key, verify
 from ledger.errors import LedgerError
 from ledger.genesis import (
     DEFAULT_PARAMETERS,
@@ -21,7 +21,13 @@ from ledger.genesis import (
     genesis_json,
     genesis_state,
 )
-from ledger.idempotency import idempotency_record
+from ledger.idempotency import (
+    EMPTY_IDEMPOTENCY_LOG,
+    IdempotencyEntry,
+    extend_log,
+    idempotency_key_hash,
+    request_hash,
+)
 from ledger.instruments.accounts import (
     AdoptAccount,
     RegisterAccount,
@@ -55,7 +61,7 @@ from ledger.instruments.settlements import (
     ProposeSettlement,
 )
 from ledger.instruments.titles import ChargeTitle, DischargeTitle, EnterCaveat, RegisterTitle, Share
-from ledger.json_codec import operation_to_json, transaction_to_json
+from ledger.json_codec import operation_to_json, to_json, transaction_to_json
 from ledger.operation import Operation
 from ledger.records import AccountStatus, AssetClass, AssetPolicy, Holding, KeyWeight
 from ledger.transaction import decode_transaction, sign_transaction
@@ -73,6 +79,7 @@ from tests.support.genesis import (
     make_key,
     validator,
 )
+from tests.support.operations import pay
 from tools.generate import certificates, genesis_rules, limits, proof_cases, spellings
 from tools.generate.chains import (
     assets,
@@ -91,6 +98,7 @@ from tools.generate.chains import (
     titles,
     tour,
 )
+from tools.generate.chains import idempotency as idempotency_chain
 from tools.generate.rejections import rejections
 
 FOLDER = Path(__file__).parents[2] / "docs" / "vectors"
@@ -329,17 +337,35 @@ def transactions() -> JsonObject:
             operations,
             memo,
             [make_key(name) for name in signers],
+            idempotency_key=idempotency_key,
         )
-        for case, nonce, operations, memo, signers in (
-            ("a payment", 0, [OPERATIONS[6]], "", ["alice"]),
+        for case, nonce, operations, memo, idempotency_key, signers in (
+            ("a payment", 0, [OPERATIONS[6]], "", "", ["alice"]),
             (
                 "two operations and two signers",
                 2**64 - 1,
                 [OPERATIONS[6], OPERATIONS[4]],
                 "invoice 4711",
+                "",
                 ["alice", "issuer"],
             ),
-            ("every operation", 300, OPERATIONS, "café", [f"key {number}" for number in range(17)]),
+            (
+                "every operation",
+                300,
+                OPERATIONS,
+                "café",
+                "",
+                [f"key {number}" for number in range(17)],
+            ),
+            (
+                "a payment with an idempotency key",
+                1,
+                [OPERATIONS[6]],
+                "",
+                "invoice-4711",
+                ["alice"],
+            ),
+            ("giving up an idempotency key", 2, [], "", "invoice-4711", ["alice"]),
         )
     }
     cases = []
@@ -361,23 +387,34 @@ def transactions() -> JsonObject:
 
 
 def idempotency() -> JsonObject:
-    """Return requests with the records that their idempotency keys produce."""
+    """Return the entries of successful transactions, and the running hash after each."""
+    log = EMPTY_IDEMPOTENCY_LOG
     cases = []
-    for case, key, operations, memo in (
-        ("a payment", "invoice-4711", [OPERATIONS[6]], ""),
-        ("the same request with another key", "shop:order_17", [OPERATIONS[6]], ""),
-        ("two operations and a memo", "a/../b", [OPERATIONS[6], OPERATIONS[4]], "café"),
+    for case, sender, key, operations, memo in (
+        ("a payment", "alice", "invoice-4711", [OPERATIONS[6]], ""),
+        ("the same request with another key", "alice", "shop:order_17", [OPERATIONS[6]], ""),
+        ("the same key of another sender", "carol", "invoice-4711", [OPERATIONS[6]], ""),
+        ("two operations and a memo", "alice", "a/../b", [OPERATIONS[6], OPERATIONS[4]], "café"),
+        ("giving up", "alice", "invoice-4712", [], ""),
     ):
-        record = idempotency_record(key, operations, memo)
+        entry = IdempotencyEntry(
+            key_hash=idempotency_key_hash(address(sender), key),
+            request_hash=request_hash(operations, memo),
+            transaction_id=sha256(case.encode()),
+            time_ms=TimeMs(GENESIS_TIME_MS + log.count),
+        )
+        log = extend_log(log, [entry])
         cases.append(
             {
                 "case": case,
                 "section": "2.8",
-                "key": key,
+                "sender": format_address(address(sender)),
+                "idempotency_key": key,
                 "operations": [operation_to_json(operation) for operation in operations],
                 "memo": memo,
                 "request": encode((operations, memo)).hex(),
-                "record": operation_to_json(record),
+                "entry": to_json(entry),
+                "log": to_json(log),
             }
         )
     return {"requests": cases}
@@ -401,7 +438,7 @@ def genesis() -> JsonObject:
 
 
 def blocks() -> JsonObject:
-    """Return three blocks with their receipts and roots, and proofs of the resulting state."""
+    """Return blocks with their receipts and roots, and proofs of the resulting state."""
     chain = Chain()
     plans: dict[str, list[tuple[str, list[Operation]]]] = {
         "a payment, a failed payment and a new account": [
@@ -415,9 +452,22 @@ def blocks() -> JsonObject:
             ("nobody", [Transfer(None, address("bob"), MYR, Amount(1))]),
         ],
     }
+    bodies = {
+        case: [chain.transaction(sender, *operations) for sender, operations in plan]
+        for case, plan in plans.items()
+    }
+    bodies[
+        "idempotency keys: a failure, a success, a duplicate, a conflict and two more entries"
+    ] = [
+        chain.transaction("alice", pay("bob", 9_999), idempotency_key="b"),
+        chain.transaction("alice", pay("bob", 1), idempotency_key="b"),
+        chain.transaction("alice", pay("bob", 1), idempotency_key="b"),
+        chain.transaction("alice", pay("bob", 2), idempotency_key="b"),
+        chain.transaction("carol", pay("bob", 1), idempotency_key="b"),
+        chain.transaction("alice", idempotency_key="a"),
+    ]
     executed = []
-    for case, plan in plans.items():
-        made = [chain.transaction(sender, *operations) for sender, operations in plan]
+    for case, made in bodies.items():
         header = make_header(chain.state.height + 1, made)
         outcome = chain.add(Block(header, b"", [each.wire for each in made], ())).outcome
         executed.append(
@@ -455,7 +505,7 @@ def blocks() -> JsonObject:
         "chain_id": chain.chain_id.hex(),
         "blocks": executed,
         "proofs": proofs,
-        "history_path_of_block_1": [part.hex() for part in chain.state.history_path(4, Height(1))],
+        "history_path_of_block_1": [part.hex() for part in chain.state.history_path(5, Height(1))],
     }
 
 
@@ -479,6 +529,7 @@ DOCUMENTS = {
     "execution-sequences": sequences.document,
     "execution-members": members.document,
     "execution-assets": assets.document,
+    "execution-idempotency": idempotency_chain.document,
     "rejections": rejections,
     "limits": limits.document,
     "spellings": spellings.document,

@@ -1,9 +1,9 @@
 """Builds a chain with a large state in minutes, and measures how a node starts on it (Linux only).
 
     python -m tools.measure.large_chain build DIR --accounts 500000 --keys 1000000
-    python -m tools.measure.large_chain start DIR [--checkout PATH]
+    python -m tools.measure.large_chain start DIR [--checkout PATH] [--rebuild]
 
-An account has two records and an idempotency key has one, so this chain has two million records.
+An account has two records, so this chain has a million records and a million used idempotency keys.
 They are written by the node's own state and storage code, but without transactions, so the chain
 cannot be audited. ``tools.measure.yardstick --chain DIR`` measures payments on it. Measurements run
 on a temporary copy, so one chain serves many of them.
@@ -23,7 +23,6 @@ from signal import SIGKILL, SIGTERM
 from subprocess import Popen
 from tempfile import TemporaryDirectory
 from typing import Final
-from uuid import UUID
 
 import click
 import psutil
@@ -35,8 +34,8 @@ from ledger.block import Block, Header, block_hash, transactions_root
 from ledger.crypto import SigningKey
 from ledger.execution import BlockExecution
 from ledger.genesis import chain_id
+from ledger.idempotency import IdempotencyEntry
 from ledger.instruments.accounts import address_of
-from ledger.instruments.anchors import Anchor
 from ledger.records import Account, Holding, KeyWeight, Record
 from ledger.validators import ValidatorSet, Value, Vote, VoteKind, vote_signing_bytes
 from ledger.values import ZERO_DIGEST, Digest, Height, TimeMs, View, encode
@@ -50,6 +49,7 @@ from mbi.localnet.network import (
     require_free_ports,
 )
 from mbi.localnet.processes import start_node, wait_ready
+from node.core.clock import now_ms
 from node.home.directory import DATA, MARKER, Database, read_genesis
 from node.process.tuning import tune_garbage_collector
 from storage.leaf_file import LeafFile
@@ -60,8 +60,7 @@ KEYS: Final = KeySource(SEED)
 ACCOUNTS_FILE: Final = "account-count"
 """The file in a chain's directory that holds the number of its accounts."""
 BLOCK_RECORDS: Final = 10_000
-PAYERS: Final = 1000
-"""The number of accounts that own the idempotency keys."""
+"""The number of records, or of idempotency keys, that one block adds."""
 START_TIMEOUT_S: Final = 900.0
 MIB: Final = 1024 * 1024
 
@@ -76,9 +75,12 @@ def build_chain(directory: Path, validators: int, accounts: int, keys: int) -> L
     network = build_network(directory, plan_nodes(validators, 0, 26100), SEED)
     (directory / ACCOUNTS_FILE).write_text(str(accounts), encoding="ascii")
     with closing(_ChainWriter(network.nodes[0].home_path)) as writer:
-        records = _records(writer.database, accounts, keys)
-        while block := dict(islice(records, BLOCK_RECORDS)):
-            writer.add_block(block)
+        records = _records(writer.database, accounts)
+        while block_records := dict(islice(records, BLOCK_RECORDS)):
+            writer.add_block(block_records, entries=[])
+        entries = _idempotency_entries(keys)
+        while block_entries := list(islice(entries, BLOCK_RECORDS)):
+            writer.add_block(records={}, entries=block_entries)
     return network
 
 
@@ -119,27 +121,31 @@ def memory_mib(pid: int) -> float:
     return float(memory.rss - getattr(memory, "shared", 0)) / MIB
 
 
-def _records(database: Database, accounts: int, keys: int) -> Iterator[tuple[bytes, Record]]:
-    """Yield the state keys and records of accounts like alice's, and of their idempotency keys."""
+def _records(database: Database, accounts: int) -> Iterator[tuple[bytes, Record]]:
+    """Yield the state keys and records of accounts like alice's."""
     alice = address_of(KEYS.key("account/alice").public_key)
     account = database.state.account(alice)
     holding = database.state.holding(alice, DEV_ASSET)
     assert account is not None
     assert holding is not None
-    payers = []
     for number in range(accounts):
         public_key = account_key(number).public_key
         address = address_of(public_key)
-        if number < PAYERS:
-            payers.append(address)
         account_keys = (KeyWeight(public_key, 1),)
         yield Account.key(address), replace(account, address=address, keys=account_keys)
         yield Holding.key(address, DEV_ASSET), holding
+
+
+def _idempotency_entries(keys: int) -> Iterator[IdempotencyEntry]:
     random = Random(0)
+    time_ms = now_ms()
     for _ in range(keys):
-        reference = str(UUID(bytes=random.randbytes(16)))
-        anchor = Anchor(document=Digest(random.randbytes(32)), time_ms=TimeMs(0))
-        yield Anchor.key(random.choice(payers), reference), anchor
+        yield IdempotencyEntry(
+            key_hash=Digest(random.randbytes(32)),
+            request_hash=Digest(random.randbytes(32)),
+            transaction_id=Digest(random.randbytes(32)),
+            time_ms=time_ms,
+        )
 
 
 class _ChainWriter:
@@ -155,8 +161,8 @@ class _ChainWriter:
         epoch = self.database.chain.head().header.epoch
         self._order = leader_order(self._chain_id, epoch, self._validators)
 
-    def add_block(self, records: dict[bytes, Record]) -> None:
-        """Store an empty block whose execution writes the records."""
+    def add_block(self, records: dict[bytes, Record], entries: list[IdempotencyEntry]) -> None:
+        """Store an empty block whose execution writes the records and uses the idempotency keys."""
         chain = self.database.chain
         parent = chain.head()
         certificate = chain.certificate(parent.height)
@@ -180,6 +186,8 @@ class _ChainWriter:
         block = Block(header, encode(certificate) if certificate else b"", [], next_validators=())
         execution = BlockExecution(self.database.state, header)
         execution._context.changed.update(records)  # noqa: SLF001 - no transaction is this fast
+        for entry in entries:
+            execution._idempotency_entries[entry.key_hash] = entry  # noqa: SLF001
         batch = self.database.store.batch()
         digest = block_hash(self._chain_id, header)
         chain.add_finalized(batch, digest, block, execution.finish(), self._finalization(header))
@@ -220,13 +228,16 @@ def build(directory: Path, accounts: int, keys: int, validators: int) -> None:
 @main.command()
 @click.argument("directory", type=click.Path(exists=True, path_type=Path))
 @click.option("--checkout", default=".", type=click.Path(exists=True, path_type=Path))
+@click.option("--rebuild", is_flag=True, help="Make each start rebuild the leaf file.")
 @click.option("--port", default=21000)
-def start(directory: Path, checkout: Path, port: int) -> None:
+def start(*, directory: Path, checkout: Path, rebuild: bool, port: int) -> None:
     """Print the CPU time and the memory that a node needs to become ready."""
     with TemporaryDirectory(dir=directory.resolve().parent) as scratch:
         (node,) = copy_chain(load_network(directory), Path(scratch) / "copy", port).nodes
         starts = [("first start", SIGTERM), ("after a stop", SIGKILL), ("after kill -9", SIGTERM)]
         for label, final_signal in starts:
+            if rebuild:
+                LeafFile(node.home_path / DATA).reset(0)
             started_s = time.monotonic()
             with running(node, checkout) as process:
                 wait_ready([node], START_TIMEOUT_S)

@@ -169,6 +169,10 @@ def one_payment(bench: Bench) -> bytes:
     return bench.chain.wire("alice", pay("bob", 1))
 
 
+def keyed_payment(bench: Bench) -> bytes:
+    return bench.chain.wire("alice", pay("bob", 1), idempotency_key=reference(bench.numbers()[0]))
+
+
 def longest_memo(bench: Bench) -> bytes:
     return bench.chain.wire("alice", pay("bob", 1), memo="é" * (MEMO_BYTES_MAX // 2))
 
@@ -285,6 +289,7 @@ def largest_validator_set(bench: Bench) -> bytes:
 
 CASES: Final[dict[Callable[[Bench], bytes], int]] = {
     one_payment: 500,
+    keyed_payment: 500,
     longest_memo: 500,
     most_signatures: 50,
     anchors: 10 * TRANSACTIONS,

@@ -208,6 +208,7 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
         "chain": view.chain_id.hex() + network,
         "sender": format_address(transaction.sender),
         "memo": json.dumps(transaction.memo, ensure_ascii=False) if transaction.memo else NOTHING,
+        "idempotency key": transaction.idempotency_key or NOTHING,
         # A transaction states only its expiry, and becomes valid a fixed time before that.
         "valid from": relative_time_text(transaction.until_ms - view.window_ms, now_ms),
         "valid until": relative_time_text(transaction.until_ms, now_ms),
@@ -216,6 +217,8 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
     preview.add("General", general)
     preview.add("Signers", signature_states(decoded))
     add_operations(preview, view, transaction.operations, transaction.sender)
+    if not transaction.operations:
+        preview.add("No operations", {"effect": "gives up the idempotency key for ever"})
     add_later_effects(preview, view, transaction)
     _add_changes(preview, session, decoded)
     preview.warnings += _time_warnings(decoded, now_ms)

@@ -63,6 +63,11 @@ def parse_time(text: str, option: str, now_ms: int, *, is_start: bool = False) -
     return TimeMs(time_ms)
 
 
+def is_relative_time(text: str) -> bool:
+    """Return whether a text is a duration from now, and so means a later time at each use."""
+    return _DURATION.fullmatch(text) is not None
+
+
 def _parse_iso_time(text: str, option: str, *, is_start: bool) -> int:
     try:
         if _DATE.fullmatch(text) and not is_start:

@@ -21,6 +21,7 @@ from consensus.messages import Certificate
 from ledger.block import Block
 from ledger.errors import LedgerError
 from ledger.genesis import Genesis, chain_id, parse_genesis
+from ledger.idempotency import IdempotencyDuplicate
 from ledger.json_codec import record_to_json, to_json, transaction_to_json
 from ledger.records import Asset, Parameters
 from ledger.registry import RECORDS
@@ -216,8 +217,8 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
     r"""Verify a proof file offline.
 
     Prints the facts that the file proves. If the proof is invalid, names the verification step that
-    failed and exits with code 5. If a valid proof shows that the transaction failed, or that the
-    record does not exist, the exit code is 1.
+    failed and exits with code 5. If a valid proof shows that the transaction failed or was a
+    duplicate, or that the record does not exist, the exit code is 1.
 
     A proof does not contain the decimals of the assets that it mentions. They come from the genesis
     file, or from --asset-decimals for an asset that was created later.
@@ -235,7 +236,10 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
     # Only a transaction proof has a "code", and only a state proof has "present".
     has_failed = facts.get("code", "ok") != "ok"
     is_absent = facts.get("present") is False
-    if has_failed:
+    if facts.get("code") == IdempotencyDuplicate.code:
+        verdict = "PROVEN: the transaction is a DUPLICATE of an earlier one, and had no effect"
+        session.output.text(verdict, "bold yellow")
+    elif has_failed:
         verdict = f"PROVEN: the transaction FAILED with {facts['code']} and had no effect"
         session.output.text(verdict, "bold yellow")
     elif is_absent:

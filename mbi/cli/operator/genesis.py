@@ -112,7 +112,7 @@ def new(
     metavar="DATE",
     help="Leave out the idempotency keys and document anchors from before this date (midnight "
     "UTC) or time, if the state does not fit into a genesis file. Old requests can then pay twice. "
-    "All members must use the same date. By default, all anchors are kept.",
+    "All members must use the same date. By default, all are kept.",
 )
 @_out_option
 def export(
@@ -126,11 +126,12 @@ def export(
     r"""Create a genesis file from the state of a stopped node.
 
     Use this to restart a network that has permanently lost its quorum. The member files supply the
-    new validators. Accounts, licences, assets, titles and anchors are carried over. Open
-    settlements, holds and freezes stay in force until their original expiry times. Exporting the
-    same block height with the same member files and options always gives the same chain id.
+    new validators. Accounts, licences, assets, titles, anchors and idempotency keys are carried
+    over. Open settlements, holds and freezes stay in force until their original expiry times.
+    Exporting the same block height with the same member files and options always gives the same
+    chain id.
 
-    A genesis file has at most 1 GiB, which is about 4.4 million idempotency keys. The command fails
+    A genesis file has at most 1 GiB, which is about 3.4 million idempotency keys. The command fails
     if the state does not fit.
 
     \b
@@ -140,14 +141,14 @@ def export(
     from node.home.directory import export_genesis
 
     validators = _validators_of(read_members(member_files))
-    anchors_since_ms = 0
+    since_ms = 0
     if drop_anchors_before is not None:
-        anchors_since_ms = _parse_time("--drop-anchors-before", drop_anchors_before)
+        since_ms = _parse_time("--drop-anchors-before", drop_anchors_before)
     try:
-        content = export_genesis(home, validators, anchors_since_ms)
+        content = export_genesis(home, validators, since_ms)
         preview = preview_genesis(content)
         if drop_anchors_before is not None:
-            preview.warnings += _dropped_anchor_warnings(anchors_since_ms)
+            preview.warnings += _dropped_anchor_warnings(since_ms)
         _confirm_and_write(session, content, preview, out, yes=yes)
     except TooLarge as error:
         raise UsageError(
@@ -178,8 +179,8 @@ def verify(session: Session, file: Path, shows_all: bool) -> None:
         session.output.warn(warning)
 
 
-def _dropped_anchor_warnings(anchors_since_ms: int) -> list[str]:
-    since = time_text(anchors_since_ms)
+def _dropped_anchor_warnings(since_ms: int) -> list[str]:
+    since = time_text(since_ms)
     return [
         f"the idempotency keys from before {since} are left out, so a request from before then "
         "can pay twice if a client sends it again",

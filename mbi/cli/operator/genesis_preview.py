@@ -41,6 +41,7 @@ def preview_genesis(genesis: Genesis, records_max: int | None = RECORDS_SHOWN_MA
             "development": "yes" if genesis.dev else "no",
             "faucet": "none" if genesis.faucet is None else format_address(genesis.faucet),
             "quorum": describe_quorum(*chamber_sizes(genesis.validators)),
+            "used idempotency keys": len(genesis.idempotency_keys),
         },
     )
     preview.add("Parameters", to_json(genesis.parameters))

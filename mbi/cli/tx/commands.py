@@ -5,8 +5,9 @@ A transaction contains one or more *operations*, such as transfers. ``mbi tx op`
 :mod:`mbi.cli.tx.operation_options`.
 
 The commands pass two kinds of file to each other (:mod:`mbi.cli.tx.files`). A *draft* has only the
-operations, the memo and the sender. The first signature turns a draft into a *signed transaction*
-and fixes its expiry and its list of signers. The other signers can add their signatures later.
+operations, the memo, the idempotency key and the sender. The first signature turns a draft into a
+*signed transaction* and fixes its expiry and its list of signers. The other signers can add their
+signatures later.
 
 ``session.view`` reads and caches data from the node. Its ``require_node()`` raises an error if the
 node is unreachable or on another chain, and is called first by commands that cannot work offline.
@@ -15,19 +16,28 @@ node is unreachable or on another chain, and is called first by commands that ca
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
 from msgspec.structs import replace
 
+from ledger.errors import InvalidName
 from ledger.instruments.settlements import AffirmSettlement
 from ledger.json_codec import operation_from_json, to_json, transaction_to_json
 from ledger.operation import Operation
 from ledger.registry import EVENT_NAMES, OPERATIONS
 from ledger.text import validate_text
 from ledger.transaction import NO_SIGNATURE, OPERATIONS_MAX, DecodedTransaction, decode_transaction
-from ledger.values import MEMO_BYTES_MAX, PublicKey, encode, parse_address, time_text
+from ledger.values import (
+    MEMO_BYTES_MAX,
+    PublicKey,
+    encode,
+    parse_address,
+    time_text,
+    validate_idempotency_key,
+)
 from mbi.cli.common.base import (
     ASSET_DECIMALS_OPTION,
     CHAIN_ID_OPTION,
@@ -87,13 +97,30 @@ _add_to_option = click.Option(
 _file_argument = click.argument("file", type=click.File("rb"))
 
 
+def _parse_idempotency_key(text: str) -> str:
+    try:
+        validate_idempotency_key(text)
+    except InvalidName as error:
+        raise click.BadParameter(str(error)) from error
+    return text
+
+
+_idempotency_key_option = click.Option(
+    ["--idempotency-key"],
+    type=_parse_idempotency_key,
+    metavar="TEXT",
+    help="A public name for this request, such as an invoice number. With it, the request takes "
+    "effect at most once, however often you send it.",
+)
+
+
 @click.group(cls=MbiGroup)
 def tx() -> None:
     r"""Build, sign, submit and track transactions.
 
     \b
-    Make a payment:
-      mbi tx send --from alice --to bob --asset issuer/MYR --amount 100 --wait
+    Make a payment that is safe to repeat:
+      mbi tx send --from alice --to bob --asset issuer/MYR --amount 100 --idempotency-key inv-17
 
     \b
     Submit any operation (`mbi tx op` lists them):
@@ -158,9 +185,8 @@ class _OperationGroup(MbiGroup):
 
         def run(session: Session, **values: Any) -> None:
             field_values = {field.name: values.pop(field.name) for field in fields}
-            self._handler(
-                session, lambda: parse_operation(session, operation_type, field_values), **values
-            )
+            parse = partial(parse_operation, session, operation_type, field_values)
+            self._handler(session, parse, **values)
 
         first_paragraph = str(operation_type.__doc__).split("\n\n")[0]
         description = first_paragraph.replace("``", "`")
@@ -178,7 +204,12 @@ class _OperationGroup(MbiGroup):
         )
 
 
-def _send_operation(session: Session, parse: Callable[[], Operation], **send_options: Any) -> None:
+def _send_operation(
+    session: Session,
+    parse: Callable[..., Operation],
+    idempotency_key: str | None,
+    **send_options: Any,
+) -> None:
     r"""Sign and submit a single operation.
 
     Each operation is a subcommand. Run the subcommand without options to see its help.
@@ -190,14 +221,17 @@ def _send_operation(session: Session, parse: Callable[[], Operation], **send_opt
       mbi tx op set_status --from issuer --account mbi1... --status suspended
     """
     session.view.require_node()
-    send(session, UnsignedTransaction(operations=(parse(),)), **send_options)
+    operation = parse(is_repeatable=idempotency_key is not None)
+    draft = UnsignedTransaction(operations=(operation,), idempotency_key=idempotency_key)
+    send(session, draft, **send_options)
 
 
 def _build_draft(
     session: Session,
-    parse: Callable[[], Operation],
+    parse: Callable[..., Operation],
     sender: str | None,
     memo: str | None,
+    idempotency_key: str | None,
     out: Path | None,
     add_to: Path | None,
 ) -> None:
@@ -215,12 +249,17 @@ def _build_draft(
     if out is not None and add_to is not None:
         raise UsageError("specify either --out for a new draft, or --add-to for an existing one")
     validate_text(memo or "", MEMO_BYTES_MAX)
-    draft = UnsignedTransaction(operations=(), memo=memo, sender=resolve_sender(session, sender))
+    draft = UnsignedTransaction(
+        operations=(),
+        memo=memo,
+        idempotency_key=idempotency_key,
+        sender=resolve_sender(session, sender),
+    )
     if add_to is not None:
         draft = _load_draft_to_extend(session, add_to, draft)
         # The new operation may use an asset that the draft creates, which no node knows yet.
         session.view.expect_assets(draft.operations)
-    operation = parse()
+    operation = parse(is_repeatable=draft.idempotency_key is not None)
     operations = (*draft.operations, operation)
     draft = replace(draft, operations=operations, terms=session.view.terms_for(operations))
     for kind, new_id in created_ids(operation, draft.sender).items():
@@ -237,7 +276,7 @@ def _load_draft_to_extend(
 ) -> UnsignedTransaction:
     """Load a draft. If it has no memo or no sender, use the value from the command line.
 
-    ``requested`` is an empty draft that holds the values of ``--memo`` and ``--sender``.
+    ``requested`` is an empty draft that holds the values from the command line.
     """
     with path.open("rb") as file:
         draft = load_file(session, file)
@@ -252,6 +291,10 @@ def _load_draft_to_extend(
         )
     if draft.memo and requested.memo not in (None, draft.memo):
         raise UsageError(f"{path} already has the memo {draft.memo!r}; a transaction has only one")
+    if requested.idempotency_key not in (None, draft.idempotency_key):
+        raise UsageError(
+            f"{path} does not have this idempotency key; give the key when you create a draft"
+        )
     return replace(
         draft, memo=draft.memo or requested.memo, sender=draft.sender or requested.sender
     )
@@ -260,13 +303,14 @@ def _load_draft_to_extend(
 _op_group = _OperationGroup(
     "op",
     _send_operation,
-    sending_options(),
+    [*sending_options(), _idempotency_key_option],
     example="--from KEY --wait",
     claim_options=[SECRET_IS_PUBLIC_OPTION],
 )
 _build_options = [
     SENDER_OPTION,
     MEMO_OPTION,
+    _idempotency_key_option,
     _out_option,
     _add_to_option,
     ASSET_DECIMALS_OPTION,
@@ -408,7 +452,8 @@ def merge(session: Session, files: tuple[BinaryIO, ...], out: Path | None) -> No
 def submit(session: Session, /, file: BinaryIO, **options: Any) -> None:
     r"""Submit a signed transaction, or sign and submit a draft.
 
-    Before it signs a draft, the command shows the whole transaction and asks for confirmation.
+    Before it signs a draft, the command shows the whole transaction and asks for confirmation. A
+    signed transaction that is a duplicate of an earlier one pays nothing, and exits with code 1.
 
     \b
     Examples:
@@ -467,8 +512,8 @@ def _print_as_result(session: Session, preview: Preview) -> None:
 def status(session: Session, transaction_id: str) -> None:
     """Show the status, the operations and the events of a transaction.
 
-    Exits with code 1 if the transaction failed, was rejected or expired. Exits with code 4 if it is
-    not final yet, or is unknown to the node.
+    Exits with code 1 if the transaction is a duplicate, failed, was rejected or expired. Exits with
+    code 4 if it is not final yet, or is unknown to the node, as is a duplicate that is in no block.
     """
     document = {"id": transaction_id, **look_up(session, transaction_id)}
     session.output.document(document)
@@ -481,7 +526,19 @@ def status(session: Session, transaction_id: str) -> None:
 
 
 def _print_status(session: Session, document: Json) -> None:
-    names = ("id", "status", "code", "detail", "height", "index", "sender", "memo", "weight")
+    names = (
+        "id",
+        "status",
+        "code",
+        "detail",
+        "original_id",
+        "height",
+        "index",
+        "sender",
+        "memo",
+        "idempotency_key",
+        "weight",
+    )
     fields = {name: document.get(name) for name in names}
     for name in ("time", "until"):
         if (time_ms := document.get(f"{name}_ms")) is not None:
@@ -506,8 +563,8 @@ def _print_status(session: Session, document: Json) -> None:
 def wait_final(session: Session, transaction_id: str) -> None:
     r"""Wait until a transaction is final.
 
-    Exits with code 1 if the transaction failed, was rejected or expired. Exits with code 4 if it is
-    not final after 30 seconds, or after --timeout.
+    Exits with code 1 if the transaction is a duplicate, failed, was rejected or expired. Exits with
+    code 4 if it is not final after 30 seconds, or after --timeout.
 
     \b
     Example:

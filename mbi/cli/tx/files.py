@@ -1,6 +1,7 @@
 """Reads and writes the two kinds of JSON file that the ``mbi tx`` commands exchange.
 
-* A *draft* is an unsigned transaction: ``{"operations": [...], "memo": "...", "sender": "..."}``.
+* A *draft* is an unsigned transaction: ``{"operations": [...], "memo": "...", "sender": "..."}``,
+  which may also have an ``idempotency_key``.
 * A signed transaction is ``{"tx": "<hex>"}``, which can be posted to the HTTP API unchanged.
 
 An operation that affirms or cancels a settlement contains only its id. For signers that are
@@ -20,7 +21,7 @@ from ledger.json_codec import from_json, load_json, to_json
 from ledger.registry import AnyOperation
 from ledger.text import validate_text_fields
 from ledger.transaction import OPERATIONS_MAX
-from ledger.values import Address, Wire
+from ledger.values import Address, Wire, validate_idempotency_key
 from mbi.cli.common.base import Session
 from mbi.cli.common.output import json_text, print_line
 from mbi.errors import OperationFailed, UsageError, command_line
@@ -38,6 +39,7 @@ class UnsignedTransaction(Wire, frozen=True):
 
     operations: Annotated[tuple[AnyOperation, ...], Meta(min_length=1, max_length=OPERATIONS_MAX)]
     memo: str | None = None
+    idempotency_key: str | None = None
     sender: Address | None = None
     """The sending account. If None, the address is derived from the first key that signs. It is the
     address of the account that was registered with that key alone."""
@@ -62,6 +64,8 @@ def load_file(session: Session, file: BinaryIO) -> UnsignedTransaction | bytes:
         else:
             content = from_json(UnsignedTransaction, document)
             terms = content.terms
+            if content.idempotency_key is not None:
+                validate_idempotency_key(content.idempotency_key)
         for operation in terms:
             validate_text_fields(operation)
     except (LedgerError, TypeError, ValueError) as error:

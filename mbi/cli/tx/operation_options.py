@@ -51,7 +51,7 @@ from ledger.values import (
     units_text,
 )
 from mbi.cli.common.base import Session, require_asset_id
-from mbi.cli.common.units import asset_of, is_structure, parse_time
+from mbi.cli.common.units import asset_of, is_relative_time, is_structure, parse_time
 from mbi.errors import UsageError
 from mbi.sdk.requests import minor_units
 
@@ -124,7 +124,11 @@ def _is_optional(annotation: Any) -> bool:
 
 
 def parse_operation(
-    session: Session, operation_type: type[Operation], option_texts: Mapping[str, str | None]
+    session: Session,
+    operation_type: type[Operation],
+    option_texts: Mapping[str, str | None],
+    *,
+    is_repeatable: bool = False,
 ) -> Operation:
     """Build an operation from command-line values, and validate it.
 
@@ -133,6 +137,8 @@ def parse_operation(
         operation_type: The type to build.
         option_texts: The text that the user gave for each option, by ``OptionField.name``. The
             value is None for an omitted option.
+        is_repeatable: Whether the request has an idempotency key. Relative times are then
+            refused, because they would make each repeat a different request.
 
     Returns:
         The operation.
@@ -144,14 +150,14 @@ def parse_operation(
     """
     asset = asset_of(operation_type, option_texts)
     values: dict[str, Any] = {}
-    parser = _ValueParser(session, asset)
+    parser = _ValueParser(session, asset, is_repeatable=is_repeatable)
     for field in structs.fields(operation_type):
         if is_structure(base_type(field.type)):
             if operation_type is CreateAsset:
                 # This field is the new asset's policy, which contains amounts. The asset does not
                 # exist yet, so its decimals cannot be looked up. They come from the field
                 # `decimals`, which is declared earlier and has already been parsed.
-                parser = _ValueParser(session, asset, decimals=values["decimals"])
+                parser = parser._replace(decimals=values["decimals"])
             values[field.name] = _parse_nested(parser, operation_type, field, option_texts)
         elif (text := option_texts[field.name]) is None:
             # `keys` is declared before the thresholds, so it has already been parsed.
@@ -222,11 +228,13 @@ class _ValueParser(NamedTuple):
     """The asset in whose units amounts are given."""
     decimals: int | None = None
     """The asset's decimals, if they need not be looked up."""
+    is_repeatable: bool = False
+    """Whether the values belong to a request with an idempotency key."""
 
     def inside(self, structure: type[Wire], texts: Mapping[str, str | None]) -> _ValueParser:
         """Return the parser for a nested structure, which may name an asset of its own."""
         asset = asset_of(structure, texts)
-        return self if asset is None else _ValueParser(self.session, asset)
+        return self if asset is None else self._replace(asset=asset, decimals=None)
 
     def parse(self, text: str, annotation: Any, option: str) -> Any:
         """Parse the text of one field. ``option`` names the field in error messages."""
@@ -275,6 +283,11 @@ class _ValueParser(NamedTuple):
     def _parse_future_time(self, text: str, option: str) -> TimeMs:
         now_ms = self.session.view.now_ms()
         time_ms = parse_time(text, option, now_ms)
+        if self.is_repeatable and is_relative_time(text):
+            raise UsageError(
+                f"{option}: {text!r} would make each repeat a different request; with an "
+                f"idempotency key, give a fixed time, such as {time_text(time_ms)}"
+            )
         if time_ms <= now_ms:
             raise UsageError(f"{option}: {time_text(time_ms)} has already passed")
         return time_ms

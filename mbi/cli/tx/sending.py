@@ -5,9 +5,9 @@ network, at most ten minutes. By default the current time is in the middle of th
 accepts the transaction even if the node's clock is ahead or behind. With ``--at``, the window opens
 at the given time.
 
-A *draft* has only the operations, the memo and the sender of a transaction. A *simulation* asks a
-node what a transaction would do, without any effect. ``session.view`` reads the node's status and
-the ledger's records, and caches them for the duration of the command.
+A *draft* is a transaction without its nonce, expiry and signers. A *simulation* asks a node what a
+transaction would do, without any effect. ``session.view`` reads the node's status and the ledger's
+records, and caches them for the duration of the command.
 """
 
 from __future__ import annotations
@@ -22,11 +22,21 @@ import click
 from msgspec.structs import replace
 
 from ledger.crypto import SigningKey
+from ledger.idempotency import request_hash
 from ledger.instruments.accounts import address_of
 from ledger.instruments.settlements import AffirmSettlement
 from ledger.json_codec import validate_asset_ids
 from ledger.transaction import DecodedTransaction, decode_transaction, sign_transaction
-from ledger.values import DAY_MS, Address, Nonce, PublicKey, encode, parse_address, time_text
+from ledger.values import (
+    DAY_MS,
+    Address,
+    Nonce,
+    PublicKey,
+    encode,
+    format_address,
+    parse_address,
+    time_text,
+)
 from mbi.cli.common.base import KEY_OPTIONS, OFFLINE_OPTIONS, Session, path_segment
 from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
 from mbi.cli.common.effects import (
@@ -41,6 +51,7 @@ from mbi.cli.common.units import parse_time, relative_time_text
 from mbi.cli.tx.files import UnsignedTransaction
 from mbi.errors import (
     ApiProblem,
+    DuplicateTransaction,
     MbiError,
     OperationFailed,
     OutcomeUnknown,
@@ -163,6 +174,7 @@ def prepare(
         memo=draft.memo or "",
         keys=(),
         cosigners=signers,
+        idempotency_key=draft.idempotency_key or "",
     )
     return decode_transaction(chain_id, wire)
 
@@ -211,6 +223,9 @@ def send(
 ) -> None:
     """Show a draft, sign and submit it, and print the outcome.
 
+    If an earlier transaction has carried out the request under the same idempotency key, that
+    transaction is printed instead, marked as ``replayed``.
+
     Args:
         session: The command's session.
         draft: The transaction to sign.
@@ -245,6 +260,10 @@ def send(
     keys = [session.keys.open(name) for name in signers]
     session.view.require_node()  # Fail now if the node is unreachable or on another chain.
     unsigned = prepare(session, draft, [key.public_key for key in keys], at)
+    # Look first, so that the user is not asked to confirm a request that is already done.
+    if original_id := _find_original(session, unsigned):
+        _print_replay(session, original_id, unsigned)
+        return
     if dry_run or simulate_first:
         simulation = request_simulation(session, unsigned)
         _require_success(simulation, unsigned)
@@ -264,9 +283,49 @@ def send(
         add_operations(summary, session.view, draft.operations, unsigned.transaction.sender)
         add_later_effects(summary, session.view, unsigned.transaction)
         summary.show(session.output)
-    submit_signed(
-        session, signed_by(session, unsigned, keys), wait=wait, secret_is_public=secret_is_public
-    )
+    signed = signed_by(session, unsigned, keys)
+    try:
+        submit_signed(session, signed, wait=wait, secret_is_public=secret_is_public)
+    except DuplicateTransaction as duplicate:
+        _print_replay(session, duplicate.original_id, unsigned)
+
+
+def _find_original(session: Session, decoded: DecodedTransaction) -> str | None:
+    """Return the id of the transaction that has carried out the same request under the same key."""
+    transaction = decoded.transaction
+    if not transaction.idempotency_key:
+        return None
+    sender = format_address(transaction.sender)
+    entry = session.view.get(f"/v1/idempotency-keys/{sender}?key={transaction.idempotency_key}")
+    own_hash = request_hash(transaction.operations, transaction.memo)
+    if entry is None or entry["request_hash"] != own_hash.hex():
+        return None  # The submission reports a conflict.
+    return str(entry["transaction_id"])
+
+
+def _print_replay(session: Session, original_id: str, repeat: DecodedTransaction) -> None:
+    """Print the outcome of the transaction that ``repeat`` is a duplicate of.
+
+    Raises:
+        DuplicateTransaction: The signers do not belong to the sender. The user may be a payee who
+            was handed the draft of an old payment, and must not take it for a new one.
+    """
+    sender = session.client().get(f"/v1/accounts/{format_address(repeat.transaction.sender)}")
+    senders_keys = {bytes.fromhex(key["public_key"]) for key in sender["account"]["keys"]}
+    if senders_keys.isdisjoint(repeat.transaction.signers):
+        raise DuplicateTransaction(repeat.id.hex(), original_id)
+    # The original has succeeded, even if the node has pruned its block and no longer knows it.
+    outcome = {**look_up(session, original_id), "status": "finalized"}
+    print_outcome(session, outcome, _created(repeat), replayed=True)
+
+
+def _created(decoded: DecodedTransaction) -> list[Json]:
+    """Return the ``kind`` and ``id`` of each account or settlement that a transaction creates."""
+    created = []
+    for operation in decoded.transaction.operations:
+        ids = created_ids(operation, decoded.transaction.sender)
+        created += [{"kind": kind, "id": text} for kind, text in ids.items()]
+    return created
 
 
 def require_compatible_options(*, wait: bool, dry_run: bool) -> None:
@@ -330,6 +389,7 @@ def submit_signed(
 
     Raises:
         UsageError: A signature is missing or invalid, or the window is not open in time.
+        DuplicateTransaction: An earlier transaction has carried out the same request.
         OperationFailed: The transaction failed, was rejected or expired.
         OutcomeUnknown: The response was lost, the wait timed out, or the transaction may be in a
             block that the node has pruned.
@@ -338,10 +398,6 @@ def submit_signed(
         raise UsageError(f"the transaction can be submitted {_only_after_signing(missing)}")
     _wait_for_window(session, decoded, may_wait=wait)
     _check_claims(session, decoded, secret_is_public=secret_is_public)
-    created = []
-    for operation in decoded.transaction.operations:
-        ids = created_ids(operation, decoded.transaction.sender)
-        created += [{"kind": kind, "id": text} for kind, text in ids.items()]
     session.output.note(f"submitting {decoded.id.hex()}")
     outcome = _post(session, decoded, wait=wait)
     if wait and outcome["status"] not in FINAL_STATUSES:
@@ -352,7 +408,7 @@ def submit_signed(
                 f"transaction {outcome['id']} was submitted and its outcome is unknown: {error}; "
                 f"keep waiting with: mbi tx wait {outcome['id']}"
             ) from error
-    print_outcome(session, outcome, created)
+    print_outcome(session, outcome, _created(decoded))
 
 
 def _post(session: Session, decoded: DecodedTransaction, *, wait: bool) -> Json:
@@ -423,22 +479,29 @@ def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait:
             now_ms = session.client().get("/v1/status")["now_ms"]
 
 
-def print_outcome(session: Session, outcome: Json, created: Sequence[Json] = ()) -> None:
+def print_outcome(
+    session: Session, outcome: Json, created: Sequence[Json] = (), *, replayed: bool = False
+) -> None:
     """Print a transaction's status, or raise :class:`OperationFailed` if it did not succeed.
 
     Args:
         session: The command's session.
         outcome: The node's JSON document of the transaction.
         created: The ``kind`` and ``id`` of each account or settlement that the transaction creates.
+        replayed: Whether the transaction is the original of a request that this command repeated.
     """
     summary = f"transaction {outcome['id']} {outcome['status']}"
+    if outcome["status"] == "duplicate":
+        raise DuplicateTransaction(outcome["id"], outcome["original_id"])
     if outcome["status"] == "failed":
         raise OperationFailed(f"{summary}: {_explain_failure(session, outcome)}")
     if outcome["status"] in ("rejected", "expired"):
         raise OperationFailed(f"{summary}: {outcome.get('code')}: {outcome.get('detail')}")
     if outcome.get("height") is not None:
         summary += f" in block {outcome['height']}"
-    session.output.result({**outcome, "created": list(created)}, summary)
+    if replayed:
+        summary += "; it carried out this request earlier, so nothing more was done"
+    session.output.result({**outcome, "created": list(created), "replayed": replayed}, summary)
     for item in created:
         session.output.text(f"{item['kind']} {item['id']}")
 
@@ -452,6 +515,8 @@ def _explain_failure(session: Session, outcome: Json) -> str:
         if receipt["status"] != "failed":  # A proxy may have chosen a node that is behind.
             return explanation
         explanation = f"{code}: {receipt['detail']}"
+        if receipt["original_id"]:
+            return explanation  # The detail of a conflict is complete.
         # The chain stores only the error code and the failed operation, not the reason. Simulating
         # the same operations with a fresh nonce usually fails in the same way, and gives a reason.
         chain_id = session.view.chain_id

@@ -25,6 +25,16 @@ const LIST_ROWS = 9;
 const STATS_INTERVAL_MS = 5000;
 
 export default function OverviewPage() {
+  const { network } = useLive();
+  if (network?.state !== "halted") return html`<${Overview} />`;
+  // A halted node answers no queries about the ledger.
+  return html`
+    <h1>This node has halted and left the network</h1>
+    <p class="lead">${asSentence(network.reason)}</p>
+    <p>It shows nothing from the ledger while it is halted. Use another node.</p>`;
+}
+
+function Overview() {
   const { network, blocks, status } = useLive();
   const isStalled = Boolean(network?.stalled);
   // Here "stalled" means that no block can become final, for example because too many validators
@@ -74,7 +84,6 @@ const NODE_PROBLEMS = {
   needs_snapshot: "This node needs a snapshot",
   clock_wrong: "This node has a clock problem",
   disk_stalled: "This node has a disk problem",
-  halted: "This node has halted and left the network",
 };
 
 /** Return the page's heading (`title`) and the paragraph below it (`lead`). */

@@ -32,6 +32,7 @@ import { SignerSeats } from "../validators.js";
 const STATUSES = {
   finalized: { tone: "good", label: "Final" },
   pending: { tone: "", label: "Pending" },
+  duplicate: { tone: "", label: "Duplicate" },
   failed: { tone: "bad", label: "Failed" },
   expired: { tone: "bad", label: "Expired" },
   rejected: { tone: "bad", label: "Rejected" },
@@ -52,6 +53,12 @@ export default function TransactionPage({ id }) {
   const heading = transaction.sender
     ? html`<${Sentence} transaction=${transaction} />`
     : "This transaction was not executed";
+  // A duplicate is in a final block, but nothing on its page may suggest a new, final payment.
+  const isDuplicate = transaction.status === "duplicate";
+  const hasTimeline = (isInBlock && !isDuplicate) || transaction.status === "pending";
+  const claim = isDuplicate
+    ? "that this transaction is a duplicate"
+    : "that this transaction is final, and what its outcome was";
   const timeline = html`<${Timeline}
     transaction=${transaction}
     block=${block}
@@ -61,14 +68,14 @@ export default function TransactionPage({ id }) {
   const proof = html`<${ProofSection}
     href="v1/transactions/${id}/proof"
     name=${id.slice(0, 8)}
-    claim="that this transaction is final, and what its outcome was"
+    claim=${claim}
   />`;
 
   return html`
     <p class="status-line ${tone}">${label}</p>
     <h1>${heading}</h1>
     <p class="lead">${explainStatus(transaction, problem, network)}</p>
-    ${(isInBlock || transaction.status === "pending") && timeline}
+    ${hasTimeline && timeline}
     <div class="columns">
       <div>
         <${BalanceChanges} transaction=${transaction} />
@@ -96,8 +103,16 @@ function UnknownTransaction() {
 function explainStatus(transaction, problem, network) {
   // The detail of a failure names the operation, but only the title says what went wrong.
   const cause = [problem?.title, transaction.detail].filter(Boolean).map(asSentence).join(" ");
+  const original = html`<a href="tx/${transaction.original_id}">the original transaction</a>`;
+  if (transaction.code === "idempotency_conflict") {
+    return html`This transaction moved no assets, because its idempotency key had been used for a
+      different request or given up. Inspect ${original} before you use another key, because it may
+      be the same payment.`;
+  }
   switch (transaction.status) {
     case "finalized":
+      if (transaction.operations.length === 0)
+        return "No assets moved, and no request of this sender with this key can ever take effect.";
       return transaction.memo
         ? `“${transaction.memo}”`
         : "This transaction cannot be changed or reversed.";
@@ -107,7 +122,17 @@ function explainStatus(transaction, problem, network) {
         `It expires on ${formatDateTime(transaction.until_ms)} if no block includes it. ` +
         "Do not pay again unless this page says “Expired”, or both payments could go through."
       );
+    case "duplicate":
+      return html`This request was carried out earlier, by ${original}. Do not sign it again. This
+        duplicate in <${BlockLink} height=${transaction.height} /> moved no assets, so it is not a
+        new payment.`;
     case "failed":
+      if (transaction.idempotency_key) {
+        return (
+          `${cause} This attempt moved no assets, but another one with its idempotency key may ` +
+          "have succeeded or may still do so. Repeat the request only with the same key."
+        );
+      }
       return (
         `${cause} No assets moved. This transaction cannot be retried: ` +
         "fix the cause, then sign a new one."
@@ -115,7 +140,8 @@ function explainStatus(transaction, problem, network) {
     case "expired":
       return (
         "This transaction expired before a block included it, so it can never be executed. " +
-        "No assets moved, and it is safe to sign a new one."
+        "No assets moved, and it is safe to sign a new one. If it had an idempotency key, use " +
+        "the same key, because another attempt may have succeeded."
       );
     default: // rejected
       return `${cause} No assets moved. ${problem?.advice ?? ""}`;
@@ -254,13 +280,19 @@ function FieldValue({ name = "", value, asset, transaction }) {
 
 function Details({ transaction, block }) {
   const { id, index, code, until_ms: untilMs, weight, wire } = transaction;
+  const idempotencyKey = transaction.idempotency_key;
+  const isError = code && transaction.status !== "duplicate";
   const rows = [
     ["Id", html`<${Id} value=${id} label="transaction id" />`],
+    idempotencyKey && [
+      "Idempotency key",
+      html`<${Id} value=${idempotencyKey} label="idempotency key" showAll />`,
+    ],
     block && [
       "Position",
       `${formatNumber(index + 1)} of ${formatNumber(block.transaction_count)} in its block`,
     ],
-    code && ["Error code", html`<a href="problems/${code}">${code}</a>`],
+    isError && ["Error code", html`<a href="problems/${code}">${code}</a>`],
     untilMs && ["Valid until", formatDateTime(untilMs)],
     weight && ["Weight", formatNumber(weight)],
     wire && ["Size", `${formatNumber(wire.length / 2)} bytes`], // `wire` is in hex.

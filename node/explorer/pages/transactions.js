@@ -10,7 +10,7 @@ export default function TransactionsPage() {
   if (!list.items) return html`<${LoadingOrError} error=${list.error} />`;
   return html`
     <h1>Transactions</h1>
-    <p class="lead">Every transaction in a final block is listed, including those that failed.</p>
+    <p class="lead">Every transaction in a final block is listed, including failures and duplicates.</p>
     <${Section} title="Newest first">
       <${TransactionList} transactions=${list.items} />
       ${list.items.length === 0 && html`<p>No transactions were found.</p>`}

@@ -8,6 +8,7 @@ describes the file and its frames.
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
+from itertools import islice
 from typing import Final
 
 from ledger.merkle import history_path
@@ -18,6 +19,7 @@ from node.core.shared import Core
 from node.history.proofs import Prover
 from node.history.snapshots.format import FRAME_RECORDS_MAX, SNAPSHOT_TAG, SnapshotBlock, frame
 from storage.chain import ChainStore
+from storage.idempotency import idempotency_entries
 from storage.queries import ChainQueries
 from storage.state import StateStore
 
@@ -88,6 +90,9 @@ class Export:
         for height in map(Height, range(max(self._first_height, 1), self.height + 1)):
             yield self._block_frame(height)
         yield from self._record_frames()
+        entries = idempotency_entries(self._store)
+        while frame_entries := list(islice(entries, FRAME_RECORDS_MAX)):
+            yield frame(encode(frame_entries))
 
     def close(self) -> None:
         """Release the frozen view. Until then, LevelDB cannot drop data that was overwritten."""

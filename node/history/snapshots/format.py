@@ -10,7 +10,8 @@ frame is a four-byte length followed by one msgpack value.
 2. The second frame is the *first retained height*. From there on, the snapshot has every block.
 3. Each block has a frame, in order of height. Below the first retained height, only the boundary
    blocks (the last block of each epoch) are included.
-4. The remaining frames are lists of state records, in order of their keys.
+4. The next frames are lists of state records, in order of their keys.
+5. The remaining frames are lists of the used idempotency keys, in the order of their log.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ FRAME_BYTES_MAX: Final = 16 * 1024 * 1024
 """Size limit of a frame other than the proof. The largest block with its receipts is below half of
 this size."""
 FRAME_RECORDS_MAX: Final = 1_024
-"""Limit on the state records in a frame, which bounds the memory of the decoded frame."""
+"""Limit on the state records or idempotency keys in a frame, which bounds its decoded size."""
 PATH_LEVELS_MAX: Final = 16
 """Limit on the levels of a Merkle path. Each tree node has 16 children, so this many levels cover
 2**64 leaves."""

@@ -5,8 +5,9 @@ caller verifies with the light client. That gives two trusted Merkle roots: the 
 all state records, and the *history root* covers all blocks and the results of their execution.
 
 Each block is checked against the history root before it is stored. The state is stored as it
-arrives, and is checked against the state root at the end. Until then, the database is in a
-temporary directory that no node opens.
+arrives, and is checked against the state root at the end. The idempotency keys are then checked
+against the state in the same way. Until then, the database is in a temporary directory that no node
+opens.
 
 The memory that a restore needs is a few bytes per state record, and one balance per *holding* (one
 account's balance of one asset) that changed in the snapshot's blocks.
@@ -29,6 +30,7 @@ from ledger.block import Header, block_hash
 from ledger.errors import LedgerError
 from ledger.execution import BlockOutcome, execute_genesis
 from ledger.genesis import Genesis, chain_id, genesis_block
+from ledger.idempotency import EMPTY_IDEMPOTENCY_LOG, IdempotencyEntry, extend_log
 from ledger.instruments.settlements import Settlement
 from ledger.merkle import History, Level, dense_root, history_leaf, path_pages
 from ledger.movements import movements
@@ -43,6 +45,7 @@ from node.history.snapshots.format import FRAME_RECORDS_MAX, FrameReader, Snapsh
 from node.home.directory import DATA, MARKER
 from node.sync.fetches import BadResponse, decode_and_match
 from storage.chain import ChainStore
+from storage.idempotency import put_idempotency_entries, stored_idempotency_log
 from storage.kv import KeyValueStore, prefix_end
 from storage.leaf_file import LeafFile
 from storage.relations import put_holder_relations, put_record_relations
@@ -56,6 +59,9 @@ Progress = Callable[[str, int, int], None]
 _StateKey = Annotated[bytes, Meta(max_length=STATE_KEY_BYTES_MAX)]
 _RecordsFrame: Final = Annotated[
     list[tuple[_StateKey, StateRecord]], Meta(min_length=1, max_length=FRAME_RECORDS_MAX)
+]
+_IdempotencyFrame: Final = Annotated[
+    list[IdempotencyEntry], Meta(min_length=1, max_length=FRAME_RECORDS_MAX)
 ]
 
 _decode_receipt: Final = msgspec.msgpack.Decoder(Receipt).decode
@@ -108,7 +114,9 @@ class GenesisBlock:
         self.chain_id = chain_id(genesis)
         self.header = genesis_block(genesis)
         # The snapshot's state replaces the genesis state, so only the block itself is stored.
-        self.outcome = execute_genesis(genesis)._replace(state_writes=[], new_keys=())
+        self.outcome = execute_genesis(genesis)._replace(
+            state_writes=[], new_keys=(), idempotency_entries=()
+        )
 
 
 class ProvenHead:
@@ -205,6 +213,7 @@ def restore_store(
     restore = _Restore(store, genesis.chain_id, head, reader, on_progress)
     first_height = restore.add_blocks()
     restore.add_state(allocate)
+    restore.add_idempotency_keys()
     reader.require_end()
     return first_height
 
@@ -415,3 +424,19 @@ class _Restore:
             self._on_progress("state records", count, self._head.record_count)
         if count > self._head.record_count:
             raise InvalidSnapshot("it has more records than the certified state")
+
+    # --- Idempotency keys -------------------------------------------------------------------------
+
+    def add_idempotency_keys(self) -> None:
+        """Read and index the log of used idempotency keys, after the state has been verified."""
+        certified = stored_idempotency_log(self._store)
+        log = EMPTY_IDEMPOTENCY_LOG
+        while log.count < certified.count:
+            entries: list[IdempotencyEntry] = self._reader.read_value(_IdempotencyFrame)
+            batch = self._store.batch()
+            put_idempotency_entries(batch, log.count, entries)
+            self._store.write(batch)
+            log = extend_log(log, entries)
+            self._on_progress("idempotency keys", log.count, certified.count)
+        if log != certified:
+            raise InvalidSnapshot("its idempotency keys do not match the certified state")

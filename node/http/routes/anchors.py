@@ -1,7 +1,7 @@
 """The route that looks up an anchor and the transaction that recorded it.
 
 An *anchor* is a hash that an account has recorded under a *reference*, which is a name that the
-account chooses and can use only once. An idempotency key is stored as the reference of an anchor.
+account chooses and can use only once.
 """
 
 from __future__ import annotations
@@ -29,7 +29,6 @@ class AnchorDetail(ResponseModel):
     account: Address
     reference: str
     document: Digest
-    """The hash of the document. For an idempotency key, it is the hash of the request."""
     time_ms: TimeMs
     """The time of the block that recorded the anchor."""
     transaction: Digest | None
@@ -49,7 +48,7 @@ Reference = Annotated[str, Parser(_parse_reference)]
 
 @get("/v1/anchors/{address}")
 async def find_anchor(node: Node, address: Address, reference: Reference) -> AnchorDetail:
-    """Find the anchor that an account recorded under a reference or an idempotency key.
+    """Find the anchor that an account recorded under a reference.
 
     Args:
         address: The account that recorded the anchor.

@@ -159,7 +159,7 @@ class BlockIds(ResponseModel):
     ids: tuple[Digest, ...]
     """The transaction ids in order of execution, including those of failed transactions."""
     failures: tuple[BlockFailure, ...]
-    """The transactions that failed. All others succeeded."""
+    """The transactions that failed or were duplicates. All others succeeded."""
 
 
 class Epoch(ResponseModel):

@@ -209,7 +209,7 @@ async def cancel_streams(app: web.Application) -> None:
 async def _stream_messages(
     node: Node, feed: Feed, after: Position, topics: frozenset[str]
 ) -> AsyncIterator[bytes]:
-    """Yield the messages after a position. The stream ends only if the client lags too far.
+    """Yield the messages after a position. They end if the client lags too far or the node halts.
 
     ``after`` tracks how far the stream has read, including the items that match no topic. The id of
     each ``alive`` message is made from ``after``. If a client reconnects with that id, the node
@@ -219,7 +219,7 @@ async def _stream_messages(
     has_caught_up = False
     last_consensus = b""
     heartbeat_due_s = monotonic()
-    while True:
+    while node.runner.halt_reason is None:
         if monotonic() >= heartbeat_due_s:
             yield _encode_message(
                 event_id_at(node, after), "alive", {"height": after.completed_height}

@@ -12,7 +12,6 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from ledger.errors import LedgerError
-from ledger.idempotency import idempotency_record
 from ledger.instruments.accounts import address_of
 from ledger.json_codec import base_type, field_types, validate_asset_ids
 from ledger.registry import AnyOperation
@@ -23,7 +22,16 @@ from ledger.transaction import (
     Transaction,
     decode_transaction,
 )
-from ledger.values import MEMO_BYTES_MAX, Address, Digest, Nonce, PublicKey, TimeMs, encode
+from ledger.values import (
+    MEMO_BYTES_MAX,
+    Address,
+    Digest,
+    Nonce,
+    PublicKey,
+    TimeMs,
+    encode,
+    validate_idempotency_key,
+)
 from node.core.clock import now_ms
 from node.http.periods import YEAR_2000_MS
 from node.http.problems import InvalidBody
@@ -41,9 +49,9 @@ class PrepareRequest(Struct):
 
     public_key: PublicKey
     """The Ed25519 public key that will sign."""
-    operations: Annotated[tuple[AnyOperation, ...], Meta(min_length=1, max_length=OPERATIONS_MAX)]
+    operations: Annotated[tuple[AnyOperation, ...], Meta(max_length=OPERATIONS_MAX)]
     """The operations, with amounts in minor units. A field may be omitted if it can be null or has
-    a default."""
+    a default. An empty list gives up the idempotency key, and allows no memo."""
     sender: Address | None = None
     """The sending account. The default is the address that is derived from `public_key`."""
     memo: Annotated[str, Meta(max_length=MEMO_BYTES_MAX)] = ""
@@ -51,9 +59,7 @@ class PrepareRequest(Struct):
     idempotency_key: str | None = None
     """A public name for this request, such as an invoice number: a letter or digit, followed by up
     to 63 letters, digits and the characters `.`, `_`, `:`, `/` and `-`. For each sender, only one
-    transaction with this idempotency key can ever succeed, and later ones fail with
-    `anchor_exists`. The key is recorded as an anchor (a hash stored under a name), which takes up
-    one of the 100 operations that a transaction can have."""
+    transaction with this idempotency key can ever succeed."""
 
 
 class PreparedTransaction(ResponseModel):
@@ -68,11 +74,6 @@ class PreparedTransaction(ResponseModel):
     until_ms: TimeMs
     """The time at which the transaction expires."""
     sender: Address
-    """The sending account. The anchor of an idempotency key is stored under this account."""
-    request_hash: Digest | None
-    """The hash that is recorded under the idempotency key, or null if there is no key. If the
-    transaction fails with `anchor_exists` and the anchor's `document` equals this hash, the same
-    request has already succeeded. Otherwise the key was used for a different request."""
 
 
 @post("/v1/transactions/prepare", json_body(PrepareRequest))
@@ -96,20 +97,11 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
     except LedgerError as error:
         raise InvalidBody(str(error)) from error
     sender = body.sender or address_of(body.public_key)
-    operations = body.operations
-    request_hash = None
     if body.idempotency_key is not None:
-        if len(operations) == OPERATIONS_MAX:
-            raise InvalidBody(
-                f"$.operations: expected at most {OPERATIONS_MAX - 1} operations, because the "
-                "idempotency key takes up one more"
-            )
         try:
-            anchor_operation = idempotency_record(body.idempotency_key, operations, body.memo)
+            validate_idempotency_key(body.idempotency_key)
         except LedgerError as error:
             raise InvalidBody(f"$.idempotency_key: {error}") from error
-        operations = (anchor_operation, *operations)
-        request_hash = anchor_operation.document
 
     # A node rejects an expiry that is more than the validity window ahead of its own clock. Using
     # only half of the window leaves a margin for nodes whose clocks are behind this one.
@@ -121,8 +113,9 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
             sender=sender,
             nonce=Nonce(secrets.randbits(64)),
             until_ms=until_ms,
-            operations=operations,
+            operations=body.operations,
             memo=body.memo,
+            idempotency_key=body.idempotency_key or "",
             signers=(body.public_key,),
             signatures=(NO_SIGNATURE,),
         )
@@ -137,7 +130,6 @@ async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTrans
         prefix=wire.removesuffix(NO_SIGNATURE),
         until_ms=until_ms,
         sender=sender,
-        request_hash=request_hash,
     )
 
 

@@ -50,7 +50,8 @@ class Simulation(ResponseModel):
     code: str
     """`ok`, or the error code with which the transaction would fail. The codes `already_final` and
     `already_pending` mean that this very transaction was submitted before. Do not sign a
-    replacement then, because both could take effect."""
+    replacement then, because both could take effect. `idempotency_duplicate` means that another
+    transaction has carried out the same request."""
     detail: str | None
     """An explanation of the error."""
     operation_index: int | None
@@ -69,7 +70,8 @@ async def simulate_transaction(node: Node, request: web.Request, body: bytes) ->
     effects are discarded. The node does not check the signatures, the expiry time or any public
     keys in the operations. Replace each signature with 64 zero bytes, so that the node cannot
     submit the transaction. Likewise, replace the secret of a hash lock with 32 zero bytes, which
-    open any lock here, and compare the real secret with the lock yourself.
+    open any lock here, and compare the real secret with the lock yourself. A repeated claim is
+    then a different request, so look up its idempotency key first.
 
     The real result can differ if other transactions are executed first.
 
@@ -85,9 +87,9 @@ async def simulate_transaction(node: Node, request: web.Request, body: bytes) ->
     request[CONNECTION].reserve(DECODED_SIZE_FACTOR * len(body))
     await asyncio.sleep(0)  # Let other tasks run between the expensive steps.
     # A transaction whose id or nonce is already in use cannot be executed, and changes nothing.
-    duplicate = _duplicate_simulation(node, transaction)
-    if duplicate is not None:
-        return duplicate
+    refusal = _taken_nonce_simulation(node, transaction)
+    if refusal is not None:
+        return refusal
     receipt, detail, writes = simulate(node.state, transaction, now_ms())
     # Read the height and the current records now. During the next await, a new block could change
     # the state that the simulation started from.
@@ -117,7 +119,7 @@ async def simulate_transaction(node: Node, request: web.Request, body: bytes) ->
     )
 
 
-def _duplicate_simulation(node: Node, transaction: DecodedTransaction) -> Simulation | None:
+def _taken_nonce_simulation(node: Node, transaction: DecodedTransaction) -> Simulation | None:
     """Return the result for a transaction whose id or nonce is taken, or None if both are free.
 
     A nonce is taken if a final or pending transaction of the same sender uses it. The pair of

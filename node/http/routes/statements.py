@@ -90,6 +90,9 @@ class StatementLine(ResponseModel):
     transaction that created the settlement or court order, or null if the node lacks that block."""
     settlement: Digest | None
     """The id of the settlement or court order, in a `lock`, a `delivery` or a `release`."""
+    idempotency_key: str | None
+    """The idempotency key of the transaction. It belongs to the transaction's sender, which may be
+    another account."""
 
 
 class StatementSummary(ResponseModel):
@@ -299,6 +302,7 @@ def _transaction_lines(
             counterparty_name=_display_name(node, movement.counterparty),
             memo=memo or None,
             settlement=movement.settlement,
+            idempotency_key=transaction.idempotency_key or None,
         )
 
 

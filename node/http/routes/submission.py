@@ -9,6 +9,7 @@ executed. It then reports the code ``pruned``, and not a rejection.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import cache
 from typing import Annotated, Any, Final, Literal
 
@@ -20,7 +21,7 @@ from ledger.json_codec import hex_to_bytes
 from ledger.values import Digest
 from node.admission.queue import SubmitResult
 from node.http.limits.connection import CONNECTION
-from node.http.problems import InvalidBody, InvalidParameter, Problem, Pruned
+from node.http.problems import HeightNotReached, InvalidBody, InvalidParameter, Problem, Pruned
 from node.http.request_body import read_body, read_json
 from node.http.routing import (
     MSGPACK_TYPE,
@@ -28,6 +29,7 @@ from node.http.routing import (
     Seconds,
     post,
     serializer_for,
+    wait_for_height,
 )
 from node.http.transaction_models import Outcome, find_outcome
 from node.node import Node
@@ -97,8 +99,9 @@ async def submit_transaction(
     """Submit a signed transaction.
 
     The response has status 202 while the transaction is pending, and status 200 once its outcome is
-    known. A transaction that failed in a block also gets status 200, so check the body's `status`.
-    Submitting the same transaction again is always safe, because it is executed at most once.
+    known. A transaction that failed in a block or is a duplicate also gets status 200, so check the
+    body's `status`. Submitting the same transaction again is always safe, because it is executed
+    at most once.
 
     Args:
         body: The signed transaction, either wrapped in JSON or as raw bytes.
@@ -190,7 +193,13 @@ async def submit_for_client(
     # trusted address may serve many users, so each of its connections counts as a separate source.
     # `connection.job` is the object that accounts for the connection's CPU time, and identifies it.
     source = connection.job if connection.client.is_trusted else connection.client.name
-    return await node.admission.submit(wires, source, on_wasted=connection.job.charge_later)
+    results = await node.admission.submit(wires, source, on_wasted=connection.job.charge_later)
+    if any(result.original_id for result in results):
+        # The client will look up the original, whose block may still be being written. A timeout
+        # is no error, because other transactions of the batch may have been accepted.
+        with suppress(HeightNotReached):
+            await wait_for_height(node, node.state.height)
+    return results
 
 
 def _to_outcome(node: Node, result: SubmitResult) -> Outcome:
@@ -206,12 +215,15 @@ def _to_outcome(node: Node, result: SubmitResult) -> Outcome:
             first_height=node.chain.first_height,
             first_time_ms=node.chain.first_time_ms,
         )
+    if result.status == "accepted" or result.status == "known":
+        return Outcome(id=result.id, status="pending")
     return Outcome(
         id=result.id,
-        status="rejected" if result.status == "rejected" else "pending",
+        status=result.status,
         code=result.code,
         detail=result.detail,
         retry_after_s=result.retry_after_s,
+        original_id=result.original_id,
     )
 
 
@@ -223,8 +235,10 @@ def pruned_problem(node: Node) -> Pruned:
 
 def rejection_problem(rejection: Outcome | SubmitResult) -> Problem:
     """Return the error for a transaction that was rejected."""
+    extra = {"original_id": rejection.original_id.hex()} if rejection.original_id else {}
     return Problem(
         rejection.detail or "the transaction was rejected",
         code=rejection.code or "bad_request",
         retry_after_s=rejection.retry_after_s,
+        **extra,
     )

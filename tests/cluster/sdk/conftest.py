@@ -33,6 +33,13 @@ def proxy(net: Devnet) -> Iterator[Proxy]:
 
 
 @pytest.fixture
+def terminal(net: Devnet, proxy: Proxy, user: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give the ``mbi`` command the network's keys, and make it connect through the proxy."""
+    monkeypatch.setenv("MBI_KEYS", str(net.network.accounts_directory))
+    monkeypatch.setenv("MBI_NODE", proxy.url)
+
+
+@pytest.fixture
 def payee(net: Devnet) -> str:
     """The address of a new account that holds nothing."""
     return register(net, mbi.Key.generate())

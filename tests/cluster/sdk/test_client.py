@@ -6,7 +6,6 @@ import ssl
 import time
 import traceback
 from base64 import b64encode
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -72,7 +71,6 @@ def test_payment_returns_its_receipt(net: Devnet, connect: Connect, payee: str) 
     assert [(event.type, event.data["amount"]) for event in receipt.events] == [
         ("transferred", "1250")
     ]
-    assert receipt.id is not None
     assert client.receipt(receipt.id) == receipt
     assert client.receipt("0" * 64) is None
     assert str(client.balance(payee, MYR)) == "12.50"
@@ -81,52 +79,10 @@ def test_payment_returns_its_receipt(net: Devnet, connect: Connect, payee: str) 
 def test_wait_returns_the_outcome_or_gives_up(net: Devnet, connect: Connect, payee: str) -> None:
     client = connect(*net.urls)
     receipt = client.account(net.key("alice")).pay(payee, "1", MYR)
-    assert receipt.id is not None
     assert client.wait(receipt.id)["height"] == receipt.height
     with pytest.raises(mbi.OutcomeUnknown, match=r"is unknown after 0\.2 s") as raised:
         client.wait("0" * 64, timeout=0.2)
     assert raised.value.transaction_ids == ("0" * 64,)
-
-
-def test_repeated_key_is_a_replay_or_a_conflict(net: Devnet, payee: str) -> None:
-    alice = net.account("alice")
-    key = f"{new_key()}/../b"
-    first = alice.pay(payee, "5", MYR, idempotency_key=key)
-    again = alice.pay(payee, mbi.MinorUnits(500), MYR, idempotency_key=key)
-    assert not first.replayed
-    assert again == replace(first, replayed=True)
-    with pytest.raises(mbi.IdempotencyConflict) as conflict:
-        alice.pay(payee, "5", MYR, memo="other", idempotency_key=key)
-    assert conflict.value.transaction_id == first.id
-    assert net.client.balance(payee, MYR) == 5
-
-
-def test_failed_transaction_leaves_its_key_unused(net: Devnet, payee: str) -> None:
-    key = new_key()
-    with pytest.raises(mbi.TransactionFailed, match="insufficient_balance") as failure:
-        net.account("alice").pay(payee, "99999999", MYR, idempotency_key=key)
-    with pytest.raises(mbi.TransactionFailed):
-        net.client.receipt(str(failure.value.transaction_id))
-    assert not net.account("alice").pay(payee, "1", MYR, idempotency_key=key).replayed
-
-
-def test_repeated_anchor_of_the_caller_is_an_ordinary_failure(net: Devnet) -> None:
-    anchor = ops.AnchorRecord(reference=new_key(), document=bytes(32))
-    net.account("alice").send(anchor)
-    for key in (None, new_key()):
-        with pytest.raises(mbi.TransactionFailed, match="anchor_exists"):
-            net.account("alice").send(anchor, idempotency_key=key)
-
-
-def test_threads_with_the_same_key_pay_once(net: Devnet, payee: str) -> None:
-    alice = net.account("alice")
-    key = new_key()
-    with ThreadPoolExecutor(8) as threads:
-        receipts = list(
-            threads.map(lambda _: alice.pay(payee, "1", MYR, idempotency_key=key), range(8))
-        )
-    assert sorted(receipt.replayed for receipt in receipts) == [False] + [True] * 7
-    assert net.client.balance(payee, MYR) == 1
 
 
 def test_send_many_validates_first_and_keeps_the_order(
@@ -301,18 +257,16 @@ def test_request_is_not_signed_again_if_its_block_may_be_pruned(
     assert len(unknown.value.transaction_ids) == len(proxy.bodies(BATCH)) == 1
 
 
-def test_pruned_node_replays_without_the_id_and_defers_to_an_archive(
+def test_pruned_node_replays_without_the_events_and_defers_to_an_archive(
     net: Devnet, proxy: Proxy, payee: str
 ) -> None:
     key = new_key()
     original = net.account("alice").pay(payee, "1", MYR, idempotency_key=key)
-    assert original.id is not None
-    proxy.always("/v1/anchors/", editing(transaction=None, height=None))
-    proxy.always("/v1/transactions/", editing(status="unknown", first_height=64))
+    proxy.always(f"/v1/transactions/{original.id}", editing(status="unknown", first_height=64))
     proxy.always("/v1/blocks/", lambda _: problem(410, "pruned"))
     pruned = mbi.Client(proxy.url)
     replay = pruned.account(net.key("alice")).pay(payee, "1", MYR, idempotency_key=key)
-    assert replay == mbi.Receipt(id=None, height=None, replayed=True)
+    assert replay == mbi.Receipt(id=original.id, height=None, replayed=True)
     with pytest.raises(mbi.OutcomeUnknown, match="pruned"):
         pruned.receipt(original.id)
     with pytest.raises(mbi.ApiProblem, match="pruned"):

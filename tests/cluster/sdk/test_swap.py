@@ -18,6 +18,7 @@ from mbi.testing import Devnet
 from tests.cluster.sdk.conftest import MYR, Connect, new_key
 from tests.cluster.sdk.proxy import Proxy
 from tests.unit.mbi.commands import mbi as command
+from tests.unit.mbi.commands import mbi_json
 
 pytestmark = pytest.mark.cluster
 
@@ -96,9 +97,32 @@ def test_secret_is_sent_only_once_the_claim_would_succeed(
     assert raised.value.reason == "asset_paused"
     assert not locked.has_leaked(proxy)
     key = new_key()
-    assert not dave.send(locked.claim, idempotency_key=key).replayed
+    first = dave.send(locked.claim, idempotency_key=key)
+    assert not first.replayed
     assert locked.has_leaked(proxy)
-    assert dave.send(locked.claim, idempotency_key=key).replayed
+    assert dave.send(locked.claim, idempotency_key=key) == replace(first, replayed=True)
+
+
+@pytest.mark.usefixtures("terminal")
+def test_secret_is_withheld_if_another_request_has_used_the_key(net: Devnet, proxy: Proxy) -> None:
+    locked = offer(net)
+    used_key = new_key()
+    other = net.account("dave").pay(net.key("bob").address, "1", MYR, idempotency_key=used_key)
+    with mbi.Client(proxy.url) as client, pytest.raises(mbi.IdempotencyConflict) as conflict:
+        client.account(net.key("dave")).send(locked.claim, idempotency_key=used_key)
+    assert conflict.value.transaction_id == other.id
+
+    claim = f"affirm_settlement --settlement {locked.id} --secret {locked.secret.hex()}"
+    command(f"tx build {claim} --idempotency-key {used_key} --out draft.json")
+    command("tx sign draft.json --from dave --yes --out signed.json")
+    send = f"tx op {claim} --from dave --yes --wait --idempotency-key"
+    for line in (f"{send} {used_key}", "tx submit signed.json"):
+        assert other.id in command(line, 1).err
+    assert not locked.has_leaked(proxy)
+
+    key = new_key()
+    first, again = (mbi_json(f"{send} {key}") for _ in range(2))
+    assert (first["replayed"], again["replayed"], again["id"]) == (False, True, first["id"])
 
 
 def test_each_unsafe_claim_of_a_batch_is_withheld(net: Devnet, proxy: Proxy) -> None:
@@ -168,12 +192,10 @@ def test_secret_is_not_sent_to_a_node_that_is_not_ready(net: Devnet, proxy: Prox
     assert not locked.has_leaked(proxy)
 
 
-@pytest.mark.usefixtures("user")
+@pytest.mark.usefixtures("terminal")
 def test_no_command_sends_the_secret_of_a_late_claim_without_the_override(
-    net: Devnet, proxy: Proxy, monkeypatch: pytest.MonkeyPatch
+    net: Devnet, proxy: Proxy
 ) -> None:
-    monkeypatch.setenv("MBI_KEYS", str(net.network.accounts_directory))
-    monkeypatch.setenv("MBI_NODE", proxy.url)
     late = offer(net, minutes=5)
     claim = f"affirm_settlement --settlement {late.id} --secret {late.secret.hex()}"
     command(f"tx build {claim} --out draft.json")

@@ -126,8 +126,16 @@ def test_bank_signs_only_the_agreed_payment(net: Devnet) -> None:
     )
     request = agreed.request()
     mint = request.operations[-1]
+
+    def same_payment(other_key: str | None) -> mbi.Request:
+        return mbi.Request(*request.operations, memo=request.memo, idempotency_key=other_key)
+
+    correct = build(net, same_payment(request.idempotency_key), payer, key)
+    tokenized_deposits.check_and_sign(net.client, correct.to_json(), agreed, key)
     for altered in (
         build(net, mbi.Request(*request.operations, mint, idempotency_key="payment-1"), payer, key),
+        build(net, same_payment("payment-2"), payer, key),
+        build(net, same_payment(None), payer, key),
         build(net, replace(agreed, reserves="aa/MYR").request(), payer, key),
         build(net, replace(agreed, reference="payment-2").request(), payer, key),
         build(net, request, key.address, key),

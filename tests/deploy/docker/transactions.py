@@ -17,7 +17,7 @@ def finalize_transfer(network: ComposeNetwork) -> str:
     url = f"http://127.0.0.1:{network.port}"
     with mbi.Client(url, chain_id=document["chain_id"], timeout=DEADLINE_S) as client:
         receipt = client.account(key).pay(receiver["address"], mbi.MinorUnits(1), sender["asset"])
-    return str(receipt.id)
+    return receipt.id
 
 
 def is_finalized(network: ComposeNetwork, identifier: str, service: str) -> bool:

@@ -18,7 +18,7 @@ from tests.support.operations import DOCUMENT, pay
 
 CHAIN = Chain()
 OPERATIONS_INDEX = 4
-SIGNERS_INDEX = 6
+SIGNERS_INDEX = 7
 
 
 def wire_with(operation: Operation) -> bytes:

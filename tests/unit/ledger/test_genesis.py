@@ -107,7 +107,7 @@ def test_changing_any_field_changes_the_chain_id(path: str, value: object) -> No
         (
             "records.epochs",
             [{"epoch": 3, "members": VALIDATORS, "opened_height": 0, "closed_height": 0}],
-            "epoch_record 3: this record is derived from the validators",
+            "epoch_record 3: this record is derived from the other fields",
         ),
         (
             "records.accounts.0.keys",

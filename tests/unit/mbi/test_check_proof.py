@@ -27,6 +27,7 @@ from mbi import check_proof as checker
 from mbi.check_proof import ProofRejected, check_proof, tagged_hash, verify_finalization
 from node.history.proofs import with_checksum
 from tests.support.genesis import consensus_key, names
+from tests.support.vectors import load
 from tools.generate.proofs import FILE
 
 STORED: Final = json.loads(FILE.read_text())
@@ -340,6 +341,15 @@ class TestStandaloneUse:
         script = shutil.copy(self.SOURCE, folder)
         command = [sys.executable, "-I", script, *arguments]
         return subprocess.run(command, capture_output=True, text=True, cwd=folder, check=False)
+
+    def test_a_proof_of_a_duplicate_is_not_a_success(self, tmp_path: Path) -> None:
+        document = load("proofs-claims")
+        case = next(case for case in document["proofs"] if case["case"] == "a duplicate")
+        (tmp_path / "genesis.json").write_text(json.dumps(document["genesis"]))
+        (tmp_path / "a.proof").write_bytes(bytes.fromhex(case["file"]))
+        done = self.run(tmp_path, "a.proof", "genesis.json", document["chain_id"])
+        assert (done.returncode, json.loads(done.stdout)["code"]) == (1, "idempotency_duplicate")
+        assert "repeats an earlier request" in done.stderr
 
     def test_runs_as_a_script_outside_the_project(self, tmp_path: Path) -> None:
         chambers = ("", "government", "commercial")

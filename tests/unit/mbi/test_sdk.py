@@ -113,7 +113,8 @@ NAIVE = datetime(2030, 1, 1)  # noqa: DTZ001
     ("request_", "message"),
     [
         (mbi.Request(), "1 to 100 operations"),
-        (mbi.Request(*[BURN] * 100, idempotency_key="k"), "1 to 99 operations"),
+        (mbi.Request(*[BURN] * 101, idempotency_key="k"), "1 to 100 operations"),
+        (mbi.Request(idempotency_key="k"), "1 to 100 operations"),
         (mbi.Request([BURN]), "operation from mbi.ops"),  # type: ignore[arg-type]
         (mbi.Request(BURN, idempotency_key=""), "idempotency key"),
         (mbi.Request(BURN, idempotency_key="a+b"), "idempotency key"),

@@ -1,4 +1,4 @@
-"""An independent model of the rules in ``docs/protocol.md``, sections 3 and 4.
+"""An independent model of the rules in ``docs/protocol.md``, sections 2.8, 3 and 4.
 
 The model was written from the protocol text. It takes decoded operations, but shares no rules,
 records or arithmetic with the ledger. ``test_instruments`` runs both and compares the results. Each
@@ -34,6 +34,7 @@ Encumbrance = namedtuple("Encumbrance", "holder is_charge owner until")
 Holding = namedtuple("Holding", "amount is_authorised day sent", defaults=(0, False, 0, 0))
 Settlement = namedtuple("Settlement", "legs waiting witnesses lock until agencies is_joint")
 Leg = namedtuple("Leg", "giver receiver asset amount")
+UsedKey = namedtuple("UsedKey", "transaction time")
 
 operation_name: Callable[[type], str] = cache(name_of)
 
@@ -44,9 +45,13 @@ def require(condition: object, code: str) -> None:
         raise PermissionError(code)
 
 
+def tagged_hash(tag: str, data: bytes) -> bytes:
+    return sha256(tag.encode().ljust(16, b"\0") + data).digest()
+
+
 def address_of(op: Any) -> bytes:
     terms = op.keys, op.transfer_threshold, op.admin_threshold, op.number
-    return sha256(b"MBI-ADDR-v1\0\0\0\0\0" + encode(terms)).digest()[:20]
+    return tagged_hash("MBI-ADDR-v1", encode(terms))[:20]
 
 
 def organisation_of(asset: str) -> str:
@@ -58,9 +63,19 @@ class Rulebook:
 
     def __init__(self) -> None:
         self.state: dict[Any, Any] = {}
+        self.used_keys: dict[tuple[bytes, str], UsedKey] = {}
+        """The used idempotency keys by (sender, key), in the order of their use."""
 
     def execute(self, transaction: Any, now: int) -> str:
         """Apply a transaction atomically, and return the code that its receipt must have."""
+        key = transaction.sender, transaction.idempotency_key
+        if key in self.used_keys:
+            original = self.used_keys[key].transaction
+            is_same = (original.operations, original.memo) == (
+                transaction.operations,
+                transaction.memo,
+            )
+            return "idempotency_duplicate" if is_same else "idempotency_conflict"
         before = self.state
         self.now = now
         self.signers = transaction.signers
@@ -83,7 +98,22 @@ class Rulebook:
         except PermissionError as rejection:
             self.state = before
             return str(rejection)
+        if transaction.idempotency_key:
+            self.used_keys[key] = UsedKey(transaction, now)
         return "ok"
+
+    def idempotency_log(self, chain_id: bytes) -> tuple[int, bytes]:
+        """Return the count and the digest of the idempotency log."""
+        digest = bytes(32)
+        for (sender, key), (transaction, time) in self.used_keys.items():
+            entry = (
+                tagged_hash("MBI-IDEM-KEY-v1", sender + key.encode()),
+                tagged_hash("MBI-REQUEST-v1", encode((transaction.operations, transaction.memo))),
+                tagged_hash("MBI-TX-v1", chain_id + encode(astuple(transaction)[:-1])),
+                time,
+            )
+            digest = tagged_hash("MBI-IDEM-LOG-v1", digest + encode(entry))
+        return len(self.used_keys), digest
 
     # --- State access -----------------------------------------------------------------------------
 

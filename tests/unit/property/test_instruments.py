@@ -49,6 +49,7 @@ from ledger.records import (
     AssetClass,
     AssetPolicy,
     Holding,
+    IdempotencyLog,
     Organisation,
     ValidatorsRecord,
 )
@@ -82,6 +83,7 @@ from ledger.values import (
     TimeMs,
     encode,
 )
+from storage.idempotency import idempotency_entries
 from tests.support.chain import Chain
 from tests.support.genesis import (
     GENESIS_TIME_MS,
@@ -113,6 +115,12 @@ BLOCKS: Final = 150
 """The blocks per run. Their 200 operations are enough to register, charge and sell a title."""
 CHANGE_PROBABILITY: Final = 0.04
 """The share of blocks in which the validators change an organisation's admin and powers."""
+IDEMPOTENCY_KEYS: Final = [""] * 12 + [f"key-{number}" for number in range(6)]
+"""A third of the transactions have a key. There are few keys, so that they collide."""
+REPEAT_PROBABILITY: Final = 0.05
+"""The share of transactions that are an earlier one with an idempotency key, signed again."""
+GIVING_UP_PROBABILITY: Final = 0.03
+"""The share of transactions with an idempotency key that have no operations."""
 DOCUMENTS: Final = [Digest(bytes([n]) * 32) for n in range(4)]
 SECRETS: Final = [b"s" * 32, b"t" * 32]
 CLASSES: Final = [AssetClass.E_MONEY, AssetClass.SECURITY, AssetClass.LAND, AssetClass.MEMBERSHIP]
@@ -223,6 +231,8 @@ class Player:
         self.chain = Chain(GENESIS)
         self.rules = Rulebook()
         self.now = GENESIS_TIME_MS
+        self.attempts: list[Transaction] = []
+        """The transactions with an idempotency key that were put into blocks."""
         self.counts: Counter[str] = Counter()
         """The count of each successful operation and each error code. Rare ones are favoured."""
         self.outcomes: Counter[str] = Counter()
@@ -280,6 +290,8 @@ class Player:
                     self.compare_rejection(transaction, code)
             block.append(decode_transaction(self.chain.chain_id, encode(transaction)))
             codes.append(code)
+            if transaction.idempotency_key:
+                self.attempts.append(transaction)
         self._execute_and_compare(block, codes)
 
     def play_transactions(self, block: list[DecodedTransaction]) -> None:
@@ -313,6 +325,7 @@ class Player:
     def record_outcome(self, transaction: Transaction, receipt: Receipt) -> None:
         """Count a receipt for the operation that failed, or for all if none failed."""
         names = [operation_name(type(operation)) for operation in transaction.operations]
+        names = names or ["giving up"]
         deciding = names if receipt.code == "ok" else [names[receipt.operation_index]]
         self.outcomes.update(f"{name}: {receipt.code}" for name in deciding)
         if len(names) == 1:
@@ -357,12 +370,18 @@ class Player:
         return items[int(self.random.random() * len(items))]
 
     def transaction(self, names: Names) -> Transaction:
-        """Return one or two random operations, signed by their sources and sometimes by others."""
+        """Return up to two random operations, signed by their sources and sometimes by others."""
         choice, accounts = self.choice, names["account"]
+        if self.attempts and self.random.random() < REPEAT_PROBABILITY:
+            return replace(choice(self.attempts), nonce=Nonce(self.now), until_ms=TimeMs(self.now))
         kinds = self.random.choices(OPERATION_TYPES, names["weight"], k=choice([1] * 9 + [2]))
         operations = tuple(self.operation(kind, names) for kind in kinds)
         others = choice([[], [], [choice(accounts)], accounts])
-        return self.signed(operations, cosigners=others)
+        transaction = self.signed(operations, cosigners=others)
+        idempotency_key = choice(IDEMPOTENCY_KEYS)
+        if idempotency_key and self.random.random() < GIVING_UP_PROBABILITY:
+            transaction = replace(transaction, operations=(), memo="")
+        return replace(transaction, idempotency_key=idempotency_key)
 
     def signed(self, operations: tuple[Operation, ...], cosigners: list[Any]) -> Transaction:
         """Return a transaction that lists the keys of its sources and cosigners as signers."""
@@ -375,7 +394,7 @@ class Player:
         sender, nonce, until = operations[0].source, Nonce(self.now), TimeMs(self.now)
         assert sender is not None
         memo, signatures = self.choice(["", "memo"]), (NO_SIGNATURE,) * len(signers)
-        return Transaction(1, sender, nonce, until, operations, memo, signers, signatures)
+        return Transaction(1, sender, nonce, until, operations, memo, "", signers, signatures)
 
     def operation(self, kind: type[Operation], names: Names) -> Operation:
         """Return a valid operation whose fields mostly refer to existing records."""
@@ -490,7 +509,13 @@ def records_of(chain: Chain) -> list[tuple[bytes, Any]]:
 def export(chain: Chain) -> Genesis:
     """Return the genesis that continues a chain, or raise GenesisError if it is invalid."""
     time_ms = chain.chain.head().header.time_ms
-    return successor_genesis(chain.genesis, records_of(chain), time_ms, chain.genesis.validators)
+    return successor_genesis(
+        chain.genesis,
+        records_of(chain),
+        time_ms,
+        chain.genesis.validators,
+        idempotency_entries=idempotency_entries(chain.store),
+    )
 
 
 def check_export(chain: Chain) -> None:
@@ -531,6 +556,8 @@ def play_and_compare(seed: int) -> Player:
             account = rules["account", record.address]
             assert record.keys == account.signing.keys
             assert record.frozen_until_ms == account.frozen_until
+        elif isinstance(record, IdempotencyLog):
+            assert (record.count, record.digest) == player.rules.idempotency_log(chain.chain_id)
         elif isinstance(record, Attestation):
             status = rules["attestation", (key[1:33], key[33:].decode())]
             assert (record.revoked_ms is not None) == (status == "revoked")

@@ -153,6 +153,7 @@ CHAIN_ID = Digest(bytes(range(32)))
     fields=st.tuples(addresses, nonces, st.integers(0, TIME_MS_MAX)),
     ops=st.lists(operations, min_size=1, max_size=4),
     memo=memos,
+    idempotency_key=st.sampled_from(["", "a", "a" * 32, "a" * 64]),
     keys=signers,
     edits=st.lists(st.tuples(st.integers(0, 400), st.integers(0, 255)), max_size=4),
 )
@@ -160,15 +161,20 @@ def test_a_signed_transaction_decodes_to_the_same_values(
     fields: tuple[Address, int, int],
     ops: list[Operation],
     memo: str,
+    idempotency_key: str,
     keys: list[SigningKey],
     edits: list[tuple[int, int]],
 ) -> None:
     """It also round-trips through plain msgpack and JSON, and damage raises only LedgerError."""
-    wire = sign_transaction(CHAIN_ID, *fields, ops, memo, keys)
+    wire = sign_transaction(CHAIN_ID, *fields, ops, memo, keys, idempotency_key=idempotency_key)
     decoded = decode_transaction(CHAIN_ID, wire)
     found = decoded.transaction
     assert (found.sender, found.nonce, found.until_ms) == fields
-    assert (list(found.operations), found.memo) == (ops, memo)
+    assert (list(found.operations), found.memo, found.idempotency_key) == (
+        ops,
+        memo,
+        idempotency_key,
+    )
     assert verify_many(decoded.signature_items()) == [True] * len(keys)
     assert encode(found) == wire == msgpack.packb(msgpack.unpackb(wire))
     assert from_json(Transaction, json.loads(json.dumps(to_json(found)))) == found

@@ -93,4 +93,7 @@ def test_both_stores_behave_like_a_sorted_dict(
         assert list(store.iterate(start, stop, limit=limit)) == in_range[:limit]
         assert list(store.iterate(start, stop, reverse=True, limit=limit)) == in_range[::-1][:limit]
         assert store.get(start) == model.get(start)
+        cursor = store.cursor()
+        for key in (start, stop, b"l", b"j", start):  # The two others are outside all changes.
+            assert cursor.get(key) == model.get(key)
     leveldb.close()

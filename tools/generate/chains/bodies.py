@@ -143,6 +143,16 @@ def _nonces(script: LinkedScript) -> None:
     offer("a replay of the second use of a nonce", "nonce_used", child(again))
 
 
+def _idempotency_keys(script: LinkedScript) -> None:
+    def attempt(reference: str = "INV/3") -> bytes:
+        return script.wire("gov-1", replace(ANCHOR, reference=reference), idempotency_key="a")
+
+    script.section = "2.8"
+    script.offer("two attempts with one idempotency key", "ok", script.child(attempt(), attempt()))
+    script.extend("an idempotency key is used", script.child(attempt()))
+    script.offer("a duplicate and a conflict", "ok", script.child(attempt(), attempt("INV/4")))
+
+
 def _new_parameters(script: LinkedScript) -> None:
     offer, child = script.offer, script.child
     script.section = "5.3"
@@ -171,6 +181,7 @@ def document() -> dict[str, Any]:
     _signatures(script)
     _expiry(script)
     _nonces(script)
+    _idempotency_keys(script)
     _new_parameters(script)
     return script.document()
 

@@ -171,6 +171,14 @@ def _documents(script: _Tour) -> None:
     run("attestation_revoked", "bank", make.attest("bank"))
 
 
+def _idempotency_keys(script: _Tour) -> None:
+    script.section = "2.8"
+    run = script.run
+    run("ok", "alice", make.pay("bob", 1), idempotency_key="rent-1")
+    run("idempotency_duplicate", "alice", make.pay("bob", 1), idempotency_key="rent-1")
+    run("idempotency_conflict", "alice", make.pay("bob", 2), idempotency_key="rent-1")
+
+
 def _network_changes(script: _Tour) -> None:
     script.section = "4.9"
     run = script.run
@@ -201,5 +209,6 @@ def document() -> dict[str, Any]:
     _settlements(script)
     _orders(script)
     _documents(script)
+    _idempotency_keys(script)
     _network_changes(script)
     return script.document()

@@ -97,7 +97,9 @@ def test_a_revocation_survives_a_genesis_export(chain: Chain) -> None:
     chain.expect_ok("bank", attest("bank"), revoke("bank"))
     state = ((key, chain.state.record(key)) for key in chain.state.keys(b""))
     records = [(key, record) for key, record in state if record]
-    exported = successor_genesis(chain.genesis, records, TimeMs(1), chain.genesis.validators)
+    exported = successor_genesis(
+        chain.genesis, records, TimeMs(1), chain.genesis.validators, idempotency_entries=()
+    )
     successor = Chain(parse_genesis(genesis_json(exported)))
     successor.expect_failure("attestation_revoked", "bank", attest("bank"))
 

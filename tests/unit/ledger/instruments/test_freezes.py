@@ -389,7 +389,9 @@ def test_orders_ignore_pause_and_policy(chain: Chain) -> None:
 def export(chain: Chain) -> Genesis:
     state = [(key, record) for key in chain.state.keys(b"") if (record := chain.state.record(key))]
     time_ms = TimeMs(chain.genesis.time_ms + 1)
-    successor = successor_genesis(chain.genesis, state, time_ms, chain.genesis.validators)
+    successor = successor_genesis(
+        chain.genesis, state, time_ms, chain.genesis.validators, idempotency_entries=()
+    )
     return parse_genesis(genesis_json(successor))
 
 

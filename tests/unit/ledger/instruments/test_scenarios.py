@@ -465,7 +465,9 @@ def successor_of(chain: Chain) -> Genesis:
     """Return the successor genesis of a chain's current state."""
     state = [(key, record) for key in chain.state.keys(b"") if (record := chain.state.record(key))]
     time_ms = TimeMs(chain.next_time_ms - 1)
-    return successor_genesis(chain.genesis, state, time_ms, chain.genesis.validators[:1])
+    return successor_genesis(
+        chain.genesis, state, time_ms, chain.genesis.validators[:1], idempotency_entries=()
+    )
 
 
 def test_a_successor_network_keeps_all_ownership() -> None:

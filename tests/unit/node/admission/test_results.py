@@ -492,3 +492,42 @@ async def test_a_bad_key_neither_uses_nor_extends_the_share_of_an_organisation(
     monkeypatch.setattr(control, "WAIT_S", 0)
     assert (await pipeline.submit(pipeline.payment().wire)).status == "accepted"
     assert (await pipeline.submit(pipeline.payment().wire)).code == mempool.MEMPOOL_FULL.code
+
+
+def keyed_payment(pipeline: Pipeline, amount: int = 1) -> DecodedTransaction:
+    return pipeline.chain.transaction("alice", pay("bob", amount), idempotency_key="invoice-1")
+
+
+async def test_duplicates_cost_a_client_cpu_time_but_never_pause_it(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(control, "WASTE_ALLOWANCE", 1)
+    monkeypatch.setattr(control, "WASTE_PER_S", 0)
+    monkeypatch.setattr(control, "WAIT_S", 0)
+    original = keyed_payment(pipeline)
+    pipeline.finalize(original)
+    charged_s: list[float] = []
+    for _ in range(3):
+        wires = [keyed_payment(pipeline).wire]
+        (result,) = await pipeline.admission.submit(wires, on_wasted=charged_s.append)
+        assert (result.status, result.original_id) == ("duplicate", original.id)
+    assert len(charged_s) == 3
+    assert not pipeline.admission.rejected
+
+
+async def test_a_second_attempt_is_admitted_while_the_first_can_still_fail(
+    pipeline: Pipeline,
+) -> None:
+    for amount in (1, 1, 2):
+        assert (await pipeline.submit(keyed_payment(pipeline, amount).wire)).status == "accepted"
+
+
+async def test_a_repeat_that_a_peer_admitted_in_a_race_can_reach_a_block(
+    pipeline: Pipeline, charges: list[int]
+) -> None:
+    pipeline.finalize(keyed_payment(pipeline))
+    repeat = keyed_payment(pipeline)
+    await pipeline.gossip(repeat.wire)
+    assert pipeline.core.mempool.get_by_id(repeat.id) is not None
+    assert charges == []
+    pipeline.penalize.assert_not_called()

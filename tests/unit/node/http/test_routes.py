@@ -7,6 +7,7 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Iterator
 from typing import Any, Final
 from unittest.mock import patch
+from urllib.request import urlopen
 
 import pytest
 from jsonschema import Draft202012Validator
@@ -46,8 +47,9 @@ STREAM_PATH: Final = "/v1/events"
 NOT_FOUND_PATHS: Final = (
     "/v1/settlements/{id}",
     "/v1/anchors/{address}",
+    "/v1/idempotency-keys/{address}",
 )
-"""Routes that return 404 here, because the example ids name no settlement and no anchor."""
+"""Routes that return 404 here, because the examples name no settlement, anchor or used key."""
 
 
 def assert_matches_schema(schema: Any, value: Any) -> None:
@@ -69,6 +71,7 @@ def example_url(served: Served, path: str) -> str:
     if "/transactions/" in path or "/settlements/" in path:
         parameters["id"] = served.payment
     queries = {"/v1/search": "?q=alice", "/v1/anchors/{address}": "?reference=none"}
+    queries["/v1/idempotency-keys/{address}"] = "?key=none"
     return path.format(**parameters) + queries.get(path, "")
 
 
@@ -319,3 +322,13 @@ def test_forged_numbers_in_a_cursor_are_harmless(served: Served) -> None:
     statement = f"/v1/accounts/{served.bob}/transactions?asset=issuer/MYR&order=asc&limit=1"
     assert second_page(statement, 9999)["code"] == "invalid_cursor"
     assert second_page("/v1/transactions?limit=1", 9999)["items"]
+
+
+def test_open_event_stream_ends_when_the_node_halts(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with urlopen(f"http://{served.api.host}:{served.api.port}{STREAM_PATH}", timeout=30) as stream:
+        assert stream.readline().startswith(b"id:")
+        monkeypatch.setattr(served.node.runner, "halt_reason", "a test")
+        stream.read()  # This returns only at the end of the stream.
+    assert served.api.request("GET", STREAM_PATH).document["code"] == "halted"

@@ -47,7 +47,8 @@ from tests.support.operations import (
 BLOCK_INTERVAL_MS: Final = 20_000
 """With this interval, 33 blocks cover the nonce window and 45 cover the shortest retention."""
 OLD_KEY: Final = "old-invoice"
-"""The reference of an anchor in the first block."""
+"""The idempotency key of a transaction in the first block, and the reference of its anchor."""
+OLD_OPERATIONS: Final = (AnchorRecord(None, OLD_KEY, DOCUMENT), pay("bob", 1))
 
 
 def make_genesis_with_everything() -> Genesis:
@@ -60,7 +61,7 @@ def add_activity(chain: Chain, number: int) -> None:
     """Add 12 blocks with every kind of movement. One settlement and one hold stay open."""
     payments = [chain.wire("alice", pay("bob", 1)) for _ in range(20)]  # More than one chunk.
     chain.block(*payments, chain.wire("issuer", mint("alice", 50), mint("issuer", 7)))
-    chain.expect_ok("issuer", Burn(None, MYR, Amount(3)))
+    chain.expect_ok("issuer", Burn(None, MYR, Amount(3)), idempotency_key=f"burn-{number}")
     chain.expect_failure("insufficient_balance", "carol", pay("bob", 10**9))
     legs = (leg("alice", "dave", MYR, 5), leg("dave", "alice", THB, 4))
     settlements = [
@@ -78,7 +79,7 @@ def archive() -> Chain:
     """A complete, read-only chain with set changes before and inside its last ten minutes."""
     with patch("tests.support.chain.BLOCK_INTERVAL_MS", BLOCK_INTERVAL_MS):
         chain = Chain(make_genesis_with_everything())
-        chain.block(chain.wire("alice", AnchorRecord(None, OLD_KEY, DOCUMENT), pay("bob", 1)))
+        chain.block(chain.wire("alice", *OLD_OPERATIONS, idempotency_key=OLD_KEY))
         add_activity(chain, 0)
         chain.change_validators(without=["com-3"])
         chain.certified_every = 2

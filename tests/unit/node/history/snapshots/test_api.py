@@ -221,7 +221,7 @@ def test_expired_is_reported_only_if_all_blocks_that_could_have_the_payment_are_
     assert partial.submit(certain).document["code"] == "expired"
 
 
-def test_an_idempotency_key_outlives_its_block(complete: Api, partial: Api) -> None:
+def test_an_anchor_outlives_its_block(complete: Api, partial: Api) -> None:
     path = f"/v1/anchors/{ALICE}?reference={OLD_KEY}"
     original = complete.get(path)
     assert original["height"] == 1

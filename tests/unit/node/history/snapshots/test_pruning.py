@@ -18,7 +18,7 @@ from node.history.audit import Mismatch, audit_home
 from node.home.config import NodeConfig, StorageConfig, load_config
 from node.home.directory import DATA, Database, OpenHome
 from storage import index, pruning
-from storage.errors import HistoryPruned
+from storage.errors import HistoryPruned, StoreCorrupt
 from storage.kv import Batch, KeyValueStore, MemoryStore, prefix_end
 from storage.leveldb import LevelDBStore
 from storage.pruning import Pruner
@@ -40,6 +40,7 @@ from tests.support.node import make_homes
 from tests.support.operations import pay
 from tests.unit.mbi.commands import mbi
 from tests.unit.node.history.snapshots.conftest import BLOCK_INTERVAL_MS, contents, prune
+from tests.unit.storage.test_idempotency import IDEMPOTENCY_DAMAGE
 
 
 def test_only_the_genesis_and_the_boundary_blocks_remain(archive: Chain, pruned: Database) -> None:
@@ -167,13 +168,17 @@ def test_a_short_retention_is_allowed_only_on_a_development_network(tmp_path: Pa
 # --- Auditing a pruned database -------------------------------------------------------------------
 
 
+def save_home(home: Path, chain: Chain, database: Database) -> None:
+    (home / "genesis.json").write_bytes(genesis_json(chain.genesis))
+    with closing(LevelDBStore.create(home / DATA)) as store, write_batch(store) as batch:
+        for key, value in contents(database.store).items():
+            batch.put(key, value)
+
+
 @pytest.fixture
 def home(tmp_path: Path, archive: Chain, pruned: Database) -> Path:
     """A home directory with the pruned database."""
-    (tmp_path / "genesis.json").write_bytes(genesis_json(archive.genesis))
-    with closing(LevelDBStore.create(tmp_path / DATA)) as store, write_batch(store) as batch:
-        for key, value in contents(pruned.store).items():
-            batch.put(key, value)
+    save_home(tmp_path, archive, pruned)
     return tmp_path
 
 
@@ -229,3 +234,21 @@ def test_the_audit_detects_swapped_records(home: Path, table: Table[object]) -> 
         batch.put(other_key, first_value)
     with pytest.raises(Mismatch):
         audit_home(home, lambda _: None)
+
+
+@pytest.mark.parametrize("is_pruned", [True, False])
+@pytest.mark.parametrize("reason", IDEMPOTENCY_DAMAGE)
+def test_the_audit_detects_damaged_idempotency_keys(
+    tmp_path: Path, pruned: Database, archive: Chain, reason: str, is_pruned: bool
+) -> None:
+    if is_pruned:
+        save_home(tmp_path, archive, pruned)
+    else:
+        chain = Chain()  # A short chain is replayed faster than the archive.
+        for key in ("a", "b"):
+            chain.expect_ok("alice", pay("bob", 1), idempotency_key=key)
+        save_home(tmp_path, chain, chain.records)
+    with closing(LevelDBStore.open(tmp_path / DATA)) as store, write_batch(store) as batch:
+        IDEMPOTENCY_DAMAGE[reason](store, batch)
+    with pytest.raises(StoreCorrupt, match=reason):
+        audit_home(tmp_path, lambda _: None)

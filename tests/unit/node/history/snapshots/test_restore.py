@@ -16,7 +16,9 @@ import pytest
 from msgspec import Raw
 from msgspec.structs import replace
 
+from ledger.execution import simulate
 from ledger.genesis import DEFAULT_PARAMETERS, genesis_json
+from ledger.idempotency import IdempotencyEntry
 from ledger.instruments.governance import SetParameters
 from ledger.records import ValidatorsRecord
 from ledger.state import StateRecord
@@ -39,6 +41,7 @@ from node.home.directory import (
 from node.home.keyfiles import write_key
 from storage.chain import ChainStore
 from storage.errors import OpenError
+from storage.idempotency import idempotency_entries, verify_idempotency_keys
 from storage.leaf_file import LeafFile
 from storage.schema import VOTES
 from storage.signer import open_database
@@ -51,6 +54,8 @@ from tests.support.operations import pay
 from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.mbi.fake_node import FakeNode, http_response, problem, serving
 from tests.unit.node.history.snapshots.conftest import (
+    OLD_KEY,
+    OLD_OPERATIONS,
     contents,
     core_of,
     export,
@@ -58,17 +63,21 @@ from tests.unit.node.history.snapshots.conftest import (
     restore,
 )
 from tests.unit.waiting import DEADLINE_S, wait_until
+from tools.generate.chains.idempotency import PAYMENT, genesis_entry
 
 
 def test_a_restored_database_equals_a_pruned_one(restored: Database, pruned: Database) -> None:
     """This shows both that a restore rebuilds every index and that pruning leaves nothing."""
 
     def is_compared(key: bytes) -> bool:
-        # Metadata, past schedules and the history tree's unneeded pages may differ.
-        return key[:1] not in (b"m", b"u", b"p")
+        # Metadata, past schedules, the history tree's unneeded pages and the way in which the
+        # idempotency log is divided into values may differ.
+        return key[:1] not in (b"m", b"u", b"p", b"l", b"k")
 
     assert restored.chain.first_height == pruned.chain.first_height == 64
     assert contents(restored.store, is_compared) == contents(pruned.store, is_compared)
+    assert list(idempotency_entries(restored.store)) == list(idempotency_entries(pruned.store))
+    verify_idempotency_keys(restored.store)
 
 
 def test_pruned_and_restored_nodes_export_the_same_snapshot_as_an_archive(
@@ -86,6 +95,36 @@ def test_a_restored_node_knows_every_nonce_that_is_in_use(
     in_use = [key for key in nonce_keys if key in reloaded.used_nonces]
     assert in_use
     assert [key for key in nonce_keys if key in restored.used_nonces] == in_use
+
+
+def test_an_idempotency_key_outlives_its_block(
+    archive: Chain, restored: Database, pruned: Database
+) -> None:
+    repeat = archive.transaction("alice", *OLD_OPERATIONS, idempotency_key=OLD_KEY)
+    for database in (restored, pruned):
+        receipt, message, _ = simulate(database.state, repeat, archive.next_time_ms)
+        assert receipt.code == "idempotency_duplicate"
+        assert archive.ids[0].hex() in message
+
+
+def test_the_keys_of_the_genesis_and_of_blocks_are_restored_from_several_frames(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(export_module, "FRAME_RECORDS_MAX", 17)
+    keys = [f"key-{number}" for number in range(40)]
+    entries = tuple(genesis_entry("alice", key) for key in keys[:20])
+    chain = Chain(replace(make_genesis_with_everything(), idempotency_keys=entries))
+    chain.block(*(chain.wire("alice", PAYMENT, idempotency_key=key) for key in keys[20:]))
+    chain.blocks(3)
+    chain.store = restore(chain.genesis, b"".join(export(chain.records)))
+    for step in chain.steps[2:]:
+        with write_batch(chain.store) as batch:
+            Database(chain.store, chain.chain_id).chain.add_finalized(batch, *step)
+    chain.restart()
+    attempts = [chain.transaction("alice", PAYMENT, idempotency_key=key) for key in [*keys, "new"]]
+    codes = [receipt.code for receipt in chain.execute(*attempts).receipts]
+    assert codes == ["idempotency_duplicate"] * 40 + ["ok"]
+    verify_idempotency_keys(chain.store)
 
 
 @pytest.mark.parametrize("payments", [0, 1])
@@ -132,6 +171,8 @@ def test_a_snapshot_during_a_set_change_is_neither_taken_nor_accepted() -> None:
 
 OLD_BOUNDARY = 1
 """The index, among a snapshot's parts, of the boundary block from before the first height."""
+RECORDS = -2
+"""The index of the last frame of state records. The archive's idempotency keys follow it."""
 
 
 def with_block(parts: list[bytes], index: int, **changes: Any) -> list[bytes]:
@@ -161,7 +202,7 @@ def with_one_false_balance(parts: list[bytes]) -> list[bytes]:
 
 def with_all_balances_raised(parts: list[bytes]) -> list[bytes]:
     """The balances then agree with each other, and contradict only the state."""
-    for index in range(1, len(parts) - 1):
+    for index in range(1, len(parts) + RECORDS):
         balances = map(msgspec.msgpack.decode, block_at(parts, index).balances)
         raised = [[balance + 1 for balance in item] for item in balances]
         parts = with_block(parts, index, balances=raised)
@@ -172,9 +213,9 @@ def with_records(change: Callable[[list[Any]], list[Any]]) -> Callable[[list[byt
     """Return a forgery that changes the list of state records, which fits into one frame."""
 
     def forge(parts: list[bytes]) -> list[bytes]:
-        payload = parts[-1][LENGTH_BYTES:]
+        payload = parts[RECORDS][LENGTH_BYTES:]
         records = msgspec.msgpack.decode(payload, type=list[tuple[bytes, StateRecord]])
-        return [*parts[:-1], frame(encode(change(records)))]
+        return [*parts[:RECORDS], frame(encode(change(records))), parts[-1]]
 
     return forge
 
@@ -205,7 +246,7 @@ FORGERIES: dict[str, Callable[[list[bytes]], list[bytes]]] = {
     "its records do not match": last_record_with(index=2**40),
     "more records than": with_records(lambda records: [(b"forged", records[0][1]), *records]),
     "records do not match the certified": last_record_with(next_key=b"x" * 256),
-    "is truncated": with_records(lambda records: records[1:]),
+    "is truncated": lambda parts: with_records(lambda records: records[1:])(parts)[:-1],
     "is malformed": with_records(lambda records: [(b"k" * 256, Raw(encode(records[0][1])))]),
 }
 
@@ -218,6 +259,29 @@ def test_a_forged_snapshot_is_rejected(
     parts = export(archive.records)
     with pytest.raises(InvalidSnapshot, match=reason):
         restore(archive.genesis, b"".join(FORGERIES[reason](parts)))
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (lambda entries: entries[1:], "is truncated"),
+        (lambda entries: [entries[1], *entries[1:]], "idempotency keys do not match"),
+        (lambda entries: [*entries, genesis_entry("bob", "a")], "idempotency keys do not match"),
+        (lambda entries: entries[::-1], "idempotency keys do not match"),
+        (
+            lambda entries: [replace(entries[0], request_hash=ZERO_DIGEST), *entries[1:]],
+            "idempotency keys do not match",
+        ),
+        (lambda entries: [], "is malformed"),
+    ],
+    ids=["missing", "replaced", "added", "reordered", "changed", "empty"],
+)
+def test_a_snapshot_with_other_idempotency_keys_is_rejected(
+    archive: Chain, parts: list[bytes], change: Callable[[list[Any]], list[Any]], reason: str
+) -> None:
+    entries = msgspec.msgpack.decode(parts[-1][LENGTH_BYTES:], type=list[IdempotencyEntry])
+    with pytest.raises(InvalidSnapshot, match=reason):
+        restore(archive.genesis, b"".join([*parts[:-1], frame(encode(change(entries)))]))
 
 
 def test_a_snapshot_without_the_whole_nonce_window_is_rejected(

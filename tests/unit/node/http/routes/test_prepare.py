@@ -9,7 +9,7 @@ from urllib.parse import quote
 import pytest
 
 from ledger.crypto import SigningKey
-from ledger.idempotency import idempotency_record
+from ledger.idempotency import request_hash
 from ledger.instruments.accounts import address_of
 from ledger.json_codec import operation_from_json
 from ledger.values import format_address
@@ -60,18 +60,70 @@ def test_omitted_fields_get_their_defaults(served: Served) -> None:
 )
 def test_idempotency_key_pays_once_and_leads_to_the_payment(served: Served, key: str) -> None:
     request = {"operations": [transfer(served)], "memo": "rent", "idempotency_key": key}
-    neighbour = prepare_and_sign(served, "bob", operations=[anchor_of(key)])
-    wire = prepare_and_sign(served, "alice", **request)
-    served.api.submit_batch([neighbour, wire])
-    first = served.submit(wire)
-    second = served.submit(prepare_and_sign(served, "alice", **request))
-    assert (first["status"], second["code"]) == ("finalized", "anchor_exists")
-
     alice = format_address(address_of(key_of(served, "alice").public_key))
-    anchor = served.api.get(f"/v1/anchors/{alice}?reference={quote(key)}")
-    assert (anchor["transaction"], anchor["height"]) == (first["id"], first["height"])
-    record = idempotency_record(key, [operation_from_json(transfer(served))], "rent")
-    assert anchor["document"] == record.document.hex()
+    lookup = f"/v1/idempotency-keys/{alice}?key={quote(key)}"
+    assert served.api.request("GET", lookup).status == 404
+    attempts = [prepare_and_sign(served, "alice", **request) for _ in range(3)]
+    # The first two attempts race into a block, and the third is answered at admission.
+    served.api.submit_batch(attempts[:2])
+    first, raced, late = map(served.submit, attempts)
+    assert first["status"] == "finalized"
+    for repeat in (raced, late):
+        assert (repeat["status"], repeat["original_id"]) == ("duplicate", first["id"])
+    assert (raced["height"], late["height"]) == (first["height"], None)
+    assert raced["detail"] == late["detail"]
+    document = served.api.get(f"/v1/transactions/{raced['id']}")
+    assert (document["status"], document["idempotency_key"]) == ("duplicate", key)
+
+    used = served.api.get(lookup)
+    assert (used["transaction_id"], used["height"]) == (first["id"], first["height"])
+    expected_hash = request_hash([operation_from_json(transfer(served))], "rent")
+    assert (used["request_hash"], used["is_given_up"]) == (expected_hash.hex(), False)
+    statement = f"/v1/accounts/{alice}/statement"
+    assert served.api.get(statement)["items"][0]["idempotency_key"] == key
+    assert f",{key}\r\n".encode() in served.api.request("GET", f"{statement}.csv").body
+
+
+def test_request_whose_key_was_given_up_is_a_conflict_that_names_the_original(
+    served: Served,
+) -> None:
+    giving_up = prepare_and_sign(served, "alice", operations=[], idempotency_key="payout-1")
+    original_id = served.submit(giving_up)["id"]
+    late = prepare_and_sign(
+        served, "alice", operations=[transfer(served)], idempotency_key="payout-1"
+    )
+    problem = served.api.submit(late).document
+    assert (problem["code"], problem["original_id"]) == ("idempotency_conflict", original_id)
+    assert "given up" in problem["detail"]
+    advice = served.api.get("/v1/problems/idempotency_conflict")["advice"]
+    assert advice.startswith("First inspect")
+
+
+def test_conflict_that_races_into_a_block_names_the_original(served: Served) -> None:
+    wires = [
+        prepare_and_sign(
+            served, "alice", operations=[transfer(served, amount)], idempotency_key="r"
+        )
+        for amount in ("5", "6")
+    ]
+    served.api.submit_batch(wires)
+    original, conflict = map(served.submit, wires)
+    assert (conflict["status"], conflict["code"]) == ("failed", "idempotency_conflict")
+    assert conflict["original_id"] == original["id"]
+
+
+def test_request_without_operations_needs_an_idempotency_key(served: Served) -> None:
+    response = served.post("/v1/transactions/prepare", {"public_key": 64 * "1", "operations": []})
+    assert response.document["code"] == "operations_missing"
+
+
+def test_anchor_leads_to_its_transaction(served: Served) -> None:
+    neighbour = prepare_and_sign(served, "alice", operations=[anchor_of("a/../b")])
+    wire = prepare_and_sign(served, "bob", operations=[anchor_of("a/../b")])
+    served.api.submit_batch([neighbour, wire])
+    outcome = served.submit(wire)
+    anchor = served.api.get(f"/v1/anchors/{served.bob}?reference={quote('a/../b')}")
+    assert (anchor["transaction"], anchor["height"]) == (outcome["id"], outcome["height"])
 
 
 def test_anchor_of_a_pruned_block_has_no_transaction(
@@ -108,9 +160,7 @@ def anchor_of(reference: str) -> dict[str, str]:
         ({"idempotency_key": ""}, "$.idempotency_key"),
         ({"idempotency_key": "invoice 17"}, "$.idempotency_key"),
         ({"idempotencyKey": "a"}, "unknown field"),
-        ({"operations": []}, "$.operations"),
         ({"operations": [anchor_of("not valid")]}, "reference"),
-        ({"operations": 100 * [anchor_of("a")], "idempotency_key": "a"}, "at most 99"),
         ({"operations": [{"type": "burn", "asset": "issuer/MYR", "amount": 5}]}, "decimal string"),
         (
             {"operations": [anchor_of("a"), LICENCE_IN_SECONDS]},
