@@ -80,6 +80,8 @@ _IN_USE: Final = re.compile("lock .*(already held|temporarily unavailable)")
 _FORBIDDEN: Final = re.compile(
     "permission denied|read-only file system|operation not permitted", re.I
 )
+_MISSING_DATA: Final = re.compile(r"no such file|not ?found|\.(ldb|sst): invalid argument", re.I)
+"""LevelDB reports a missing file, and a read beyond the end of a truncated table, as I/O errors."""
 
 _FILE_NAME: Final = re.compile(r"(CURRENT|MANIFEST-\d+|\d+\.(?:ldb|sst|log))")
 _DROPPED_RECORDS: Final = re.compile(r"(\d+\.log): dropping \d+ bytes")
@@ -184,7 +186,7 @@ class LevelDBStore(KeyValueStore):
         A last write that a power failure has torn is removed (:mod:`storage.torn_log`).
 
         Raises:
-            OpenError: The database is missing, in use by another process, or not accessible.
+            OpenError: The database is missing, in use or not accessible, or its file system fails.
             StoreCorrupt: A log, table or manifest file is corrupt.
             WriteError: The disk is full.
         """
@@ -311,6 +313,8 @@ class LevelDBStore(KeyValueStore):
             return StorageError("store_closed", "the store is closed")
         if isinstance(error, RuntimeError):
             raise error
+        if not _is_damage(error):
+            return StorageError("read_failed", _file_system_failure(self.path, error))
         return StoreCorrupt(self.path, self._describe_tables(key), _message_of(error))
 
     def _describe_tables(self, key: bytes) -> str:
@@ -418,7 +422,23 @@ def _open_error(path: Path, error: Exception) -> StorageError:
         )
     if _DISK_FULL.search(message):
         return WriteError(path, message, is_disk_full=True)
+    if not _is_damage(error):
+        return OpenError("store_unavailable", _file_system_failure(path, error))
     return StoreCorrupt(path, _find_corrupt_file(path, message), message)
+
+
+def _is_damage(error: Exception) -> bool:
+    """Return whether an error shows damaged data, and not just a failure of the system below."""
+    is_io_error = isinstance(error, plyvel.IOError | OSError)
+    return not is_io_error or _MISSING_DATA.search(_message_of(error)) is not None
+
+
+def _file_system_failure(path: Path, error: Exception) -> str:
+    return (
+        f"the file system failed an operation on {path}: {_message_of(error)}. The database may be "
+        "intact, so do not replace it yet. Check the disk and the process's limits. The file "
+        "system must be able to sync files and directories, which many network shares cannot"
+    )
 
 
 def _find_corrupt_file(path: Path, message: str) -> str:

@@ -144,6 +144,17 @@ def test_a_directory_without_write_permission_is_rejected_with_advice(tmp_path: 
         LevelDBStore.create(path / "new")
 
 
+def test_a_failure_of_the_file_system_is_not_called_corruption(tmp_path: Path) -> None:
+    path = tmp_path / "data"
+    fill(path)
+    (path / "LOCK").unlink()
+    (path / "LOCK").mkdir()  # Opening it now fails with an I/O error, as a failed sync does.
+    with raises_storage_error("store_unavailable", match="may be intact"):
+        LevelDBStore.open(path)
+    (path / "LOCK").rmdir()
+    LevelDBStore.open(path).close()
+
+
 # --- Corruption -----------------------------------------------------------------------------------
 
 FLIPS = 150
