@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from functools import lru_cache
 from ipaddress import ip_address
 from typing import Final, cast
@@ -12,7 +13,6 @@ from urllib.parse import urlsplit
 from aiohttp import web
 
 from ledger.errors import InvariantViolation, LedgerError, PicklableError
-from node.home.config import HttpConfig
 from node.http import problems
 from node.http.limits.per_request import Handler
 from node.http.problems import COMMON_HEADERS, Problem
@@ -34,6 +34,8 @@ EXPOSED_HEADERS: Final = (
     f"Content-Disposition, Location, {HEIGHT_HEADER}, Retry-After, X-Request-Id"
 )
 """The response headers that the pages of an allowed origin may read."""
+_LOOPBACK_ORIGIN: Final = re.compile(r"https?://(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?")
+_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
 log = logging.getLogger("node.http")
 
@@ -67,7 +69,7 @@ class Middleware:
         resource = None
         response: web.StreamResponse
         try:
-            _validate_headers(request, node.home.config.http)
+            _validate_headers(node, request)
             if _is_preflight(request):
                 response = web.Response(status=204, headers=COMMON_HEADERS | PREFLIGHT_HEADERS)
             else:
@@ -110,14 +112,23 @@ def add_headers(node: Node, request: web.BaseRequest, response: web.StreamRespon
     """
     # The state can be a block ahead of the stored chain, and the response may reflect that block.
     response.headers[HEIGHT_HEADER] = str(node.state.height)
-    allowed_origins = node.home.config.http.allowed_origins
-    if not allowed_origins:
+    if not (node.home.config.http.allowed_origins or node.genesis.dev):
         return
     response.headers["Vary"] = "Origin"
     origin = request.headers.get("Origin")
-    if origin in allowed_origins:
+    if origin is not None and _may_call_across_origins(node, origin):
         response.headers["Access-Control-Allow-Origin"] = origin
         response.headers["Access-Control-Expose-Headers"] = EXPOSED_HEADERS
+
+
+def _may_call_across_origins(node: Node, origin: str) -> bool:
+    """Return whether the pages of another site may call the API, and read its responses."""
+    config = node.home.config.http
+    if origin in config.allowed_origins:
+        return True
+    # A developer's own web application runs on another port of the same machine.
+    is_local_development = node.genesis.dev and config.host in _LOOPBACK_HOSTS
+    return is_local_development and _LOOPBACK_ORIGIN.fullmatch(origin) is not None
 
 
 def _is_preflight(request: web.BaseRequest) -> bool:
@@ -154,17 +165,17 @@ def _error_response(app: web.Application, error: Exception) -> web.Response:
     return response
 
 
-def _validate_headers(request: web.BaseRequest, config: HttpConfig) -> None:
+def _validate_headers(node: Node, request: web.BaseRequest) -> None:
     """Raise a Problem for a request from another website, or with an unsupported header."""
     headers = request.headers
     host = headers.get("Host", "")
-    if host and not _is_allowed_host(host, config.allowed_hosts):
+    if host and not _is_allowed_host(host, node.home.config.http.allowed_hosts):
         raise problems.ForbiddenOrigin(
             f"the host name {host[:ECHOED_CHARACTERS_MAX]!a} is not allowed; use the node's IP "
             "address, or add the name to http.allowed_hosts"
         )
     origin = headers.get("Origin")
-    if origin is not None and not _is_allowed_origin(request, origin, config):
+    if origin is not None and not _is_allowed_origin(node, request, origin):
         raise problems.ForbiddenOrigin(
             f"requests from pages of {origin[:ECHOED_CHARACTERS_MAX]!a} are not allowed; add "
             "the site to http.allowed_origins"
@@ -183,9 +194,9 @@ def _validate_headers(request: web.BaseRequest, config: HttpConfig) -> None:
         )
 
 
-def _is_allowed_origin(request: web.BaseRequest, origin: str, config: HttpConfig) -> bool:
+def _is_allowed_origin(node: Node, request: web.BaseRequest, origin: str) -> bool:
     """Return whether a browser may send this request on behalf of a page of ``origin``."""
-    if origin in config.allowed_origins:
+    if _may_call_across_origins(node, origin):
         return True
     if origin.partition("://")[2] == request.headers.get("Host"):
         return True

@@ -155,6 +155,37 @@ def test_responses_errors_and_streams_have_cors_headers(served: Served, path: st
     assert "MBI-Height" in headers["Access-Control-Expose-Headers"]
 
 
+@pytest.mark.parametrize(
+    ("origin", "is_dev", "host", "is_allowed"),
+    [
+        ("http://localhost:5173", True, "127.0.0.1", True),
+        ("https://127.0.0.1", True, "127.0.0.1", True),
+        ("http://[::1]:3000", True, "::1", True),
+        ("http://localhost.evil.example", True, "127.0.0.1", False),
+        ("http://localhost:80@evil.example", True, "127.0.0.1", False),
+        ("http://localhost:5173", False, "127.0.0.1", False),
+        ("http://localhost:5173", True, "192.0.2.1", False),
+    ],
+)
+def test_local_pages_may_call_only_a_development_node_on_loopback(
+    served: Served,
+    monkeypatch: pytest.MonkeyPatch,
+    origin: str,
+    is_dev: bool,
+    host: str,
+    is_allowed: bool,
+) -> None:
+    home = served.node.home
+    http = replace(home.config.http, host=host)
+    monkeypatch.setattr(home, "config", replace(home.config, http=http))
+    monkeypatch.setattr(served.node, "genesis", replace(served.node.genesis, dev=is_dev))
+    response = served.api.request("GET", "/v1/status", None, Origin=origin)
+    expected = (200, origin) if is_allowed else (403, None)
+    assert (response.status, response.headers["Access-Control-Allow-Origin"]) == expected
+    rebound = served.api.request("GET", "/v1/status", None, Origin=origin, Host="evil.example")
+    assert rebound.status == 403
+
+
 @pytest.mark.usefixtures("open_to_shop")
 def test_rejection_by_the_limits_has_cors_headers(served: Served) -> None:
     with limited_server(served, client_connections_max=1) as limited:
