@@ -66,13 +66,13 @@ def dense_root(leaves: Sequence[bytes]) -> Digest:
     if not level:
         return root_digest(0, ZERO_DIGEST)
     while len(level) > DIGEST_BYTES:
-        level = _parent_level(level)
+        level = bytes(_parent_level(level))
     return root_digest(len(leaves), level)
 
 
 def page_digests(leaves: Sequence[bytes]) -> bytes:
     """Return the concatenated digests of the nodes directly above the leaves."""
-    return _parent_level(b"".join(leaves))
+    return bytes(_parent_level(b"".join(leaves)))
 
 
 def path_through_page(page: Sequence[bytes], digests: bytes, index: int) -> tuple[bytes, ...]:
@@ -90,7 +90,7 @@ def path_through_page(page: Sequence[bytes], digests: bytes, index: int) -> tupl
     return (_siblings(b"".join(page), index % ARITY), *upper_path)
 
 
-def _parent_level(level: bytes | Level) -> bytes:
+def _parent_level(level: bytes | Level) -> bytearray:
     """Hash the concatenated digests of one level into those of the level above it."""
     # Collecting the digests in a list and joining them would take five times the memory, which
     # matters for the millions of leaves of a large state.
@@ -99,7 +99,7 @@ def _parent_level(level: bytes | Level) -> bytes:
         pages = level[offset : offset + _READ_BYTES]
         for start in range(0, len(pages), PAGE_BYTES):
             parents += sha256(NODE_TAG + pages[start : start + PAGE_BYTES]).digest()
-    return bytes(parents)
+    return parents
 
 
 def _parent_count(node_count: int) -> int:
@@ -128,7 +128,7 @@ class DenseTree:
         """Build the tree over concatenated leaf digests. The tree takes ownership of them."""
         self._levels = [leaves]
         while len(self._levels[-1]) > DIGEST_BYTES:
-            self._levels.append(bytearray(_parent_level(self._levels[-1])))
+            self._levels.append(_parent_level(self._levels[-1]))
         self.count = len(leaves) // DIGEST_BYTES
         self.root = root_digest(self.count, self._top())
         self._staged_pages: list[dict[int, bytearray]] = []

@@ -85,8 +85,11 @@ class StateStore:
             # No leaf is zero. Hashing a huge file that ends in a hole could exhaust the memory.
             size_bytes = len(leaves)
             last_leaf = leaves[max(size_bytes - DIGEST_BYTES, 0) : size_bytes]
-            if any(last_leaf) and (tree := DenseTree(leaves)).root == state_root:
-                return tree
+            if any(last_leaf):
+                tree = DenseTree(leaves)
+                if tree.root == state_root:
+                    return tree
+                del tree  # Free its memory before the rebuild needs as much again.
         log.info("rebuilding_leaf_file")
         return self.build_tree(leaves.reset)
 

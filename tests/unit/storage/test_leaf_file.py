@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import logging
 import os
+import tracemalloc
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 from ledger.errors import InvariantViolation
 from ledger.records import Holding
 from ledger.state import State, StateRecord
+from ledger.values import DIGEST_BYTES, ZERO_DIGEST
 from node.errors import HomeError
 from node.history.proofs import Prover
 from node.history.snapshots.export import Export
@@ -207,3 +209,23 @@ def test_a_full_disk_is_reported_even_if_a_part_was_written(tmp_path: Path) -> N
     leaves = LeafFile(tmp_path)
     with file_size_limit(100), raises_storage_error("disk_full"):
         leaves[96:128] = bytes(32)
+
+
+def test_a_rebuild_holds_only_one_copy_of_the_inner_levels(tmp_path: Path) -> None:
+    leaf_count = 200_000
+    leaves = LeafFile(tmp_path)
+    stale = leaves.reset(leaf_count * DIGEST_BYTES)
+    stale[0 : leaf_count * DIGEST_BYTES] = b"\x01" * (leaf_count * DIGEST_BYTES)
+    store = StateStore(Chain().store)
+    held_at_rebuild = []
+
+    def note_memory(*_: object) -> None:
+        held_at_rebuild.append(tracemalloc.get_traced_memory()[0])
+
+    with patch.object(store, "build_tree", note_memory):
+        tracemalloc.start()
+        store.load_tree(leaves, ZERO_DIGEST)
+        _, peak = tracemalloc.get_traced_memory()
+        tracemalloc.stop()
+    assert peak < 3 * leaf_count
+    assert held_at_rebuild[0] < leaf_count
