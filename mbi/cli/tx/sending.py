@@ -448,7 +448,10 @@ def wait_for_outcome(session: Session, transaction_id: str) -> Json:
             on_delay=lambda reason: session.output.note(f"not final yet: {reason}", "yellow"),
         )
     except OutcomeUnknown as error:
-        raise OutcomeUnknown(f"{error}; keep waiting with: mbi tx wait {transaction_id}") from error
+        raise OutcomeUnknown(
+            f"{error}; keep waiting with: mbi tx wait {transaction_id}; if the node does not know "
+            "it, submit the same signed file again, or repeat it with the same idempotency key"
+        ) from error
 
 
 def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait: bool) -> None:
