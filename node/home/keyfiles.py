@@ -10,6 +10,7 @@ Error messages contain only the path and the reason, never a key or a passphrase
 
 from __future__ import annotations
 
+import codecs
 import os
 import shlex
 import stat
@@ -163,6 +164,10 @@ def is_hardware_key(path: Path) -> bool:
 def read_passphrase_file(path: Path) -> bytes:
     """Return the first line of a passphrase file, which must be private to its owner."""
     content = _read_private_file(path)
+    # Some editors add this invisible mark, and nobody could type a passphrase that includes it.
+    if content.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        reason = "starts with a byte order mark; save it as UTF-8 without one"
+        raise KeyFileError("key_file_damaged", path, reason)
     line = content.split(b"\n", 1)[0].removesuffix(b"\r")
     if not line or len(line) > PASSPHRASE_BYTES_MAX:
         reason = f"the first line must contain a passphrase of 1 to {PASSPHRASE_BYTES_MAX} bytes"

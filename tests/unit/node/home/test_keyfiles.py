@@ -167,6 +167,15 @@ def test_a_passphrase_file_must_be_private(tmp_path: Path) -> None:
         read_passphrase_file(path)
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_a_byte_order_mark_never_becomes_part_of_a_passphrase(
+    tmp_path: Path, encoding: str
+) -> None:
+    path = write_file(tmp_path, "\ufeffcanary\r\n".encode(encoding))
+    with raises_key_file_error("key_file_damaged", "byte order mark"):
+        read_passphrase_file(path)
+
+
 def test_a_passphrase_file_must_not_be_empty(tmp_path: Path) -> None:
     with raises_key_file_error("key_file_damaged", "first line"):
         read_passphrase_file(write_file(tmp_path, b"\n"))
