@@ -40,6 +40,8 @@ PASSPHRASE_BYTES_MAX: Final = 1024
 
 PRIVATE_FILE_MODE: Final = 0o600
 
+ACCEPTED_FORMS: Final = "an Ed25519 key in PEM, as PKCS#8 version 1 or in the OpenSSH format"
+
 
 def encode_key(seed: bytes, passphrase: bytes | None) -> bytes:
     """Encode a private key as PEM. With a passphrase it is encrypted, which takes about 0.2 s.
@@ -143,7 +145,7 @@ def read_key(path: Path, passphrase: bytes | None, *, require_encryption: bool =
     try:
         key = _load(content, passphrase if needs_passphrase else None)
     except ValueError:
-        reason = "wrong passphrase, or the content is damaged"
+        reason = f"wrong passphrase, or the decrypted content is not {ACCEPTED_FORMS}"
         raise KeyFileError("passphrase_wrong", path, reason) from None
     if not isinstance(key, Ed25519PrivateKey):
         kind = type(key).__name__.removesuffix("PrivateKey").lstrip("_")
@@ -217,7 +219,8 @@ def _needs_passphrase(path: Path, content: bytes) -> bool:
     wrong passphrase.
     """
     if not content.startswith(b"-----BEGIN "):
-        raise KeyFileError("key_file_damaged", path, "is not a private key in PEM form")
+        reason = f"does not start with -----BEGIN; expected {ACCEPTED_FORMS}"
+        raise KeyFileError("key_file_damaged", path, reason)
     # The library's error messages may quote key material, so they are suppressed.
     try:
         _load(content, passphrase=None)
@@ -227,7 +230,11 @@ def _needs_passphrase(path: Path, content: bytes) -> bool:
         reason = "uses an unsupported cipher or key type; expected Ed25519"
         raise KeyFileError("key_file_algorithm", path, reason) from None
     except ValueError:
-        reason = "is truncated or damaged; restore it from your backup"
+        # The library raises the same error for damage and for a form that it does not support.
+        reason = (
+            f"is in an unsupported form, or is truncated or altered; expected {ACCEPTED_FORMS}; "
+            "if the file worked before, restore it from your backup"
+        )
         raise KeyFileError("key_file_damaged", path, reason) from None
     return False
 

@@ -113,8 +113,8 @@ def other_algorithm(kind: str) -> bytes:
     [
         (lambda good: good[: len(good) // 2], "key_file_damaged", "truncated"),
         (lambda good: good[:100] + b"\n" + good.splitlines()[-1], "key_file_damaged", "truncated"),
-        (lambda _: b"", "key_file_damaged", "not a private key in PEM form"),
-        (lambda _: b"hello world", "key_file_damaged", "not a private key in PEM form"),
+        (lambda _: b"", "key_file_damaged", "does not start with -----BEGIN"),
+        (lambda _: b"hello world", "key_file_damaged", "expected an Ed25519 key in PEM"),
         (lambda good: good + b"\n" * 20_000, "key_file_damaged", "the limit is 16384"),
         (lambda _: other_algorithm("X25519"), "key_file_algorithm", "X25519 key; expected Ed25519"),
         (lambda _: other_algorithm("RSA"), "key_file_algorithm", "expected Ed25519"),
@@ -125,6 +125,15 @@ def test_each_defect_has_its_own_error(
 ) -> None:
     with raises_key_file_error(code, reason):
         read_key(write_file(tmp_path, damage(encrypted)), PASSPHRASE)
+
+
+def test_a_valid_key_in_an_unsupported_form_is_told_the_accepted_forms(tmp_path: Path) -> None:
+    """Version 2 of PKCS#8 appends the public key (RFC 5958)."""
+    public = Ed25519PrivateKey.from_private_bytes(SEED).public_key().public_bytes_raw()
+    der = bytes.fromhex(f"3051020101300506032b657004220420{SEED.hex()}812100{public.hex()}")
+    pem = b"-----BEGIN PRIVATE KEY-----\n%b-----END PRIVATE KEY-----\n" % base64.encodebytes(der)
+    with raises_key_file_error("key_file_damaged", "unsupported form.*PKCS#8 version 1.*OpenSSH"):
+        read_key(write_file(tmp_path, pem), None)
 
 
 def test_a_missing_file_a_missing_passphrase_and_a_wrong_passphrase_are_distinguished(
