@@ -3,6 +3,7 @@
     python check_proof.py payment.proof genesis.json CHAIN_ID [EPOCH:HASH]...
 
 The exit code is 0 only if the file proves that a transaction succeeded or that a record exists.
+If the record is an attestation, it must also be neither revoked nor expired by now.
 
 A proof file shows either the outcome of a transaction, or the value of a state key at one block
 height. The checker is a light client: it needs no copy of the chain. It works in three steps:
@@ -29,6 +30,7 @@ LC4 and the failure codes are specified in ``docs/protocol.md``, section 10.
 import json
 import struct
 import sys
+import time
 from hashlib import sha256
 from itertools import chain, repeat
 from pathlib import Path
@@ -92,6 +94,7 @@ RECEIPT_CODE = 2
 SUPPORTED_HEADER_VERSION = 1
 CERTIFICATE_TAG = 2
 FINALIZE_VOTE = 3
+ATTESTATION_KEY_PREFIX = b"\x0e"
 CHAMBERS = {"government": 1, "commercial": 2}
 
 MALFORMED_INPUT = (LookupError, RecursionError, TypeError, ValueError, msgpack.UnpackException)
@@ -519,6 +522,13 @@ def main(proof_file: str, genesis_file: str, chain_id: str, *checkpoints: str) -
         sys.exit("proven: the transaction had no effect, because it repeats an earlier request")
     if facts.get("code", "ok") != "ok" or facts.get("present") is False:
         sys.exit("proven: the transaction failed, or the record does not exist")
+    if facts.get("key", b"").startswith(ATTESTATION_KEY_PREFIX):
+        _attested_ms, until_ms, revoked_ms = msgpack.unpackb(facts["value"])
+        if revoked_ms is not None:
+            sys.exit("proven: the attestation is revoked")
+        now_ms = max(facts["time_ms"], time.time_ns() // 1_000_000)
+        if until_ms is not None and until_ms < now_ms:
+            sys.exit("proven: the attestation is expired")
 
 
 if __name__ == "__main__":

@@ -83,7 +83,7 @@ def test_commands_on_the_page_work_as_shown(page: Path) -> None:
                 done = subprocess.run(command, shell=True, capture_output=True, text=True)
                 code, out, err = done.returncode, done.stdout, done.stderr
             assert bool(code) == bool(error_code), f"{line}\n{out}{err}"
-            assert error_code in err, f"{line}\n{err}"
+            assert error_code in out + err, f"{line}\n{out}{err}"
             block_output += out
             all_output += out + err
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
@@ -22,6 +23,7 @@ from ledger.block import Block
 from ledger.errors import LedgerError
 from ledger.genesis import Genesis, chain_id, parse_genesis
 from ledger.idempotency import IdempotencyDuplicate
+from ledger.instruments.attestations import Attestation, AttestationStatus
 from ledger.json_codec import record_to_json, to_json, transaction_to_json
 from ledger.records import Asset, Parameters
 from ledger.registry import RECORDS
@@ -218,7 +220,8 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
 
     Prints the facts that the file proves. If the proof is invalid, names the verification step that
     failed and exits with code 5. If a valid proof shows that the transaction failed or was a
-    duplicate, or that the record does not exist, the exit code is 1.
+    duplicate, that the record does not exist, or that an attestation is revoked or has expired by
+    now, the exit code is 1.
 
     A proof does not contain the decimals of the assets that it mentions. They come from the genesis
     file, or from --asset-decimals for an asset that was created later.
@@ -232,10 +235,13 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
     trusted_genesis = read_genesis_file(genesis)
     facts = verify_proof(data, trusted_genesis, trusted_hashes)
     contents = _describe_contents(session, trusted_genesis, facts)
+    if status := _attestation_status(facts):
+        facts["status"] = status
     session.output.document({"proven": True, **facts})
     # Only a transaction proof has a "code", and only a state proof has "present".
     has_failed = facts.get("code", "ok") != "ok"
     is_absent = facts.get("present") is False
+    is_invalid_attestation = status in ("revoked", "expired")
     if facts.get("code") == IdempotencyDuplicate.code:
         verdict = "PROVEN: the transaction is a DUPLICATE of an earlier one, and had no effect"
         session.output.text(verdict, "bold yellow")
@@ -244,6 +250,8 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
         session.output.text(verdict, "bold yellow")
     elif is_absent:
         session.output.text("PROVEN: there is NO record with this key", "bold yellow")
+    elif is_invalid_attestation:
+        session.output.text(f"PROVEN: the attestation is {facts['status'].upper()}", "bold yellow")
     else:
         session.output.text("PROVEN", "bold green")
     summary = {name: value for name, value in facts.items() if name not in contents}
@@ -251,8 +259,17 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
     session.output.fields(summary)
     for name, values in contents.items():
         session.output.fields(values, name.capitalize())
-    if has_failed or is_absent:
+    if has_failed or is_absent or is_invalid_attestation:
         raise click.exceptions.Exit(ExitCode.FAILED)
+
+
+def _attestation_status(facts: Json) -> AttestationStatus | None:
+    """Return the status of a proven attestation, or None if the proof is about something else."""
+    if not facts.get("record") or not facts["key"].startswith(Attestation.prefix.hex()):
+        return None
+    attestation = msgspec.msgpack.decode(bytes.fromhex(facts["value"]), type=Attestation)
+    # The attestation may have expired since the proof was made.
+    return attestation.status(max(facts["time_ms"], time.time_ns() // 1_000_000))
 
 
 def _describe_contents(session: Session, genesis: Genesis, facts: Json) -> dict[str, Json]:
