@@ -155,18 +155,19 @@ def attestation_list(session: Session, limit: int | None) -> None:
 
 @attestation.command("show")
 @click.argument("document", metavar="FILE|HASH")
-def attestation_show(session: Session, document: str) -> None:
+@click.option("--organisation", metavar="ID", help="Ignore the other organisations' attestations.")
+def attestation_show(session: Session, document: str, organisation: str | None) -> None:
     r"""Show each organisation's attestation of a document, and whether it is still valid.
 
-    Only the file's SHA-256 hash is sent to the node. Any organisation can attest any file, so check
-    the organisation's name. This command trusts the node. To verify an attestation independently,
-    pass the attestation's state key to `mbi audit proof --key`.
+    Only the file's SHA-256 hash is sent to the node. This command trusts the node. To verify an
+    attestation independently, pass the attestation's state key to `mbi audit proof --key`.
 
-    Exits with code 1 unless at least one attestation, by any organisation, is valid.
+    Exits with code 1 unless an attestation that it shows is valid. Any organisation can attest any
+    file, including a forgery, so a script must name the expected issuer with --organisation.
 
     \b
     Example:
-      mbi attestation show degree.pdf
+      mbi attestation show degree.pdf --organisation gov-2
     """
     document_hash = resolve_hash(document)
     client = session.client()
@@ -177,9 +178,12 @@ def attestation_show(session: Session, document: str) -> None:
             "try again, or ask another node"
         )
     items = list(client.items(f"/v1/attestations/{document_hash}"))
+    if organisation is not None:
+        items = [item for item in items if item["organisation"] == organisation]
     session.output.document({"document": document_hash, "items": items})
     if not items:
-        session.output.text(f"unknown: no organisation has attested the document {document_hash}")
+        finding = f"{organisation} has not" if organisation else "no organisation has"
+        session.output.text(f"unknown: {finding} attested the document {document_hash}")
     for item in items:
         session.output.fields({name: _display_value(item, name) for name in item}, "Attestation")
     if not any(item["status"] == "valid" for item in items):
