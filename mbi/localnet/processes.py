@@ -225,17 +225,32 @@ def wait_ready(nodes: Iterable[NodeEntry], timeout_s: float) -> None:
             reasons = "; ".join(f"{node.name}: {reason}" for node, reason in not_ready.items())
             raise Unreachable(f"nodes not ready after {timeout_s:g} s: {reasons}")
         for node in list(not_ready):
-            if process_of(node) is None:
+            process = process_of(node)
+            if process is None:
                 raise ProcessFailed(describe_with_log(node))
             try:
                 Client(node.http, timeout=QUERY_TIMEOUT_S, retry=False).get("/readyz")
-                del not_ready[node]
             except NotReady as error:
                 not_ready[node] = str(error)
+                continue
             except MbiError:
                 continue
+            # Another network that was started at the same moment may have taken the port.
+            _, http_port = node.ports
+            if _is_listening(process, http_port):
+                del not_ready[node]
+            else:
+                not_ready[node] = f"another program responds at {node.http}"
         if not_ready:
             time.sleep(POLL_INTERVAL_S)
+
+
+def _is_listening(process: psutil.Process, port: int) -> bool:
+    try:
+        sockets = process.net_connections("tcp")
+    except (psutil.NoSuchProcess, psutil.AccessDenied):  # The process is exiting.
+        return False
+    return any(entry.status == psutil.CONN_LISTEN and entry.laddr.port == port for entry in sockets)
 
 
 def node_statuses(nodes: Sequence[NodeEntry]) -> list[dict[str, Any]]:

@@ -63,6 +63,12 @@ def start_script(entry: NodeEntry, monkeypatch: pytest.MonkeyPatch) -> Iterator[
         child.wait(DEADLINE_S)
 
 
+@pytest.fixture
+def script_owns_port(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the fake node, which runs in the test's process, respond on behalf of the script."""
+    monkeypatch.setattr(processes, "_is_listening", lambda _process, _port: True)
+
+
 def use_script_as_node(monkeypatch: pytest.MonkeyPatch, script: str) -> None:
     """Make every node process run this Python source."""
     monkeypatch.setattr(processes, "NODE_COMMAND", (sys.executable, "-c", script))
@@ -105,6 +111,7 @@ def test_node_that_exits_during_startup_is_reported_with_its_log(
     assert messages[-1] == "all nodes stopped"
 
 
+@pytest.mark.usefixtures("script_owns_port")
 def test_child_without_a_pid_file_is_still_stopped(
     entry: NodeEntry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -177,6 +184,7 @@ def test_taken_port_is_reported_with_an_alternative() -> None:
     require_free_ports([taken])
 
 
+@pytest.mark.usefixtures("script_owns_port")
 def test_unready_node_is_reported_with_the_reason(
     entry: NodeEntry, node: FakeNode, start_script: StartScript, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -188,4 +196,16 @@ def test_unready_node_is_reported_with_the_reason(
     clock = SimpleNamespace(monotonic=count().__next__, sleep=time.sleep)
     monkeypatch.setattr(processes, "time", clock)
     with pytest.raises(Unreachable, match=r"com-3: .*peers: 1"):
+        wait_ready([entry], 3)
+
+
+def test_node_is_not_ready_when_another_program_responds_on_its_port(
+    entry: NodeEntry, start_script: StartScript, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The fake node stands for another network, which was started at the same moment."""
+    monkeypatch.setattr(processes, "QUERY_TIMEOUT_S", DEADLINE_S)
+    start_script(SLEEPS)
+    clock = SimpleNamespace(monotonic=count().__next__, sleep=time.sleep)
+    monkeypatch.setattr(processes, "time", clock)
+    with pytest.raises(Unreachable, match="com-3: another program responds"):
         wait_ready([entry], 3)
