@@ -26,7 +26,7 @@ from typing import Any, Final, Literal
 import msgspec
 import psutil
 
-from mbi.errors import MbiError, NotReady, ProcessFailed, Unreachable
+from mbi.errors import MbiError, NotReady, OperationFailed, ProcessFailed, Unreachable
 from mbi.localnet.network import NodeEntry
 from mbi.sdk.client import Client
 
@@ -140,10 +140,19 @@ def process_of(node: NodeEntry) -> psutil.Process | None:
     The pid alone is not enough: it may have been reused, or the pid file may be part of a copy of a
     running network. The process must also be a node whose working directory is this home. Unlike
     the path on its command line, the working directory is still correct after the home was moved.
+
+    Raises:
+        OperationFailed: The node runs as another user, so it can be neither identified nor stopped.
     """
     try:
         process = psutil.Process(int(node.pid_path.read_text(encoding="ascii")))
         is_node = process.cmdline()[-2:-1] == ["--home"]
+        is_accessible = os.geteuid() in (0, process.uids().real)
+        if is_node and not is_accessible:
+            raise OperationFailed(
+                f"node {node.name} runs as the user {process.username()} (pid {process.pid}); "
+                "run this command as that user"
+            )
         is_this_node = is_node and node.home_path.samefile(process.cwd())
     except (FileNotFoundError, ValueError, psutil.NoSuchProcess, psutil.AccessDenied):
         return None

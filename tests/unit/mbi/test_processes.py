@@ -17,7 +17,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from mbi.errors import ProcessFailed, Unreachable, UsageError
+from mbi.errors import OperationFailed, ProcessFailed, Unreachable, UsageError
 from mbi.localnet import processes
 from mbi.localnet.network import NodeEntry, require_free_ports
 from mbi.localnet.processes import (
@@ -136,6 +136,18 @@ def test_foreign_or_invalid_pid_is_never_signaled(entry: NodeEntry, content: str
     send_signal(entry, signal.SIGKILL)
     assert stop_nodes([entry]) == []
     assert state_of(entry) == "stopped"
+
+
+def test_stop_fails_and_keeps_the_pid_file_of_another_users_node(
+    entry: NodeEntry, start_script: StartScript, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This happens after ``sudo mbi localnet start``."""
+    start_script(SLEEPS)
+    with monkeypatch.context() as other_user:
+        other_user.setattr(os, "geteuid", lambda: os.getuid() + 1)
+        with pytest.raises(OperationFailed, match="node com-3 runs as the user"):
+            stop_nodes([entry])
+    assert state_of(entry) == "running"
 
 
 def test_process_belongs_to_a_moved_home_and_not_to_a_copy(
