@@ -245,7 +245,7 @@ def compose(
 @_network_option
 def start(session: Session, network: LocalNetwork) -> None:
     """Start or resume all nodes and wait until they are ready."""
-    _start_nodes(network.nodes)
+    _start_nodes(session, network.nodes)
     _wait_ready(session, network.nodes)
     _print_status(session, network)
 
@@ -455,7 +455,7 @@ def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool
     node = network.node(name)
     if processes.state_of(node) == "running":
         raise OperationFailed(f"node {name} is already running")
-    _start_nodes([node])
+    _start_nodes(session, [node])
     if not no_wait:
         _wait_ready(session, [node])
     session.output.result(processes.node_status(node), f"node {name} started")
@@ -476,7 +476,7 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
     """
     with session.output.busy("creating keys and database"):
         network, node = add_node(network, name)
-    _start_nodes([node])
+    _start_nodes(session, [node])
     _wait_ready(session, [node])
     message = f"node {name} is running as an observer at {node.http}"
     session.output.result(processes.node_status(node), message)
@@ -484,8 +484,9 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
     session.output.note(f"to propose it as a validator, run: {propose} --organisation ID")
 
 
-def _start_nodes(nodes: Sequence[NodeEntry]) -> None:
+def _start_nodes(session: Session, nodes: Sequence[NodeEntry]) -> None:
     """Resume the nodes that are paused, and start those that have no process."""
+    _warn_of_ignored_variables(session.output)
     stopped = [node for node in nodes if not processes.process_of(node)]
     require_free_ports(stopped)
     for node in nodes:
@@ -493,6 +494,14 @@ def _start_nodes(nodes: Sequence[NodeEntry]) -> None:
             processes.start_node(node)
         else:
             processes.send_signal(node, signal.SIGCONT)  # This has no effect on a running node.
+
+
+def _warn_of_ignored_variables(output: Output) -> None:
+    if names := processes.ignored_variables():
+        output.warn(
+            f"ignoring {', '.join(names)}, because the nodes of a local network take their "
+            "settings only from their config.toml; see docs/local-network.md"
+        )
 
 
 def _wait_ready(session: Session, nodes: Sequence[NodeEntry]) -> None:
@@ -559,6 +568,7 @@ def dev(
     """
     if ready_file is not None and os.path.lexists(ready_file):
         raise UsageError(f"--ready-file {ready_file} already exists; delete it or choose another")
+    _warn_of_ignored_variables(session.output)
     nodes = plan_nodes(validators, observers, port)
     require_free_ports(nodes)
     output = session.output

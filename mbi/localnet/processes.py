@@ -52,15 +52,15 @@ def child_environment(*, exit_with_parent: bool) -> dict[str, str]:
     A variable such as ``MBI_HTTP__PORT`` in the user's shell is meant for a single node. Passing it
     on would give every node of the network the same port.
     """
-    environment = {
-        name: value for name, value in os.environ.items() if not _is_config_override(name)
-    }
+    ignored = ignored_variables()
+    environment = {name: value for name, value in os.environ.items() if name not in ignored}
     environment[EXIT_WITH_PARENT] = "1" if exit_with_parent else "0"
     return environment
 
 
-def _is_config_override(variable: str) -> bool:
-    return variable.startswith("MBI_") and "__" in variable
+def ignored_variables() -> list[str]:
+    """Return the names of the environment variables that would override a node's configuration."""
+    return sorted(name for name in os.environ if name.startswith("MBI_") and "__" in name)
 
 
 def start_node(
