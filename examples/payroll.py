@@ -1,6 +1,11 @@
-"""Pay every line of a CSV file once. It is safe to run this again after any crash.
+"""Pay every line of a CSV file once. After any crash, run this again with the same arguments.
 
-Usage: payroll.py CSV KEY_FILE URL...   The file has the columns id, to and amount.
+Usage: payroll.py PAY_RUN CSV KEY_FILE URL...   The file has exactly the columns id, to and amount.
+
+An idempotency key names one payment for ever. Here it consists of the pay run, such as
+wages-2031-02, and the line's id, such as a staff number. Give each pay run a new name, and keep the
+name and the ids when you repeat the run or correct its file. Never derive the name from today's
+date or from the file, or an id from a line number: a repeat could get new keys and pay again.
 """
 
 import csv
@@ -8,16 +13,32 @@ import sys
 
 import mbi
 
-csv_file, key_file, *urls = sys.argv[1:]
-employer = mbi.Client(*urls).account(mbi.Key.load(key_file))
+COLUMNS = ["id", "to", "amount"]
+
+if len(sys.argv) < 5:
+    sys.exit(__doc__)
+pay_run, csv_file, key_file, *urls = sys.argv[1:]
+if "/" in pay_run:  # Otherwise two pay runs could produce the same key.
+    sys.exit(f"nothing was sent, because the name of the pay run has a slash: {pay_run}")
+
 requests = []
 with open(csv_file, newline="", encoding="utf-8-sig") as file:
-    for row in csv.DictReader(file):
-        transfer = mbi.ops.Transfer(to=row["to"], asset="issuer/MYR", amount=row["amount"])
-        requests.append(mbi.Request(transfer, memo=row["id"], idempotency_key=row["id"]))
-results = employer.send_many(requests)
+    rows = csv.reader(file, strict=True)
+    if next(rows, None) != COLUMNS:
+        sys.exit(f"nothing was sent, because the first line is not {','.join(COLUMNS)}")
+    for row in filter(None, rows):  # This skips empty lines.
+        # An amount such as 1,250.00 makes an extra column, and must not be read as 1.
+        if len(row) != len(COLUMNS) or not all(row):
+            sys.exit(f"nothing was sent, because line {rows.line_num} is not {COLUMNS}: {row}")
+        line_id, to, amount = row
+        transfer = mbi.ops.Transfer(to=to, asset="issuer/MYR", amount=amount)
+        requests.append(mbi.Request(transfer, memo=line_id, idempotency_key=f"{pay_run}/{line_id}"))
+
+employer = mbi.Client(*urls).account(mbi.Key.load(key_file))
+results = employer.send_many(requests)  # It sends nothing if any value is invalid or an id repeats.
 for request, result in zip(requests, results, strict=True):
     if isinstance(result, mbi.TransactionError):
+        # Correct the line and repeat the run. Before you pay it in any other way, call `give_up`.
         print(request.memo, result.reason)
     else:
         print(request.memo, "paid earlier" if result.replayed else "paid")

@@ -64,6 +64,42 @@ def test_devnet_moves_on_if_its_ports_are_taken_after_the_probe(
     assert not second.network.accounts_directory.exists()
 
 
+# --- Payroll --------------------------------------------------------------------------------------
+
+
+def run_payroll(net: Devnet, pay_run: str, file: Path, text: str) -> tuple[int, str]:
+    """Return the exit status and all output of a pay run."""
+    file.write_text(text)
+    key_file = net.network.accounts_directory / "issuer.pem"
+    arguments = (EXAMPLES / "payroll.py", pay_run, file, key_file, net.urls[0])
+    done = run(sys.executable, *map(str, arguments))
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_payroll_sends_nothing_unless_it_understands_everything(
+    net: Devnet, payee: str, tmp_path: Path
+) -> None:
+    start = f"id,to,amount\nd0,{payee},5\n"
+    for pay_run, text in (
+        (new_key(), f"{start}d1,{payee},1,250.00\n"),
+        (new_key(), f"{start},{payee},1\n"),
+        (new_key(), f"id,to,amount,currency\nd1,{payee},1,USD\n"),
+        (f"{new_key()}/a", start),
+    ):
+        status, output = run_payroll(net, pay_run, tmp_path / "wages.csv", text)
+        assert status == 1
+        assert output.startswith("nothing was sent")
+    assert net.client.balance(payee, MYR) == 0
+
+
+def test_payroll_pays_an_id_once_in_each_pay_run(net: Devnet, payee: str, tmp_path: Path) -> None:
+    january, february = new_key(), new_key()
+    text = f"id,to,amount\n7,{payee},10\n\n"
+    for pay_run, output in ((january, "paid"), (february, "paid"), (january, "paid earlier")):
+        assert run_payroll(net, pay_run, tmp_path / "wages.csv", text) == (0, f"7 {output}\n")
+    assert net.client.balance(payee, MYR) == 20
+
+
 # --- The crash drill ------------------------------------------------------------------------------
 
 
@@ -130,7 +166,8 @@ def test_crash_drill_pays_and_books_every_line_once(cluster: Cluster, tmp_path: 
         proxy_for(victim.entry.http) as proxy,
     ):
         proxy.always(BATCH, crash_in_the_middle(victim.kill))
-        with example("payroll.py", write_payroll(), key_file, proxy.url, *other_urls) as payroll:
+        first_arguments = ("first", write_payroll(), key_file, proxy.url, *other_urls)
+        with example("payroll.py", *first_arguments) as payroll:
             assert payroll.communicate(timeout=DEADLINE_S)[0].count(" paid\n") == DRILL_LINES
         assert not victim.is_running
         wait_until(
@@ -145,12 +182,12 @@ def test_crash_drill_pays_and_books_every_line_once(cluster: Cluster, tmp_path: 
         proxy.node_url = other_urls[0]
         proxy.rule = Incoming.forward
         proxy.always(BATCH, crash_in_the_middle(kill_both))
-        payroll_arguments = (write_payroll(), key_file, proxy.url)
+        payroll_arguments = ("second", write_payroll(), key_file, proxy.url)
         with example("payroll.py", *payroll_arguments) as payroll:
             assert payroll.wait(DEADLINE_S) == watcher.wait(DEADLINE_S) == -9
 
     with example("watcher.py", *watcher_arguments):
-        with example("payroll.py", *payroll_arguments[:2], *other_urls) as payroll:
+        with example("payroll.py", *payroll_arguments[:3], *other_urls) as payroll:
             output = payroll.communicate(timeout=DEADLINE_S)[0]
         assert payroll.returncode == 0
         assert output.count(" paid") == DRILL_LINES
