@@ -8,7 +8,11 @@ away, the other is refunded after the expiry. Tutorial 2 lists the risks that re
 
 Before its first step, each party saves the deal in a file, and Alice saves her secret with it. All
 other state is on the ledgers. After a crash or an error, a party loads its file and calls `step`
-again, until both payments end. It must never make up a new secret or new expiry times.
+again, until both payments end. It must never make up a new secret or new expiry times. The nodes
+must keep their blocks for the whole deal, because the parties find settlements and secrets there.
+
+A party that is suspended during the deal cannot send its claim. Any other account can claim for it,
+so keep one ready: `step` does not do this.
 """
 
 import json
@@ -37,6 +41,7 @@ class Payment:
     client: mbi.Client
     """A node of this payment's network. Each party uses one that it runs or trusts."""
     reference: str
+    """The deal's name, which both parties put into their memos. Never accept a name twice."""
     leg: ops.Leg
     lock: bytes
     until: datetime
@@ -45,6 +50,11 @@ class Payment:
         # With terms in another form than the ledger's, a party would not find its own settlement.
         if not isinstance(self.leg.amount, mbi.MinorUnits) or self.until.microsecond:
             raise ValueError("give the amount as MinorUnits, and the expiry in whole seconds")
+
+    @property
+    def idempotency_key(self) -> str:
+        """The giver's key. It must come from the lock, so that nobody pays twice for one secret."""
+        return self.lock.hex()
 
     def to_json(self) -> dict[str, Any]:
         """Return the terms, without the client."""
@@ -78,14 +88,19 @@ class Payment:
 
     def find(self) -> mbi.Settlement | None:
         """Find the settlement by the giver's idempotency key. Ignore one with other terms."""
+        path = f"/v1/idempotency-keys/{self.leg.giver}"
         try:
-            used = self.client.get(f"/v1/idempotency-keys/{self.leg.giver}", key=self.reference)
+            used = self.client.get(path, key=self.idempotency_key)
         except mbi.ApiProblem as problem:
             if problem.status == 404:
                 return None
             raise
         receipt = self.client.receipt(used["transaction_id"])
-        for event in receipt.events if receipt else ():
+        memo = self.client.get(f"/v1/transactions/{used['transaction_id']}")["memo"]
+        # Without the memo, the other side could present one settlement for several deals.
+        if receipt is None or memo != self.reference:
+            return None
+        for event in receipt.events:
             if event.type == "leg_proposed":
                 found = self.client.settlement(event.data["settlement"])
                 agreed = ((self.leg,), self.lock, self.until)
@@ -147,7 +162,7 @@ def step(key: mbi.Key, own: Payment, other: Payment, secret: bytes | None = None
         is_in_time = second.client.now() + MARGIN < second.until
         if is_in_time and (secret or other.can_be_claimed(key)):
             offer = ops.ProposeSettlement(legs=[own.leg], lock=own.lock, until=own.until)
-            payer.send(offer, memo=own.reference, idempotency_key=own.reference)
+            payer.send(offer, memo=own.reference, idempotency_key=own.idempotency_key)
             return "locked"
     elif mine.outcome == "expired":
         payer.send(ops.CancelSettlement(settlement=mine.id))

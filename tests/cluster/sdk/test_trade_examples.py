@@ -143,6 +143,26 @@ def test_cross_border_locks_only_against_a_payment_that_can_be_claimed(border: B
     assert dollars.find().outcome == "open"
 
 
+def test_cross_border_accepts_a_lock_for_only_one_deal(border: Border) -> None:
+    alice, bob = border.new_deal()
+    bob_key, dollars, ringgit = bob
+    before = border.balances()
+    assert [step(*alice), step(*bob)] == ["locked", "locked"]
+
+    # Alice presents the same settlement for a second deal.
+    second_deal = (replace(dollars, reference="deal-2"), replace(ringgit, reference="deal-2"))
+    assert [payment.find() for payment in second_deal] == [None, None]
+    assert step(bob_key, *second_deal) == "waited"
+
+    # A first party that uses its secret again cannot lock more money under it.
+    alice_key, _, _, secret = alice
+    more = replace(second_deal[1], leg=replace(ringgit.leg, amount=mbi.MinorUnits(1)))
+    with pytest.raises(mbi.IdempotencyConflict):
+        step(alice_key, more, second_deal[0], secret)
+    assert [step(*alice), step(*bob)] == ["claimed", "claimed"]
+    assert border.changes(before) == [-330, 100, 330, -100]
+
+
 def test_cross_border_does_not_lock_while_bob_could_not_send_his_claim(border: Border) -> None:
     alice, bob = border.new_deal()
     assert step(*alice) == "locked"
