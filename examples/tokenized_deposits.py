@@ -29,38 +29,55 @@ class Bank:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Payment:
-    """The instruction that the payer and both banks have agreed on."""
+class Scheme:
+    """The banks and assets that a party accepts. All of the assets have two decimals.
 
-    reference: str
-    payer: str
-    payer_bank: Bank
-    payee: str
-    payee_bank: Bank
+    Each party keeps this in its own configuration, and never takes it from an instruction. Anyone
+    can create an asset, so a payer could otherwise have a bank mint against worthless reserves.
+    """
+
     reserves: str
     """The id of the central bank's asset."""
-    amount: mbi.MinorUnits
-    """The amount in sen. All three assets have two decimals."""
+    banks: dict[str, Bank]
+    """The member banks by organisation."""
 
-    def request(self) -> mbi.Request:
+
+@dataclass(frozen=True, kw_only=True)
+class Payment:
+    """A payer's instruction, which names the two banks by organisation."""
+
+    reference: str
+    """The idempotency key, which names one payment of this payer for ever."""
+    payer: str
+    payer_bank: str
+    payee: str
+    payee_bank: str
+    amount: mbi.MinorUnits
+    """The amount in sen."""
+
+    def request(self, scheme: Scheme) -> mbi.Request:
         """Return the operations. The payer sends them, and each bank is the source of its own."""
-        paying, receiving, amount = self.payer_bank, self.payee_bank, self.amount
+        paying, receiving = scheme.banks[self.payer_bank], scheme.banks[self.payee_bank]
+        amount = self.amount
         return mbi.Request(
             # An issuer can burn only what it holds, so the payer first returns the deposit.
             ops.Transfer(to=paying.address, asset=paying.asset, amount=amount),
             ops.Burn(source=paying.address, asset=paying.asset, amount=amount),
             ops.Transfer(
-                source=paying.address, to=receiving.address, asset=self.reserves, amount=amount
+                source=paying.address, to=receiving.address, asset=scheme.reserves, amount=amount
             ),
             ops.Mint(source=receiving.address, to=self.payee, asset=receiving.asset, amount=amount),
+            memo=self.reference,
             idempotency_key=self.reference,
         )
 
 
-def draft(client: mbi.Client, payment: Payment, signers: list[bytes]) -> mbi.Transaction:
+def draft(
+    client: mbi.Client, scheme: Scheme, payment: Payment, signers: list[bytes]
+) -> mbi.Transaction:
     """Build the unsigned transaction of a payment."""
     return mbi.Transaction.build(
-        payment.request(),
+        payment.request(scheme),
         chain_id=client.chain_id(),
         sender=payment.payer,
         signers=signers,
@@ -68,14 +85,40 @@ def draft(client: mbi.Client, payment: Payment, signers: list[bytes]) -> mbi.Tra
     )
 
 
-def check_and_sign(client: mbi.Client, text: str, agreed: Payment, key: mbi.Signer) -> str:
+def validate_payer(client: mbi.Client, scheme: Scheme, payment: Payment) -> None:
+    """Apply the restrictions of the payer's bank, or raise `ValueError`.
+
+    The ledger never restricts a return to the issuer, so only this check enforces them. A later
+    restriction does not stop a transaction that is already signed.
+    """
+    if any(payment.payer == bank.address for bank in scheme.banks.values()):
+        raise ValueError("the payer is a bank, whose signature would then spend its own deposits")
+    deposit = scheme.banks[payment.payer_bank].asset
+    asset = client.get(f"/v1/assets/{deposit}")["asset"]
+    policy = asset["policy"]
+    (balance,) = client.items(f"/v1/accounts/{payment.payer}/balances", asset=deposit)
+    if asset["is_paused"]:
+        raise ValueError(f"{deposit} is paused")
+    if not balance["is_authorised"]:
+        raise ValueError(f"the payer is not authorised to hold {deposit}")
+    if policy["transfer_max"] is not None and payment.amount.value > int(policy["transfer_max"]):
+        raise ValueError(f"the amount is above the transfer limit of {deposit}")
+    if policy["day_max"] is not None:
+        # The ledger does not count these payments. To allow them, the bank must count every
+        # signature that it gives, as purpose_bound_money.py does.
+        raise ValueError(f"{deposit} has a daily limit, which this program cannot enforce")
+
+
+def check_and_sign(
+    client: mbi.Client, scheme: Scheme, text: str, agreed: Payment, key: mbi.Signer
+) -> str:
     """Sign a transaction in JSON form if it is exactly the agreed payment. Each party runs this.
 
     A bank's signature authorises every operation in the transaction. Without this check, the payer
     could have the payee's bank mint more than it receives in reserves.
     """
     received = mbi.Transaction.from_json(text, chain_id=client.chain_id())
-    expected = draft(client, agreed, [key.public_key])
+    expected = draft(client, scheme, agreed, [key.public_key])
     is_agreed_payment = (
         received.sender == expected.sender
         and received.operations == expected.operations
@@ -85,17 +128,19 @@ def check_and_sign(client: mbi.Client, text: str, agreed: Payment, key: mbi.Sign
     )
     if not is_agreed_payment:
         raise ValueError(f"the transaction is not the agreed payment {agreed.reference}")
+    validate_payer(client, scheme, agreed)
     return received.sign(key).to_json()
 
 
-def pay(client: mbi.Client, payment: Payment, keys: list[mbi.Key]) -> mbi.Receipt:
+def pay(client: mbi.Client, scheme: Scheme, payment: Payment, keys: list[mbi.Key]) -> mbi.Receipt:
     """Pass the transaction from party to party, as their systems would, and submit it.
 
-    If the payment was made earlier, this raises `mbi.DuplicateTransaction`, which names it.
+    If the payment was made earlier, this raises `mbi.DuplicateTransaction`, which names it. An
+    error does not cancel an earlier attempt, so call `give_up` before you pay in any other way.
     """
-    text = draft(client, payment, [key.public_key for key in keys]).to_json()
+    text = draft(client, scheme, payment, [key.public_key for key in keys]).to_json()
     for key in keys:
-        text = check_and_sign(client, text, payment, key)
+        text = check_and_sign(client, scheme, text, payment, key)
     return client.submit(mbi.Transaction.from_json(text, chain_id=client.chain_id()))
 
 
@@ -175,22 +220,24 @@ def main(client: mbi.Client, regulator: mbi.Account) -> None:
     show_balances()
 
     print("alice pays bob 250.00:")
+    banks = {bank.organisation: bank for bank in (north, south)}
+    scheme = Scheme(reserves=central.asset, banks=banks)
     payment = Payment(
         reference="payment-1",
         payer=alice.address,
-        payer_bank=north,
+        payer_bank=north.organisation,
         payee=bob.address,
-        payee_bank=south,
-        reserves=central.asset,
+        payee_bank=south.organisation,
         amount=mbi.MinorUnits(25_000),
     )
     keys = [alice, north_key, south_key]
-    print(f"  Final in transaction {pay(client, payment, keys).id}.")
+    print(f"  Final in transaction {pay(client, scheme, payment, keys).id}.")
     show_balances()
 
     print("alice pays bob 500.00, which is more than North has in reserves:")
+    too_much = replace(payment, reference="payment-2", amount=mbi.MinorUnits(50_000))
     try:
-        pay(client, replace(payment, reference="payment-2", amount=mbi.MinorUnits(50_000)), keys)
+        pay(client, scheme, too_much, keys)
     except mbi.TransactionFailed as failure:
         print(f"  The whole payment fails with {failure.reason}.")
     show_balances()

@@ -112,37 +112,61 @@ def test_deposits_and_reserves_move_together_or_not_at_all(net: Devnet) -> None:
     assert supplies["Ringgit at South Example Bank"] == "25000"
 
 
-def test_bank_signs_only_the_agreed_payment(net: Devnet) -> None:
-    key = mbi.Key.generate()
-    payer, payee, other = (mbi.Key.generate().address for _ in range(3))
+def test_bank_signs_only_the_agreed_payment_within_its_restrictions(net: Devnet) -> None:
+    north, key = tokenized_deposits.found_bank(
+        net.client, net.account("gov-1-admin"), "Lone Bank", "commercial", "MYR"
+    )
+    admin = net.client.account(key)
+    payer = tokenized_deposits.open_account(north, admin).address
+    payee, other = (mbi.Key.generate().address for _ in range(2))
+    south = tokenized_deposits.Bank(organisation="bb", address=other, asset="bb/MYR")
+    scheme = tokenized_deposits.Scheme(reserves="cc/RESERVE", banks={"aa": north, "bb": south})
     agreed = tokenized_deposits.Payment(
         reference="payment-1",
         payer=payer,
-        payer_bank=tokenized_deposits.Bank(organisation="aa", address=other, asset="aa/MYR"),
+        payer_bank="aa",
         payee=payee,
-        payee_bank=tokenized_deposits.Bank(organisation="bb", address=key.address, asset="bb/MYR"),
-        reserves="cc/RESERVE",
+        payee_bank="bb",
         amount=mbi.MinorUnits(100),
     )
-    request = agreed.request()
+    request = agreed.request(scheme)
     mint = request.operations[-1]
 
-    def same_payment(other_key: str | None) -> mbi.Request:
-        return mbi.Request(*request.operations, memo=request.memo, idempotency_key=other_key)
+    def sign(transaction: mbi.Transaction, payment: tokenized_deposits.Payment = agreed) -> None:
+        tokenized_deposits.check_and_sign(net.client, scheme, transaction.to_json(), payment, key)
+
+    def same_payment(other_key: str | None, *more: ops.Operation) -> mbi.Request:
+        return mbi.Request(*request.operations, *more, memo=request.memo, idempotency_key=other_key)
 
     correct = build(net, same_payment(request.idempotency_key), payer, key)
-    tokenized_deposits.check_and_sign(net.client, correct.to_json(), agreed, key)
+    sign(correct)
     for altered in (
-        build(net, mbi.Request(*request.operations, mint, idempotency_key="payment-1"), payer, key),
+        build(net, same_payment("payment-1", mint), payer, key),
         build(net, same_payment("payment-2"), payer, key),
         build(net, same_payment(None), payer, key),
-        build(net, replace(agreed, reserves="aa/MYR").request(), payer, key),
-        build(net, replace(agreed, reference="payment-2").request(), payer, key),
+        build(net, agreed.request(replace(scheme, reserves="aa/WORTHLESS")), payer, key),
+        build(net, replace(agreed, reference="payment-2").request(scheme), payer, key),
         build(net, request, key.address, key),
         build(net, request, payer, key, minutes=60),
     ):
         with pytest.raises(ValueError, match="not the agreed payment"):
-            tokenized_deposits.check_and_sign(net.client, altered.to_json(), agreed, key)
+            sign(altered)
+    with pytest.raises(ValueError, match="payer is a bank"):
+        sign(build(net, request, south.address, key), replace(agreed, payer=south.address))
+
+    policy = ops.AssetPolicy(holder_authorisation=True)
+    unchanged = ops.SetAsset(
+        asset=north.asset, issuer=north.address, policy=policy, is_paused=False, terms=None
+    )
+    for restriction, reason in (
+        (replace(unchanged, is_paused=True), "paused"),
+        (replace(unchanged, policy=replace(policy, transfer_max="0.99")), "transfer limit"),
+        (replace(unchanged, policy=replace(policy, day_max="0.99")), "daily limit"),
+        (ops.AuthoriseHolder(asset=north.asset, holder=payer, is_authorised=False), "authorised"),
+    ):
+        admin.send(restriction)
+        with pytest.raises(ValueError, match=reason):
+            sign(correct)
 
 
 # --- Purpose-bound money --------------------------------------------------------------------------
