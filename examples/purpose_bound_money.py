@@ -12,11 +12,14 @@ shop from handing cash back. Legal orders apply to this account as to any other.
 """
 
 import os
+import sqlite3
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import mbi
 from mbi import ops
@@ -58,34 +61,57 @@ def books_only(bookshops: set[str]) -> Rule:
     return rule
 
 
+def create_database(path: Path) -> None:
+    """Create a co-signer's record of payments. Do this only once, when the account is opened."""
+    with closing(sqlite3.connect(path)) as database:
+        database.execute("create table signed (transaction_id primary key, payee, amount, time)")
+
+
 class CoSigner:
     """Holds the second key of one account, and signs the payments that a rule allows.
 
-    A signature counts for every account that has its key, so use the key for nothing else. A real
-    service handles one request at a time, and saves `signed` before it returns a signature.
+    A signature counts for every account that has its key, so use the key for nothing else.
+
+    Each payment counts from the moment when it is signed, because the holder could collect several
+    signatures before submitting any of them. The ledger does not know those, so every thread and
+    process that has the key must use the same database, and must never go back to an older copy.
     """
 
-    def __init__(self, client: mbi.Client, key: mbi.Signer, account: str, rule: Rule) -> None:
+    def __init__(
+        self, client: mbi.Client, key: mbi.Signer, account: str, rule: Rule, database: Path
+    ) -> None:
         self.client = client
         self.key = key
         self.account = account
         self.rule = rule
-        self.signed: dict[str, Payment] = {}
-        """The payments by transaction id. Each counts from the moment when it is signed, because
-        the holder could collect several signatures before submitting any of them."""
+        # In this mode, a missing file is an error and does not start the count again.
+        self.database_uri = f"{database.resolve().as_uri()}?mode=rw"
 
     def sign(self, text: str) -> str:
         """Add the last signature to a transaction in JSON form, or raise `Refused`."""
         try:
             transaction = mbi.Transaction.from_json(text, chain_id=self.client.chain_id())
-            if transaction.id not in self.signed:  # A repeated request must not count twice.
-                payment = self._require_plain_payment(transaction)
-                self.rule(payment, list(self.signed.values()))
-                self._require_success(transaction)
-                self.signed[transaction.id] = payment
+            self._record_if_allowed(transaction)
         except mbi.UsageError as error:
             raise Refused(f"the transaction is invalid: {error}") from error
         return transaction.sign(self.key).to_json()
+
+    def _record_if_allowed(self, transaction: mbi.Transaction) -> None:
+        """Apply the rule and save the payment, before the signature exists."""
+        with closing(sqlite3.connect(self.database_uri, uri=True, timeout=60)) as database:
+            database.execute("begin immediate")  # Other requests wait until this one is saved.
+            signed = {
+                key: Payment(to=to, amount=Decimal(amount), time=datetime.fromisoformat(time))
+                for key, to, amount, time in database.execute("select * from signed")
+            }
+            if transaction.id in signed:  # A repeated request must not count twice.
+                return
+            payment = self._require_plain_payment(transaction)
+            self.rule(payment, list(signed.values()))
+            self._require_success(transaction)
+            row = (transaction.id, payment.to, str(payment.amount), payment.time.isoformat())
+            database.execute("insert into signed values (?, ?, ?, ?)", row)
+            database.commit()
 
     def _require_plain_payment(self, transaction: mbi.Transaction) -> Payment:
         """Refuse everything except the one form of transaction that the rule can judge.
@@ -136,14 +162,15 @@ def only_key(key: mbi.Signer) -> ops.SetKeys:
     return ops.SetKeys(keys=keys, transfer_threshold=1, admin_threshold=1)
 
 
-def main(client: mbi.Client, issuer: mbi.Account) -> None:
+def main(client: mbi.Client, issuer: mbi.Account, database: Path) -> None:
     student_key = mbi.Key.generate()
     cosigner_key = mbi.Key.generate()
     bookshop = open_account(issuer, mbi.Key.generate())
     friend = open_account(issuer, mbi.Key.generate())
     scholarship = open_account(issuer, student_key, cosigner_key)
     issuer.send(ops.Mint(asset=MYR, to=scholarship, amount="500.00"))
-    cosigner = CoSigner(client, cosigner_key, scholarship, books_only({bookshop}))
+    create_database(database)
+    cosigner = CoSigner(client, cosigner_key, scholarship, books_only({bookshop}), database)
     print(f"The scholarship account {scholarship} holds 500.00 {MYR}.")
 
     def transfer(to: str, ringgit: int) -> ops.Transfer:
@@ -192,4 +219,5 @@ def main(client: mbi.Client, issuer: mbi.Account) -> None:
 if __name__ == "__main__":
     with mbi.Client(os.environ.get("MBI_NODE", "http://127.0.0.1:26101")) as connection:
         issuer_key = mbi.Key.load(Path(os.environ["MBI_KEYS"], "issuer.pem"))
-        main(connection, connection.account(issuer_key))
+        with TemporaryDirectory() as directory:  # The demonstration's account is not used again.
+            main(connection, connection.account(issuer_key), Path(directory, "signed.db"))

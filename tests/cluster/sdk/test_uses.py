@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import gzip
 import json
+import sqlite3
 import sys
 from base64 import urlsafe_b64decode
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import timedelta
 from hashlib import sha256
@@ -181,11 +183,14 @@ def test_bound_money_reaches_only_the_bookshop(net: Devnet) -> None:
         assert f"The {name} has {amount} " in output
 
 
-def test_cosigner_cannot_be_tricked(net: Devnet, payee: str) -> None:
+def test_cosigner_cannot_be_tricked(net: Devnet, payee: str, tmp_path: Path) -> None:
     holder, second, stranger = (mbi.Key.generate() for _ in range(3))
     account = purpose_bound_money.open_account(net.account("issuer"), holder, second)
     net.account("issuer").send(ops.Mint(asset=MYR, to=account, amount="500"))
-    cosigner = CoSigner(net.client, second, account, purpose_bound_money.books_only({payee}))
+    rule = purpose_bound_money.books_only({payee})
+    database = tmp_path / "signed.db"
+    purpose_bound_money.create_database(database)
+    cosigner = CoSigner(net.client, second, account, rule, database)
     books = ops.Transfer(to=payee, asset=MYR, amount=mbi.MinorUnits(6000))
 
     def signed(operation: ops.Operation, key: mbi.Key = holder, sender: str = account) -> str:
@@ -215,3 +220,15 @@ def test_cosigner_cannot_be_tricked(net: Devnet, payee: str) -> None:
     assert cosigner.sign(withheld) == cosigner.sign(withheld)
     with pytest.raises(Refused, match="limit"):
         cosigner.sign(signed(books))
+
+    # The 40.00 that remain are signed only once, also from threads and after a restart.
+    restarted = CoSigner(net.client, second, account, rule, database)
+    requests = [signed(replace(books, amount=mbi.MinorUnits(4000 - less))) for less in range(4)]
+    with ThreadPoolExecutor(len(requests)) as pool:
+        answers = [pool.submit(restarted.sign, text) for text in requests]
+    errors = [type(answer.exception()) for answer in answers if answer.exception()]
+    assert errors == [Refused] * 3
+
+    database.unlink()
+    with pytest.raises(sqlite3.OperationalError):
+        restarted.sign(signed(books))
