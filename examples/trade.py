@@ -4,7 +4,8 @@ Usage: trade.py   It needs `make dev`, and the `export` line that this prints.
 
 Batches and bills of lading are titles. Each run creates its own accounts and registers in the
 organisation `issuer`, whose account gives the parties their ringgit. The program holds every key,
-so that it can play all parties.
+so that it can play all parties. Where two keys sign one transaction, separate parties would each
+check it first, as in tokenized_deposits.py.
 
 The lender and the buyer must trust the carrier, as they do with a paper bill. The ledger protects
 the bill, but cannot stop the carrier from issuing a second one or from releasing the oil.
@@ -19,6 +20,7 @@ import mbi
 from mbi import ops
 
 MYR = "issuer/MYR"
+SEN_PER_RINGGIT = 100
 
 client = mbi.Client(os.environ.get("MBI_NODE", "http://127.0.0.1:26101"))
 sponsor = client.account(mbi.Key.load(f"{os.environ['MBI_KEYS']}/issuer.pem"))
@@ -54,21 +56,40 @@ def title(register: str, reference: str, owner: mbi.Key, shares: int) -> ops.Reg
     )
 
 
-def leg(giver: mbi.Key, receiver: mbi.Key, asset: str, amount: str) -> ops.Leg:
+def leg(giver: mbi.Key, receiver: mbi.Key, asset: str, minor_units: int) -> ops.Leg:
+    """Return a leg in sen or in shares, the form in which `client.settlement` reports it."""
+    amount = mbi.MinorUnits(minor_units)
     return ops.Leg(giver=giver.address, receiver=receiver.address, asset=asset, amount=amount)
+
+
+def affirm(key: mbi.Key, settlement_id: str, agreed: ops.ProposeSettlement) -> None:
+    """Affirm a settlement only if it has the terms in the party's own copy of the contract.
+
+    An affirmation signs only the id. Without this check, the proposer could take any amount from
+    the payer, or have the lender release its charge without being repaid.
+    """
+    found = client.settlement(settlement_id)
+    has_agreed_terms = (
+        found is not None
+        and found.legs == tuple(agreed.legs)
+        and found.witnesses == tuple(agreed.witnesses)
+        and found.until == agreed.until
+    )
+    if not has_agreed_terms:
+        raise ValueError(f"the settlement {settlement_id} does not have the agreed terms")
+    client.account(key).send(ops.AffirmSettlement(settlement=settlement_id))
 
 
 def settle(
     seller: mbi.Key, payer: mbi.Key, *legs: ops.Leg, lenders: tuple[mbi.Key, ...] = ()
 ) -> None:
-    """Deliver all legs together. A separate party would first read `client.settlement`."""
+    """Deliver all legs together. The seller proposes them, and the others check and affirm."""
     witnesses = [lender.address for lender in lenders]
-    until = client.now() + timedelta(days=1)
-    receipt = client.account(seller).send(
-        ops.ProposeSettlement(legs=legs, witnesses=witnesses, until=until)
-    )
+    until = client.now().replace(microsecond=0) + timedelta(days=1)
+    agreed = ops.ProposeSettlement(legs=legs, witnesses=witnesses, until=until)
+    receipt = client.account(seller).send(agreed)
     for key in (payer, *lenders):
-        client.account(key).send(ops.AffirmSettlement(settlement=receipt.settlement_id))
+        affirm(key, receipt.settlement_id, agreed)
 
 
 def surrender(asset: str, shares: str, holder: mbi.Key, registrar: mbi.Key) -> list[ops.Operation]:
@@ -89,7 +110,8 @@ def main() -> None:
     # One share of a batch is one kilogram.
     fruit, oil, bill = f"{batches}:FRUIT-1", f"{batches}:OIL-1", f"{bills}:VOYAGE-1"
     client.account(board).send(title(batches, "FRUIT-1", estate, 100_000))
-    settle(estate, mill, leg(estate, mill, fruit, "100000"), leg(mill, estate, MYR, "80000"))
+    price = 80_000 * SEN_PER_RINGGIT
+    settle(estate, mill, leg(estate, mill, fruit, 100_000), leg(mill, estate, MYR, price))
     print("The mill bought", fruit)
 
     # The same fruit cannot be used twice, because one transaction turns it into oil.
@@ -116,9 +138,9 @@ def main() -> None:
     settle(
         mill,
         buyer,
-        leg(mill, buyer, bill, "1"),
-        leg(buyer, collections, MYR, "71000"),
-        leg(buyer, mill, MYR, "29000"),
+        leg(mill, buyer, bill, 1),
+        leg(buyer, collections, MYR, 71_000 * SEN_PER_RINGGIT),
+        leg(buyer, mill, MYR, 29_000 * SEN_PER_RINGGIT),
         lenders=(bank,),
     )
     print(f"The buyer paid, and the bank got {client.balance(collections.address, MYR):,} {MYR}")

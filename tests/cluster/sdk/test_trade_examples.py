@@ -8,6 +8,7 @@ import signal
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from datetime import timedelta
 from decimal import Decimal
 from hashlib import sha256
 from pathlib import Path
@@ -85,6 +86,24 @@ def test_trade_repays_the_loan_and_delivers_the_oil(net: Devnet) -> None:
     for text in ("OIL-1 comes from issuer/PALM", "got 71,000.00", "20,000 kg"):
         assert text in done.stdout
     assert net.client.get("/v1/assets/issuer/MYR")["asset"]["supply"] == supply
+
+
+def test_trade_affirms_only_the_agreed_terms(net: Devnet, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("MBI_KEYS", str(net.network.accounts_directory))
+    monkeypatch.setenv("MBI_NODE", net.urls[0])
+    trade = runpy.run_path(str(EXAMPLES / "trade.py"))
+    seller, payer = net.key("alice"), net.key("bob")
+    until = net.now().replace(microsecond=0) + timedelta(days=1)
+    agreed = ops.ProposeSettlement(legs=[trade["leg"](payer, seller, "issuer/MYR", 1)], until=until)
+    with trade["client"]:
+        for proposed in (
+            replace(agreed, legs=[trade["leg"](payer, seller, "issuer/MYR", 2)]),
+            replace(agreed, witnesses=[net.key("issuer").address]),
+            replace(agreed, until=until + timedelta(days=1)),
+        ):
+            receipt = net.account("alice").send(proposed)
+            with pytest.raises(ValueError, match="agreed terms"):
+                trade["affirm"](payer, receipt.settlement_id, agreed)
 
 
 def test_cross_border_pays_both_parties() -> None:
