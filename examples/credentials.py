@@ -7,6 +7,9 @@ to DIRECTORY, and the files that https://DOMAIN must serve to DIRECTORY/site. A 
 that site and a standard library, such as @digitalbazaar/vc. Each credential is also an attested
 document, so the explorer's /verify page checks the same file.
 
+@digitalbazaar/vc returns `verified: true` even for a revoked credential. A verifier must also check
+`statusResult.results`: the credential is revoked if the field `status` of any result is true.
+
 The standards are Verifiable Credentials 2.0, did:web, the cryptosuite eddsa-jcs-2022 and Bitstring
 Status List 1.0. Each run creates a new university with new keys, and replaces the files.
 """
@@ -17,6 +20,7 @@ import os
 import secrets
 import sys
 from base64 import urlsafe_b64encode
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256
 from http import HTTPStatus
@@ -47,6 +51,9 @@ class Issuer:
         client: A connection to a node that the organisation trusts, ideally its own.
         organisation: The organisation's id. It needs a `membership` licence.
         admin: The organisation's admin account, which attests and revokes.
+        former_admins: The addresses of all earlier admin accounts, if the validators have appointed
+            a new one. Each account numbers its credentials from 0, and so has its own status list.
+            If one is left out, its list expires and verifiers reject its credentials.
         signing_key: The key for credentials and status lists. It must not be the key of any
             account, so that a thief who takes it from the web server gains nothing on the ledger.
         domain: The host name of the organisation's web site, with a port if it needs one.
@@ -58,6 +65,7 @@ class Issuer:
         *,
         organisation: str,
         admin: mbi.Account,
+        former_admins: Sequence[str] = (),
         signing_key: mbi.Signer,
         domain: str,
     ) -> None:
@@ -68,12 +76,14 @@ class Issuer:
         self.did = f"did:web:{quote(domain)}"
         self.public_key = multibase(ED25519_MULTICODEC + signing_key.public_key)
         self.key_id = f"{self.did}#{self.public_key}"
-        self.status_url = f"https://{domain}/status.json"
-        self._hashes: list[str] = []
+        self.domain = domain
+        self._hashes: dict[str, list[str]] = {
+            address: [] for address in (*former_admins, admin.address)
+        }
 
     def issue(self, claims: dict[str, str]) -> bytes:
         """Sign and attest a credential. Call `publish` before you give it to its holder."""
-        number = len(self._issued_hashes())
+        number = len(self._issued_hashes(self.admin.address))
         if number >= STATUS_LIST_BITS:
             raise RuntimeError("the status list is full; raise STATUS_LIST_BITS")
         credential = self._sign(
@@ -85,12 +95,12 @@ class Issuer:
                     "type": "BitstringStatusListEntry",
                     "statusPurpose": "revocation",
                     "statusListIndex": str(number),
-                    "statusListCredential": self.status_url,
+                    "statusListCredential": self._status_url(self.admin.address),
                 },
             }
         )
         document = sha256(credential).digest()
-        # An account can use a reference only once, so no two credentials get the same number.
+        # An account can use a reference only once, so no two credentials share a bit of its list.
         self.admin.send(
             ops.AnchorRecord(reference=f"credential-{number}", document=document),
             ops.AttestDocument(organisation=self.organisation, document=document),
@@ -103,12 +113,17 @@ class Issuer:
         self.admin.send(ops.RevokeDocument(organisation=self.organisation, document=document))
 
     def publish(self, site: Path) -> None:
-        """Write the DID document and the current status list to the web site's folder."""
+        """Write the DID document and the current status lists to the web site's folder."""
         if not self.client.get("/v1/status")["ready"]:
             raise RuntimeError("the node is not ready and may miss a revocation; try again later")
         (site / ".well-known").mkdir(parents=True, exist_ok=True)
         (site / ".well-known/did.json").write_text(json.dumps(self._did_document(), indent=2))
-        (site / "status.json").write_bytes(self._status_list())
+        for admin in self._hashes:
+            (site / f"status-{admin}.json").write_bytes(self._status_list(admin))
+
+    def _status_url(self, admin: str) -> str:
+        # With one URL for all admins, a new admin's credential would take over a revoked one's bit.
+        return f"https://{self.domain}/status-{admin}.json"
 
     def _did_document(self) -> dict[str, Any]:
         method = {
@@ -124,17 +139,17 @@ class Issuer:
             "assertionMethod": [self.key_id],
         }
 
-    def _status_list(self) -> bytes:
+    def _status_list(self, admin: str) -> bytes:
         # A set bit means revoked. Every number counts as revoked unless the ledger says otherwise.
         bits = bytearray(b"\xff" * (STATUS_LIST_BITS // 8))
-        for number, document in enumerate(self._issued_hashes()):
+        for number, document in enumerate(self._issued_hashes(admin)):
             if self._is_valid(document):
                 bits[number // 8] &= ~(0x80 >> (number % 8))
         encoded = urlsafe_b64encode(gzip.compress(bits)).decode().rstrip("=")
         return self._sign(
             {
                 "type": ["VerifiableCredential", "BitstringStatusListCredential"],
-                "id": self.status_url,
+                "id": self._status_url(admin),
                 "validUntil": f"{datetime.now(UTC) + STATUS_LIST_LIFETIME:%Y-%m-%dT%H:%M:%SZ}",
                 "credentialSubject": {
                     "type": "BitstringStatusList",
@@ -144,17 +159,19 @@ class Issuer:
             }
         )
 
-    def _issued_hashes(self) -> list[str]:
-        """Return the hashes of all credentials by number. Only new anchors are fetched."""
-        path = f"/v1/anchors/{self.admin.address}"
+    def _issued_hashes(self, admin: str) -> list[str]:
+        """Return the hashes of an admin's credentials by number. Only new anchors are fetched."""
+        hashes = self._hashes[admin].copy()  # Threads must not append to the same list.
         while True:
             try:
-                anchor = self.client.get(path, reference=f"credential-{len(self._hashes)}")
+                reference = f"credential-{len(hashes)}"
+                anchor = self.client.get(f"/v1/anchors/{admin}", reference=reference)
             except mbi.ApiProblem as problem:
                 if problem.status != HTTPStatus.NOT_FOUND:
                     raise
-                return self._hashes
-            self._hashes.append(anchor["document"])
+                self._hashes[admin] = hashes
+                return hashes
+            hashes.append(anchor["document"])
 
     def _is_valid(self, document: str) -> bool:
         # Any member can attest any document, so only this organisation's attestation counts.

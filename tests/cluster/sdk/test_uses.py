@@ -20,13 +20,16 @@ from examples import credentials, purpose_bound_money, tokenized_deposits
 from examples.purpose_bound_money import CoSigner, Refused
 from mbi import ops
 from mbi.testing import Devnet
-from tests.cluster.programs import run
-from tests.cluster.sdk.conftest import MYR
+from tests.cluster.programs import MBI, run
+from tests.cluster.sdk.conftest import MYR, register
+
+
+def settings_for(net: Devnet) -> dict[str, str]:
+    return {"MBI_KEYS": str(net.network.accounts_directory), "MBI_NODE": net.urls[0]}
 
 
 def output_of(net: Devnet, *command: object) -> str:
-    settings = {"MBI_KEYS": str(net.network.accounts_directory), "MBI_NODE": net.urls[0]}
-    done = run(sys.executable, "-W", "error", *map(str, command), settings=settings)
+    done = run(sys.executable, "-W", "error", *map(str, command), settings=settings_for(net))
     assert (done.returncode, done.stderr) == (0, "")
     return done.stdout
 
@@ -46,8 +49,11 @@ def build(
 # --- Credentials ----------------------------------------------------------------------------------
 
 
-def valid_numbers(site: Path) -> list[int]:
-    encoded = json.loads((site / "status.json").read_text())["credentialSubject"]["encodedList"]
+def valid_numbers(site: Path, credential: bytes) -> list[int]:
+    """Return the valid numbers in the status list that a credential names."""
+    url = json.loads(credential)["credentialStatus"]["statusListCredential"]
+    status_list = json.loads((site / url.rpartition("/")[2]).read_text())
+    encoded = status_list["credentialSubject"]["encodedList"]
     bits = "".join(f"{byte:08b}" for byte in gzip.decompress(urlsafe_b64decode(encoded[1:] + "==")))
     return [number for number, bit in enumerate(bits) if bit == "0"]
 
@@ -56,7 +62,7 @@ def test_credentials_are_attested_and_signed_by_a_key_of_their_own(
     net: Devnet, tmp_path: Path
 ) -> None:
     output_of(net, credentials.__file__, tmp_path)
-    assert valid_numbers(tmp_path / "site") == [0]
+    assert valid_numbers(tmp_path / "site", (tmp_path / "alice.json").read_bytes()) == [0]
 
     def attestation_of(name: str) -> dict[str, object]:
         document = sha256((tmp_path / f"{name}.json").read_bytes()).hexdigest()
@@ -86,9 +92,40 @@ def test_status_list_follows_only_the_issuers_attestations(net: Devnet, tmp_path
         signing_key=first.signing_key,
         domain="a.example",
     )
-    restarted.issue({"name": "bob"})
+    degree = restarted.issue({"name": "bob"})
     first.publish(tmp_path)
-    assert valid_numbers(tmp_path) == [1]
+    assert valid_numbers(tmp_path, degree) == [1]
+
+
+def test_revoked_credential_stays_revoked_under_a_new_admin(net: Devnet, tmp_path: Path) -> None:
+    first = credentials.found_university(net.client, net.account("gov-1-admin"), "a.example")
+    revoked = first.issue({"name": "alice"})
+    first.issue({"name": "bob"})
+    first.revoke(revoked)
+
+    key = mbi.Key.generate()
+    change = str(tmp_path / "change.json")
+    successor = ("--organisation", first.organisation, "--admin", register(net, key))
+    for arguments in (
+        ("propose", change, *successor),
+        ("approve", change, "--home", net.network.nodes[0].home, "--yes"),
+        ("submit", change, "--from", "issuer", "--wait", "--yes"),
+    ):
+        done = run(*MBI, "network", *arguments, settings=settings_for(net))
+        assert done.returncode == 0, done.stderr
+
+    second = credentials.Issuer(
+        net.client,
+        organisation=first.organisation,
+        admin=net.client.account(key),
+        former_admins=[first.admin.address],
+        signing_key=first.signing_key,
+        domain="a.example",
+    )
+    new = second.issue({"name": "carol"})
+    second.publish(tmp_path)
+    assert valid_numbers(tmp_path, revoked) == [1]
+    assert valid_numbers(tmp_path, new) == [0]
 
 
 def test_multibase_keeps_leading_zeros() -> None:
