@@ -89,7 +89,8 @@ def validate_payer(client: mbi.Client, scheme: Scheme, payment: Payment) -> None
     """Apply the restrictions of the payer's bank, or raise `ValueError`.
 
     The ledger never restricts a return to the issuer, so only this check enforces them. A later
-    restriction does not stop a transaction that is already signed.
+    restriction does not stop a transaction that is already signed. A bank with a sandbox licence
+    must also stop signing when that licence ends.
     """
     if any(payment.payer == bank.address for bank in scheme.banks.values()):
         raise ValueError("the payer is a bank, whose signature would then spend its own deposits")
