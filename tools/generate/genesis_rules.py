@@ -492,7 +492,9 @@ VALID: dict[str, list[tuple[str, Patch]]] = {
         ),
         (
             "the defaults of an asset",
-            remove(path_of(MONEY), "holders", "document", "encumbrances", "is_paused", "terms")
+            remove(
+                path_of(MONEY), "authorisations", "document", "encumbrances", "is_paused", "terms"
+            )
             + change(MONEY, policy={}),
         ),
         (

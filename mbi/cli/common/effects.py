@@ -55,8 +55,7 @@ _SHORT_PHRASE: Final = re.compile(r"(?=.{,40}$)\S+( \S+)*")
 
 def field_label(name: str) -> str:
     """Return the name under which a field of the API is shown to people."""
-    # Despite its name, an asset's field `holders` counts the permissions to hold it ever granted.
-    return "authorisations" if name == "holders" else name.removesuffix("_ms")
+    return name.removesuffix("_ms")
 
 
 def describe_fields(view: NodeView, structure: type[Wire], values: Json) -> dict[str, str]:

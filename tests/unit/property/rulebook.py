@@ -28,7 +28,9 @@ Account = namedtuple(
     "Account", "organisation signing is_active frozen_until is_joint", defaults=(0, False)
 )
 Asset = namedtuple(
-    "Asset", "kind issuer policy supply holders is_title encumbrances is_paused", defaults=(False,)
+    "Asset",
+    "kind issuer policy supply authorisations is_title encumbrances is_paused",
+    defaults=(False,),
 )
 Encumbrance = namedtuple("Encumbrance", "holder is_charge owner until")
 Holding = namedtuple("Holding", "amount is_authorised day sent", defaults=(0, False, 0, 0))
@@ -362,8 +364,8 @@ class Rulebook:
         self.account(op.holder)
         if op.is_authorised and not self.holding(op.holder, op.asset).is_authorised:
             sandbox = self.state["licence", organisation_of(op.asset), asset.kind].sandbox
-            require(not sandbox or asset.holders < sandbox.holders_max, "sandbox_exceeded")
-            self.change("asset", op.asset, holders=asset.holders + 1)
+            require(not sandbox or asset.authorisations < sandbox.holders_max, "sandbox_exceeded")
+            self.change("asset", op.asset, authorisations=asset.authorisations + 1)
         self.change("holding", op.holder, op.asset, is_authorised=op.is_authorised)
 
     def register_title(self, op: Any) -> None:

@@ -49,7 +49,7 @@ def _registration(script: Script) -> None:
     terms = replace(make.set_asset(LAND, "land"), terms=DOCUMENT)
     authorise = AuthoriseHolder(None, LAND, address("alice"), True)
     copy = make.title("COPY", bob=1)
-    check("a title copies the register's terms and holders", "ok", "land", terms, authorise, copy)
+    check("a title copies the terms and authorisations", "ok", "land", terms, authorise, copy)
     alice = Share(address("alice"), Amount(1))
     twice = replace(title, owners=(alice, Share(address("bob"), Amount(2)), alice))
     check("an owner that is named twice is credited twice", "ok", "land", twice)

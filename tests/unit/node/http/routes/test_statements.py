@@ -373,7 +373,7 @@ def test_the_commands_read_every_page(
     assert closing_balance not in mbi("account", "balances", served.bob, "--height", "0")
     assert closing_balance in mbi("asset", "holders", "issuer/MYR", "--height", str(height))
 
-    # The field `holders` counts authorisations, so under that name it would be a false figure.
+    # An asset counts its authorisations, which is not the number of its holders.
     for shown in (mbi("asset", "list"), mbi("asset", "show", "issuer/MYR")):
         assert ("authorisations" in shown, "holders" in shown) == (True, False)
 
