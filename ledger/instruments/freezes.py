@@ -24,7 +24,12 @@ from msgspec.structs import replace
 
 from ledger.context import ExecutionContext
 from ledger.errors import AdminLockout, InsufficientSignatures
-from ledger.instruments.accounts import replace_keys, validate_keys, validate_not_admin
+from ledger.instruments.accounts import (
+    replace_keys,
+    validate_key_weights,
+    validate_keys,
+    validate_not_admin,
+)
 from ledger.instruments.orders import SINGLE_AGENCY_HOLD_MS_MAX, SINGLE_AGENCY_INTERVAL_MS
 from ledger.instruments.organisations import (
     SecondAgencyMissing,
@@ -170,6 +175,9 @@ class RecoverAccount(Operation, frozen=True, tag=24):
 
     def validate(self) -> None:
         validate_keys(self.keys, self.transfer_threshold, self.admin_threshold)
+
+    def validate_except_curve_points(self) -> None:
+        validate_key_weights(self.keys, self.transfer_threshold, self.admin_threshold)
 
     def requires(self, context: ExecutionContext) -> Requirement:
         return admin_with_power(AssetClass.ENFORCEMENT)

@@ -67,11 +67,11 @@ async def simulate_transaction(node: Node, request: web.Request, body: bytes) ->
     """Simulate a transaction, without needing its signatures.
 
     The transaction is executed on the current state as if all its signers had signed, and its
-    effects are discarded. The node does not check the signatures, the expiry time or any public
-    keys in the operations. Replace each signature with 64 zero bytes, so that the node cannot
-    submit the transaction. Likewise, replace the secret of a hash lock with 32 zero bytes, which
-    open any lock here, and compare the real secret with the lock yourself. A repeated claim is
-    then a different request, so look up its idempotency key first.
+    effects are discarded. The node does not check the signatures, the expiry time, or whether the
+    public keys in the operations are curve points. Replace each signature with 64 zero bytes, so
+    that the node cannot submit the transaction. Likewise, replace the secret of a hash lock with 32
+    zero bytes, which open any lock here, and compare the real secret with the lock yourself. A
+    repeated claim is then a different request, so look up its idempotency key first.
 
     The real result can differ if other transactions are executed first.
 

@@ -42,6 +42,16 @@ def test_the_stateless_rules_give_the_published_results(kind: str) -> None:
         assert outcome(document["chain_id"], wire) == expected(case), case["case"]
 
 
+def test_deferred_key_validation_skips_only_the_check_of_curve_points() -> None:
+    document = load("rejections")
+    chain_id = Digest(bytes.fromhex(document["chain_id"]))
+    for case in document["transactions"]:
+        if case["code"] != "weak_public_key":
+            with pytest.raises(LedgerError) as raised:
+                decode_transaction(chain_id, bytes.fromhex(case["wire"]), validate_keys=False)
+            assert raised.value.code == case["code"], case["case"]
+
+
 def test_both_sides_of_each_limit_give_the_published_results() -> None:
     document = load("limits")
     for case in document["transactions"]:

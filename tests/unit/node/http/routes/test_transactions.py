@@ -13,15 +13,25 @@ import pytest
 
 from ledger.crypto import SigningKey
 from ledger.errors import WeakPublicKey
+from ledger.instruments.accounts import SetKeys
 from ledger.instruments.assets import Transfer
 from ledger.json_codec import load_json
-from ledger.values import Address, Amount, Digest, Height, format_address, parse_address
+from ledger.values import (
+    Address,
+    Amount,
+    Digest,
+    Height,
+    encode,
+    format_address,
+    parse_address,
+)
 from node.core.mempool import Dropped
 from node.http import request_body
 from node.http.request_body import BODY_BYTES_MAX
 from node.http.routes import faucet
 from node.http.routes.submission import BATCH_TRANSACTIONS_MAX
 from node.http.routing import ROUTES
+from tests.support.genesis import key_weight
 from tests.support.operations import register
 from tests.unit.node.http.conftest import JSON, Served
 from tests.unit.waiting import DEADLINE_S, until, wait_until
@@ -99,6 +109,14 @@ def test_simulation_of_a_transaction_that_cannot_be_included_does_not_succeed(
     }.items():
         response = served.post("/v1/transactions/simulate", {"tx": signed.wire.hex()}).document
         assert (response["would_succeed"], response["code"]) == (False, code)
+
+
+def test_simulation_rejects_a_threshold_that_the_keys_cannot_reach(served: Served) -> None:
+    valid = SetKeys(None, (key_weight("alice"),), transfer_threshold=1, admin_threshold=1)
+    invalid = SetKeys(None, valid.keys, transfer_threshold=1, admin_threshold=2)
+    wire = served.alice.sign([valid]).wire.replace(encode(valid), encode(invalid))
+    for path in ("/v1/transactions/simulate", "/v1/transactions"):
+        assert served.post(path, {"tx": wire.hex()}).document["code"] == "invalid_operation"
 
 
 def test_simulation_needs_no_signature_and_lists_the_changed_records(served: Served) -> None:
