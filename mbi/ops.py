@@ -206,7 +206,8 @@ class AuthoriseHolder(Operation):
     """The account whose authorisation changes."""
     is_authorised: bool
     """True to grant the authorisation, which needs a licence in force. False to withdraw it: the
-    account keeps its balance, but can transfer it only to the issuer."""
+    account keeps its balance, but can transfer it only to the issuer. A withdrawal fails unless the
+    asset's policy has ``holder_authorisation``."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -144,8 +144,8 @@ def test_cross_border_locks_only_against_a_payment_that_can_be_claimed(border: B
     more = replace(ringgit, leg=replace(ringgit.leg, amount=mbi.MinorUnits(33_001)))
     assert step(bob_key, dollars, more) == "waited"
     issuer = border.malaysia.account("issuer")
-    issuer.send(
-        ops.AuthoriseHolder(asset="issuer/MYR", holder=border.alice.address, is_authorised=False)
+    withdrawal = ops.AuthoriseHolder(
+        asset="issuer/MYR", holder=border.alice.address, is_authorised=False
     )
     for is_paused, is_restricted in ((True, False), (False, True), (False, False)):
         assert dollars.find() is None
@@ -158,6 +158,8 @@ def test_cross_border_locks_only_against_a_payment_that_can_be_claimed(border: B
                 terms=None,
             )
         )
+        if is_restricted:
+            issuer.send(withdrawal)
         step(*bob)
     assert dollars.find().outcome == "open"
 

@@ -362,6 +362,7 @@ class Rulebook:
     def authorise_holder(self, op: Any) -> None:
         asset = self.issuer_of(op.asset, is_licensed=op.is_authorised)
         self.account(op.holder)
+        require(op.is_authorised or asset.policy.holder_authorisation, "wrong_class")
         if op.is_authorised and not self.holding(op.holder, op.asset).is_authorised:
             sandbox = self.state["licence", organisation_of(op.asset), asset.kind].sandbox
             require(not sandbox or asset.authorisations < sandbox.holders_max, "sandbox_exceeded")

@@ -167,6 +167,9 @@ def _holders(script: Script) -> None:
         "issuer",
         _withdraw("nobody", TOKEN),
     )
+    check("the holder before the policy", "account_unknown", "issuer", _withdraw("nobody", MYR))
+    check("withdrawing from an open asset", "wrong_class", "issuer", _withdraw("alice", MYR))
+    check("authorising in advance", "ok", "issuer", _authorise("dave", MYR))
     check("a withdrawal creates an empty holding", "ok", "issuer", _withdraw("carol", TOKEN))
     holders = _authorise("alice", TOKEN), _authorise("alice", TOKEN), _authorise("bob", TOKEN)
     check("a repeated authorisation counts once", "ok", "issuer", *holders)

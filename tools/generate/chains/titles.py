@@ -125,7 +125,7 @@ def _registrar(script: Script) -> None:
     affirmation = make.affirm(script.propose("alice", offer))
     check("a delivery that removes no charge does not store it", "ok", "surveyor", affirmation)
     withdrawal = AuthoriseHolder(None, park, address("alice"), False)
-    check("a withdrawn authorisation does not store it", "ok", "surveyor", withdrawal)
+    check("a title has no authorisation to withdraw", "wrong_class", "surveyor", withdrawal)
     check("a changed title stores the new registrar and terms", "ok", "surveyor", caveat)
 
     def check_authority(reason: str, code: str) -> None:

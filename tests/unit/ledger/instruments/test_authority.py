@@ -186,6 +186,13 @@ def test_a_paused_asset_can_be_transferred_only_to_its_issuer(chain: Chain) -> N
     chain.expect_ok("alice", pay("bob", 1))
 
 
+def test_a_holder_of_an_open_asset_can_be_authorised_but_not_blocked(chain: Chain) -> None:
+    chain.expect_failure("wrong_class", "issuer", authorise("alice", allowed=False))
+    chain.expect_ok("issuer", authorise("dave"))
+    chain.expect_ok("bank", set_asset(policy=RESTRICTED))
+    chain.expect_ok("alice", pay("dave", 1))
+
+
 def test_an_unauthorised_holder_can_transfer_only_to_the_issuer(chain: Chain) -> None:
     chain.expect_ok("bank", set_asset(policy=RESTRICTED))
     chain.expect_ok("issuer", authorise("alice", allowed=False))
@@ -266,8 +273,9 @@ def test_a_suspended_issuer_does_not_regain_its_role_by_changing_its_sponsor(cha
 def test_an_organisation_without_a_licence_can_only_wind_its_asset_down(chain: Chain) -> None:
     chain.expect_ok("central", REVOKE_E_MONEY)
     chain.expect_failure("licence_missing", "issuer", authorise("dave"))
+    chain.expect_ok("bank", set_asset(policy=RESTRICTED))
     chain.expect_ok("issuer", authorise("alice", allowed=False))
-    chain.expect_ok("bank", set_asset(issuer="carol", is_paused=True))
+    chain.expect_ok("bank", set_asset(issuer="carol", policy=RESTRICTED, is_paused=True))
     chain.expect_ok("carol", Burn(None, MYR, Amount(1_000)))
 
 
