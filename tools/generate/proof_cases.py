@@ -173,6 +173,7 @@ def _certificates() -> list[Case]:
         ("votes of another epoch", NOT_FINAL, proof(Signed(epoch=1))),
         ("a certificate that names another epoch", NOT_FINAL, edited(1, EPOCH)),
         ("a certificate that names another block", NOT_FINAL, edited(OTHER, VALUE, 1)),
+        ("a correctly signed finalization of another block", NOT_FINAL, _edited(1, CERTIFIED, 6)),
         ("votes for another chain", NOT_FINAL, proof(Signed(chain_id=OTHER))),
         ("a parent view equal to the view", NOT_FINAL, proof(Signed(parent_view=VIEW))),
         ("a surplus bitmap byte", NOT_FINAL, edited(b"\x03\x00", BITMAP)),
