@@ -216,6 +216,7 @@ def _without_licence(script: Script) -> None:
     check("an asset circulates after a full licence", "ok", "issuer", make.pay("bob", 1, TOKEN))
     check("withdrawing needs no licence", "ok", "issuer", _withdraw("bob", TOKEN))
     check("burning needs no licence", "ok", "issuer", _burn(1, TOKEN))
+    check("changing an open asset needs no licence", "ok", "bank", make.set_asset())
     check("other changes need no licence", "ok", "bank", _set_policy(TOKEN, RESTRICTED))
 
 

@@ -235,6 +235,8 @@ def _changed_agencies(script: Script) -> None:
         script, "police+court", _hold("bob", until_ms, 2), _hold("bob", until_ms, 3)
     )
     check("an expired hold is confirmed", "settlement_closed", "court", affirm(expired))
+    _appoint(script, "court", "court")
+    check("a third agency lifts while only the first has power", "not_party", "tax", cancel(single))
     _appoint(script, "court", "clerk", AssetClass.ENFORCEMENT)
     check("a replaced admin confirms", "not_organisation_admin", "court", affirm(single))
     check("a replaced admin lifts", "not_organisation_admin", "court", cancel(single))

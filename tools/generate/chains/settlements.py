@@ -119,6 +119,8 @@ def _cancellations(script: Script) -> None:
     check(
         "the waiting giver cancels, and second is ignored", "ok", "bob", cancel(second, "mallory")
     )
+    first_waits = script.propose("bob", terms(*_EXCHANGE))
+    check("the last giver cancels while the first waits", "ok", "bob", cancel(first_waits))
     check("a cancelled settlement is cancelled", "settlement_closed", "land", cancel(second))
     check("a witness cancels after all givers", "ok", "land", cancel(by_witness))
     check("the first giver cancels alone", "not_party", "alice", cancel(by_all))
@@ -129,6 +131,8 @@ def _cancellations(script: Script) -> None:
     check("a frozen party signs a cancellation", "account_frozen", "carol+frank", cancel(gift))
     check("the giver, before the frozen receiver", "not_party", "dave+frank", cancel(gift))
 
+    bob_first = script.propose("bob", terms(*reversed(_EXCHANGE), witness="land"))
+    script.prepare("alice", affirm(bob_first))
     order = cancel(by_agency)
     check("an agency cancels without a freeze", "not_party", "police", order)
     alone = make.freeze("bob", UNTIL_MS)
@@ -150,6 +154,7 @@ def _cancellations(script: Script) -> None:
     )
     check("a witness affirms while a giver is frozen", "account_frozen", "land", affirm(by_agency))
     check("any agency cancels under a joint freeze", "ok", "customs", order)
+    check("the jointly frozen giver is not the last", "ok", "customs", cancel(bob_first))
 
     punctual, late = propose_all(
         script, "dave", *(terms(leg("alice", "dave", MYR, n)) for n in (1, 2))

@@ -138,6 +138,9 @@ def _registrar(script: Script) -> None:
             script.section = section
             check(f"a registrar {reason} {action}", code, sender, operation)
 
+    yard = f"{LAND}:YARD"
+    script.prepare("surveyor", make.title("YARD", alice=1))
+    script.prepare("alice", charge_on(yard, 1, "bank", "alice"))
     script.prepare("bank+surveyor", AdoptAccount(None, "bank", address("surveyor")))
     check_authority("with another sponsor", "foreign_issuer")
     script.prepare(
@@ -148,6 +151,7 @@ def _registrar(script: Script) -> None:
     check_authority("without a licence", "licence_missing")
     script.section = "4.4"
     check("consent to a caveat with an expiry needs no licence", "ok", "bob+land+surveyor", sale)
+    check("consent to a charge needs no licence", "ok", "alice+bank", make.pay("dave", 1, yard))
 
 
 def document() -> dict[str, Any]:
