@@ -16,6 +16,7 @@ that Byzantine keys sign. It shares no logic with the engine. A violation names 
     I10  Memory, fetches and the number of events stay bounded.
     I11  An idle network fires no timers and sends no messages.
     I12  A light client accepts the finalized chain from genesis, and rejects forgeries.
+    I13  A validator that may vote in an active view has a VIEW timer until it votes NULLIFY.
     V    No honest validator votes to notarize a block that breaks a validity rule.
     V5   A header names the next validator set exactly when the schedule requires it.
     ACK  A transaction that was reported as final is in the chain of every node.
@@ -451,6 +452,13 @@ class Checker:
         if not self.is_byzantine(node):
             self.activity_count += 1
         self.highest_view = max(self.highest_view, timer.view)
+
+    def on_no_view_timer(self, node: Node, status: ports.EngineStatus) -> None:
+        """I13: a node that has handled all its inputs and has no VIEW timer does not need one."""
+        may_vote = status.own_index is not None and not status.quarantined and not status.halted
+        has_nullified = status.own_index in status.votes[VoteKind.NULLIFY]
+        if status.active and may_vote and not has_nullified:
+            raise Violation("I13", f"node {node.index} has no timer in active view {status.view}")
 
     def on_evidence(self, node: Node, effect: ports.ReportEvidence) -> None:
         """I9: reported evidence is valid, accuses a Byzantine validator, and is not repeated."""

@@ -231,18 +231,26 @@ class Process:
         self._is_running = True
         driver = self.components.driver
         effects = self._effects
+        has_performed_effects = False
         try:
             while self.is_alive and not self._is_syncing:
                 if effects:
                     self._perform(effects.popleft())
+                    has_performed_effects = True
                     self._count_down_to_crash()
                 elif driver.inbox:
                     if new_effects := driver.turn(self.now_ms()):
                         self._queue_effects(new_effects)
                 else:
+                    if has_performed_effects:
+                        self._check_view_timer()
                     return
         finally:
             self._is_running = False
+
+    def _check_view_timer(self) -> None:
+        if ports.Timer(ports.TimerKind.VIEW, self.replica.view) not in self._timers:
+            self.world.checker.on_no_view_timer(self.node, self.replica.status())
 
     def _queue_effects(self, effects: Sequence[ports.Effect]) -> None:
         """Queue effects, and first sync any data that must be durable before they are performed."""

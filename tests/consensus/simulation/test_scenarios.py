@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from itertools import permutations
 from unittest.mock import patch
 
@@ -11,7 +12,7 @@ from msgspec.structs import replace
 
 from consensus import timeouts
 from consensus.catchup import FETCH_BY_HASH_MAX
-from consensus.messages import SKIPS_MAX, CertificateMessage, Proposal
+from consensus.messages import SKIPS_MAX, CertificateMessage, Proposal, Status
 from consensus.ports import PeerId
 from consensus.rules import EXECUTION_LAG_MAX, is_boundary
 from ledger.block import Block
@@ -262,6 +263,34 @@ def test_idle_validators_send_a_missed_finalization_to_an_observer() -> None:
     assert not scenario.process(4).components.has_executed(transaction)
     scenario.drop(None)
     scenario.wait_final(transaction, 10_000, range(5))
+
+
+def test_a_validator_whose_quarantine_ends_in_an_active_view_times_out() -> None:
+    """The statuses arrive so late that the node has already passed the floor that they set."""
+    scenario = Scenario()
+    world = scenario.world
+    late: list[tuple[int, Message]] = []
+
+    def hold_back_status(source: int, target: int, message: Message) -> Message | None:
+        if isinstance(message, Status) and message.nonce:
+            late.append((source, message))
+            return None
+        return message
+
+    for index in range(3):
+        world.nodes[index].filter = partial(hold_back_status, index)
+    world.replace_disk(world.nodes[3])
+    for _ in range(3):
+        scenario.wait_final(scenario.clients.submit(0), 5_000)
+    # Without a proposal and without node 0, the view ends only if node 3 votes NULLIFY.
+    scenario.drop(lambda _, message: isinstance(message, Proposal))
+    world.nodes[0].filter = lambda _, message: None
+    view = scenario.process(3).replica.view
+    scenario.clients.submit(3)
+    scenario.wait_all("active", lambda p: p.replica.status().active, 100, [3])
+    for source, status in late[:3]:
+        world.net.send(source, 3, status)
+    scenario.wait_all("in a later view", lambda p: p.replica.view > view, 5_000, [3])
 
 
 def test_quarantine_lasts_until_a_quorum_has_answered() -> None:
