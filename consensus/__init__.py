@@ -2,8 +2,10 @@
 
 The package implements Simplex (Chan and Pass, "Simplex Consensus", eprint 2023/463) as specified in
 section 8 of ``docs/protocol.md``. It is a deterministic state machine that performs no I/O and
-reads no clock. The calling code, named the *driver*, owns the network, the disk and the timers.
-The node has one driver, and the simulator in the tests has another.
+reads no clock. The *driver* (:mod:`node.blocks.driver`) queues its inputs and prepares its writes.
+The *runner* (:mod:`node.runner`) connects the driver to the network, the disk and the timers. The
+simulator in the tests uses the same driver, and replaces the runner. This package cannot tell the
+two apart, so its docstrings address the driver for the duties of both.
 
 The protocol in brief
 ---------------------
