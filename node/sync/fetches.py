@@ -48,6 +48,9 @@ PASSES_MAX: Final = 5
 PASS_PAUSE_MS: Final = 200
 """Pause between two passes."""
 
+TRANSACTIONS_STAGGER_MS: Final = 25
+"""Replaces ``STAGGER_MS`` for a proposal's transactions. With a longer wait, a leader that
+withholds a transaction from its successor makes the successor's turn count as slow (ADR 0035)."""
 TRANSACTIONS_TIMEOUT_MS: Final = 2_500
 """Time limit for fetching a proposal's transactions, however many peers fail to respond. The limit
 is short because the node does not start to fetch the whole block while this fetch is running, even
@@ -303,6 +306,8 @@ class Fetch(ABC):
 
 class TransactionFetch(Fetch):
     """Fetches the transactions of a proposal that gossip has not delivered."""
+
+    stagger_ms = TRANSACTIONS_STAGGER_MS
 
     def __init__(
         self,

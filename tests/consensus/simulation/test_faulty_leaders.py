@@ -9,7 +9,9 @@ from functools import cache
 
 import pytest
 
-from ledger.values import Digest
+from consensus.ports import RequestProposal
+from ledger.values import Digest, Epoch, View
+from p2p.messages import BlockResponse, TransactionBatch, Transactions
 from tests.consensus.simulation.leaders import FaultyLeader
 from tests.consensus.simulation.options import LEADER_FAULTS, Options
 from tests.consensus.simulation.test_scenarios import Scenario
@@ -128,6 +130,32 @@ def test_a_block_from_the_near_future_does_not_cost_another_leader_its_turn() ->
     network.world.nodes[1].clock_offset_ms = -20
     proposers = network.proposers(2_000)
     assert proposers.count(1) >= len(proposers) // 4 >= 8
+
+
+def test_withholding_a_transaction_does_not_cost_the_next_leader_its_turn(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Each block of the attacker has a payment that only the other nodes give to its successor."""
+    network = BusyNetwork(delay_ms=10)
+    world = network.world
+    attacker = world.leader(Epoch(0), View(3))
+    victim = world.leader(Epoch(0), View(4))
+    withheld = TransactionBatch | Transactions | BlockResponse
+    world.nodes[attacker].filter = lambda target, message: (
+        None if target == victim and isinstance(message, withheld) else message
+    )
+    process = network.process(attacker)
+    build = process.components.driver.build
+
+    def submit_and_build(request: RequestProposal) -> None:
+        payment = world.universe.transfer(world.random, world.wall_ms())
+        process.add_transactions((payment,), gossip=True)
+        process.after(5, build, request)
+
+    monkeypatch.setattr(process.components.driver, "build", submit_and_build)
+    network.measure(2_000)
+    proposers = network.proposers(1_000)
+    assert proposers.count(victim) >= len(proposers) // 4 > 0
 
 
 def test_timeouts_grow_until_they_suit_a_network_that_is_slower_than_they_are() -> None:

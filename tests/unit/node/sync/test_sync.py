@@ -475,7 +475,7 @@ def test_silent_peers_cannot_prolong_the_fetch_of_a_proposals_transactions(
     while fetch.next_request(fetch.wake_ms) is not None:
         asked_count += 1
     assert fetch.is_done
-    assert 1 < asked_count <= fetches.TRANSACTIONS_TIMEOUT_MS // fetches.STAGGER_MS + 1
+    assert 1 < asked_count <= fetches.TRANSACTIONS_TIMEOUT_MS // fetch.stagger_ms + 1
 
 
 # --- Serving requests -----------------------------------------------------------------------------
