@@ -85,6 +85,11 @@ def draft(
     )
 
 
+def keys_of(client: mbi.Client, address: str) -> set[str]:
+    """Return the public keys of an account."""
+    return {key["public_key"] for key in client.get(f"/v1/accounts/{address}")["account"]["keys"]}
+
+
 def validate_payer(client: mbi.Client, scheme: Scheme, payment: Payment) -> None:
     """Apply the restrictions of the payer's bank, or raise `ValueError`.
 
@@ -92,8 +97,10 @@ def validate_payer(client: mbi.Client, scheme: Scheme, payment: Payment) -> None
     restriction does not stop a transaction that is already signed. A bank with a sandbox licence
     must also stop signing when that licence ends.
     """
-    if any(payment.payer == bank.address for bank in scheme.banks.values()):
-        raise ValueError("the payer is a bank, whose signature would then spend its own deposits")
+    # A signature counts for every account that has its key, such as a bank's escrow account.
+    for name in (payment.payer_bank, payment.payee_bank):
+        if keys_of(client, payment.payer) & keys_of(client, scheme.banks[name].address):
+            raise ValueError(f"the payer has a key of {name}, whose signature could spend for it")
     deposit = scheme.banks[payment.payer_bank].asset
     asset = client.get(f"/v1/assets/{deposit}")["asset"]
     policy = asset["policy"]

@@ -157,7 +157,7 @@ def test_bank_signs_only_the_agreed_payment_within_its_restrictions(net: Devnet)
     )
     admin = net.client.account(key)
     payer = tokenized_deposits.open_account(north, admin).address
-    payee, other = (mbi.Key.generate().address for _ in range(2))
+    payee, other = mbi.Key.generate().address, net.key("com-1-admin").address
     south = tokenized_deposits.Bank(organisation="bb", address=other, asset="bb/MYR")
     scheme = tokenized_deposits.Scheme(reserves="cc/RESERVE", banks={"aa": north, "bb": south})
     agreed = tokenized_deposits.Payment(
@@ -190,8 +190,14 @@ def test_bank_signs_only_the_agreed_payment_within_its_restrictions(net: Devnet)
     ):
         with pytest.raises(ValueError, match="not the agreed payment"):
             sign(altered)
-    with pytest.raises(ValueError, match="payer is a bank"):
-        sign(build(net, request, south.address, key), replace(agreed, payer=south.address))
+    bank_keys = [ops.KeyWeight(public_key=key.public_key, weight=1)]
+    registration = ops.RegisterAccount(
+        organisation="issuer", keys=bank_keys, transfer_threshold=1, admin_threshold=1, number=1
+    )
+    escrow = net.account("issuer").send(registration).events[0].data["account"]
+    for account in (south.address, escrow):
+        with pytest.raises(ValueError, match="payer has a key of"):
+            sign(build(net, request, account, key), replace(agreed, payer=account))
 
     policy = ops.AssetPolicy(holder_authorisation=True)
     unchanged = ops.SetAsset(
