@@ -4,11 +4,12 @@ Usage: payroll.py PAY_RUN CSV KEY_FILE URL...   The file has exactly the columns
 
 An idempotency key names one payment for ever. Here it consists of the pay run, such as
 wages-2031-02, and the line's id, such as a staff number. Give each pay run a new name, and keep the
-name and the ids when you repeat the run or correct its file. Never derive the name from today's
-date or from the file, or an id from a line number: a repeat could get new keys and pay again.
+name, the ids and the paying account when you repeat the run or correct its file. Never derive the
+name from today's date or from the file, or an id from a line number: a repeat could pay again.
 """
 
 import csv
+import re
 import sys
 
 import mbi
@@ -31,6 +32,8 @@ with open(csv_file, newline="", encoding="utf-8-sig") as file:
         if len(row) != len(COLUMNS) or not all(row):
             sys.exit(f"nothing was sent, because line {rows.line_num} is not {COLUMNS}: {row}")
         line_id, to, amount = row
+        if re.fullmatch("0[0-9]+", line_id):  # A spreadsheet saves 007 as 7.
+            sys.exit(f"nothing was sent, because id {line_id} may lose its zeros; add a letter")
         transfer = mbi.ops.Transfer(to=to, asset="issuer/MYR", amount=amount)
         requests.append(mbi.Request(transfer, memo=line_id, idempotency_key=f"{pay_run}/{line_id}"))
 

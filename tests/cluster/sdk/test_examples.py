@@ -83,6 +83,7 @@ def test_payroll_sends_nothing_unless_it_understands_everything(
     for pay_run, text in (
         (new_key(), f"{start}d1,{payee},1,250.00\n"),
         (new_key(), f"{start},{payee},1\n"),
+        (new_key(), f"{start}007,{payee},1\n"),
         (new_key(), f"id,to,amount,currency\nd1,{payee},1,USD\n"),
         (f"{new_key()}/a", start),
     ):
