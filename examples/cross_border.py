@@ -19,7 +19,7 @@ import json
 import os
 import secrets
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -48,8 +48,11 @@ class Payment:
 
     def __post_init__(self) -> None:
         # With terms in another form than the ledger's, a party would not find its own settlement.
-        if not isinstance(self.leg.amount, mbi.MinorUnits) or self.until.microsecond:
-            raise ValueError("give the amount as MinorUnits, and the expiry in whole seconds")
+        if not isinstance(self.leg.amount, mbi.MinorUnits):
+            raise ValueError("give the amount as MinorUnits")
+        # The other side could also hide a fraction of a second in the offset from UTC.
+        if self.until.tzinfo is None or self.until.astimezone(UTC).microsecond:
+            raise ValueError("give the expiry in whole seconds, with its time zone")
 
     @property
     def idempotency_key(self) -> str:

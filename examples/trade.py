@@ -62,11 +62,12 @@ def leg(giver: mbi.Key, receiver: mbi.Key, asset: str, minor_units: int) -> ops.
     return ops.Leg(giver=giver.address, receiver=receiver.address, asset=asset, amount=amount)
 
 
-def affirm(key: mbi.Key, settlement_id: str, agreed: ops.ProposeSettlement) -> None:
+def affirm(key: mbi.Key, contract: str, settlement_id: str, agreed: ops.ProposeSettlement) -> None:
     """Affirm a settlement only if it has the terms in the party's own copy of the contract.
 
     An affirmation signs only the id. Without this check, the proposer could take any amount from
-    the payer, or have the lender release its charge without being repaid.
+    the payer, or have the lender release its charge without being repaid. The contract's name is
+    the idempotency key, because the seller could otherwise propose the same terms again.
     """
     found = client.settlement(settlement_id)
     has_agreed_terms = (
@@ -77,19 +78,29 @@ def affirm(key: mbi.Key, settlement_id: str, agreed: ops.ProposeSettlement) -> N
     )
     if not has_agreed_terms:
         raise ValueError(f"the settlement {settlement_id} does not have the agreed terms")
-    client.account(key).send(ops.AffirmSettlement(settlement=settlement_id))
+    client.account(key).send(
+        ops.AffirmSettlement(settlement=settlement_id), idempotency_key=contract
+    )
 
 
 def settle(
-    seller: mbi.Key, payer: mbi.Key, *legs: ops.Leg, lenders: tuple[mbi.Key, ...] = ()
+    contract: str,
+    seller: mbi.Key,
+    payer: mbi.Key,
+    *legs: ops.Leg,
+    lenders: tuple[mbi.Key, ...] = (),
 ) -> None:
-    """Deliver all legs together. The seller proposes them, and the others check and affirm."""
+    """Deliver all legs together. The seller proposes them, and the others check and affirm.
+
+    If a party never affirms, the others get their amounts back with `ops.CancelSettlement` after
+    the expiry. Nothing is returned by itself.
+    """
     witnesses = [lender.address for lender in lenders]
     until = client.now().replace(microsecond=0) + timedelta(days=1)
     agreed = ops.ProposeSettlement(legs=legs, witnesses=witnesses, until=until)
     receipt = client.account(seller).send(agreed)
     for key in (payer, *lenders):
-        affirm(key, receipt.settlement_id, agreed)
+        affirm(key, contract, receipt.settlement_id, agreed)
 
 
 def surrender(asset: str, shares: str, holder: mbi.Key, registrar: mbi.Key) -> list[ops.Operation]:
@@ -111,7 +122,9 @@ def main() -> None:
     fruit, oil, bill = f"{batches}:FRUIT-1", f"{batches}:OIL-1", f"{bills}:VOYAGE-1"
     client.account(board).send(title(batches, "FRUIT-1", estate, 100_000))
     price = 80_000 * SEN_PER_RINGGIT
-    settle(estate, mill, leg(estate, mill, fruit, 100_000), leg(mill, estate, MYR, price))
+    settle(
+        "fruit-1", estate, mill, leg(estate, mill, fruit, 100_000), leg(mill, estate, MYR, price)
+    )
     print("The mill bought", fruit)
 
     # The same fruit cannot be used twice, because one transaction turns it into oil.
@@ -136,6 +149,7 @@ def main() -> None:
     # Documents against payment. Delivery removes the charge of the bank, which is a witness. A
     # witness cannot also be a receiver, so the loan is repaid to the bank's collections account.
     settle(
+        "voyage-1",
         mill,
         buyer,
         leg(mill, buyer, bill, 1),

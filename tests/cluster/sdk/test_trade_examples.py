@@ -8,7 +8,7 @@ import signal
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from datetime import timedelta
+from datetime import timedelta, timezone
 from decimal import Decimal
 from hashlib import sha256
 from pathlib import Path
@@ -103,7 +103,11 @@ def test_trade_affirms_only_the_agreed_terms(net: Devnet, monkeypatch: pytest.Mo
         ):
             receipt = net.account("alice").send(proposed)
             with pytest.raises(ValueError, match="agreed terms"):
-                trade["affirm"](payer, receipt.settlement_id, agreed)
+                trade["affirm"](payer, "contract-1", receipt.settlement_id, agreed)
+        first, second = (net.account("alice").send(replace(agreed, salt=salt)) for salt in (1, 2))
+        trade["affirm"](payer, "contract-1", first.settlement_id, agreed)
+        with pytest.raises(mbi.IdempotencyConflict):
+            trade["affirm"](payer, "contract-1", second.settlement_id, agreed)
 
 
 def test_cross_border_pays_both_parties() -> None:
@@ -200,6 +204,8 @@ def test_cross_border_rejects_terms_that_it_would_not_recognize(border: Border) 
         replace(dollars, leg=replace(dollars.leg, amount="100.00"))
     with pytest.raises(ValueError, match="whole seconds"):
         replace(dollars, until=dollars.until.replace(microsecond=1))
+    with pytest.raises(ValueError, match="whole seconds"):
+        replace(dollars, until=dollars.until.replace(tzinfo=timezone(timedelta(microseconds=500))))
 
 
 def test_cross_border_refunds_alice_if_bob_never_locks(border: Border) -> None:
