@@ -82,7 +82,10 @@ class Issuer:
         }
 
     def issue(self, claims: dict[str, str]) -> bytes:
-        """Sign and attest a credential. Call `publish` before you give it to its holder."""
+        """Sign and attest a credential. Call `publish` before you give it to its holder.
+
+        Keep the returned bytes, because `revoke` needs them unchanged.
+        """
         number = len(self._issued_hashes(self.admin.address))
         if number >= STATUS_LIST_BITS:
             raise RuntimeError("the status list is full; raise STATUS_LIST_BITS")
@@ -108,17 +111,21 @@ class Issuer:
         return credential
 
     def revoke(self, credential: bytes) -> None:
-        """Revoke a credential on the ledger, as `mbi tx op revoke_document` does."""
+        """Revoke a credential on the ledger. Standard verifiers see it only after `publish`."""
         document = sha256(credential).digest()
         self.admin.send(ops.RevokeDocument(organisation=self.organisation, document=document))
 
     def publish(self, site: Path) -> None:
-        """Write the DID document and the current status lists to the web site's folder."""
+        """Write the DID document and the current status lists to the web site's folder.
+
+        Run only one call at a time, or an older list could overwrite a newer one.
+        """
         if not self.client.get("/v1/status")["ready"]:
             raise RuntimeError("the node is not ready and may miss a revocation; try again later")
         (site / ".well-known").mkdir(parents=True, exist_ok=True)
         (site / ".well-known/did.json").write_text(json.dumps(self._did_document(), indent=2))
-        for admin in self._hashes:
+        # The current admin comes first, so that a former one cannot delay its list.
+        for admin in reversed(self._hashes):
             (site / f"status-{admin}.json").write_bytes(self._status_list(admin))
 
     def _status_url(self, admin: str) -> str:
@@ -140,9 +147,10 @@ class Issuer:
         }
 
     def _status_list(self, admin: str) -> bytes:
+        valid_until = datetime.now(UTC) + STATUS_LIST_LIFETIME
         # A set bit means revoked. Every number counts as revoked unless the ledger says otherwise.
         bits = bytearray(b"\xff" * (STATUS_LIST_BITS // 8))
-        for number, document in enumerate(self._issued_hashes(admin)):
+        for number, document in enumerate(self._issued_hashes(admin)[:STATUS_LIST_BITS]):
             if self._is_valid(document):
                 bits[number // 8] &= ~(0x80 >> (number % 8))
         encoded = urlsafe_b64encode(gzip.compress(bits)).decode().rstrip("=")
@@ -150,7 +158,7 @@ class Issuer:
             {
                 "type": ["VerifiableCredential", "BitstringStatusListCredential"],
                 "id": self._status_url(admin),
-                "validUntil": f"{datetime.now(UTC) + STATUS_LIST_LIFETIME:%Y-%m-%dT%H:%M:%SZ}",
+                "validUntil": f"{valid_until:%Y-%m-%dT%H:%M:%SZ}",
                 "credentialSubject": {
                     "type": "BitstringStatusList",
                     "statusPurpose": "revocation",

@@ -25,7 +25,7 @@ import mbi
 from mbi import ops
 
 MYR = "issuer/MYR"
-SEN_PER_RINGGIT = 100
+SEN_PER_RINGGIT = 100  # This must match the asset's decimals, or the limit changes with it.
 DAY_MAX = Decimal("100.00")
 SIGNATURE_LIFETIME_MAX = timedelta(minutes=10)
 
