@@ -12,7 +12,8 @@ export const remoteUrl = nodeUrl.replace("127.0.0.1", "192.0.2.1");
 /** Script errors, console errors and requests to other origins, from all pages. */
 export const pageErrors = [];
 
-const args = ["--no-sandbox", "--host-resolver-rules=MAP 192.0.2.1 127.0.0.1"];
+const hostRules = "MAP 192.0.2.1 127.0.0.1, MAP *.example 127.0.0.1";
+const args = ["--no-sandbox", `--host-resolver-rules=${hostRules}`];
 const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args });
 export const closeBrowser = () => browser.close();
 

@@ -31,7 +31,7 @@ export const subPathUrl = `https://localhost:${ports.subPath}/ledger`;
 /** A bare `proxy_pass` without TLS. */
 export const plainUrl = `http://127.0.0.1:${ports.plain}`;
 /** Another website, which the nodes list in http.allowed_origins. */
-export const shopUrl = `http://localhost:${ports.shop}`;
+export const shopUrl = `http://shop.example:${ports.shop}`;
 export const certificateFile = join(directory, "mbi.crt");
 export const keyDirectory = join(directory, "network", "accounts");
 

@@ -249,6 +249,6 @@ test("only a page of an allowed origin can post, read errors and follow events",
   const settings = { withPassword: subPathUrl, open: rootUrl, authorization };
   const page = await openPage(shopUrl, { ignoreHTTPSErrors: true });
   assert.deepEqual(await page.evaluate(useApi, settings), ["invalid_body", true, true]);
-  await page.goto(shopUrl.replace("localhost", "127.0.0.1"));
+  await page.goto(shopUrl.replace("shop.example", "other.example"));
   await assert.rejects(page.evaluate(useApi, settings), /Failed to fetch/);
 });
