@@ -21,18 +21,26 @@ import { useLive } from "./live.js";
 /**
  * An amount with the whole id of its asset, such as "1,000.00 issuer/MYR". For a title (unique
  * property), the amount is a number of shares. `decimals` maps asset ids to their decimal places,
- * as in API responses.
+ * and `titleShares` maps title ids to their total numbers of shares, as in API responses.
  */
-export function Amount({ amount, asset, decimals }) {
+export function Amount({ amount, asset, decimals, titleShares = {} }) {
+  if (titleShares[asset] === amount) return html`<span>the title <${AssetLink} id=${asset} /></span>`;
   // Without the decimal places, a plain "700" could be taken for 700.00 when it means 7.00.
   let text = `${formatCount(amount, isTitle(asset) ? "share" : "minor unit")} of`;
   if (!isTitle(asset) && asset in decimals) text = formatAmount(amount, decimals[asset]);
   return html`<span class="amount"><span>${text}</span> <${AssetLink} id=${asset} /></span>`;
 }
 
-/** A link to an asset or a title. It shows the whole id, which starts with the issuer. */
+/** A link to an asset or a title. It shows the whole id, with the issuer's part in quieter type. */
 export function AssetLink({ id }) {
-  return html`<a class="asset" href=${assetPath(id)}>${id}</a>`;
+  const end = id.indexOf(isTitle(id) ? ":" : "/") + 1;
+  const issuer = html`<span class="issuer">${id.slice(0, end)}</span>`;
+  return html`<a class="asset" href=${assetPath(id)}>${issuer}<span>${id.slice(end)}</span></a>`;
+}
+
+/** A short label that follows a heading. `tone` is "good", "bad" or "", and also sets its marker. */
+export function StatusLabel({ tone = "", children }) {
+  return html`<span class="state label ${tone}">${children}</span>`;
 }
 
 const DAY_MS = 86_400_000;

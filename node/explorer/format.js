@@ -21,6 +21,9 @@ export function asSentence(text) {
   return capitalize(text.endsWith(".") ? text : `${text}.`);
 }
 
+/** Format the legal basis of an order, which an agency can leave empty. */
+export const formatBasis = (basis) => basis || "none stated";
+
 // --- Assets and amounts --------------------------------------------------------------------------
 
 /** The asset classes of registers. A register lists unique items (titles), such as land plots. */

@@ -1,5 +1,6 @@
 // Lists of transactions and blocks, with one clickable row per item.
 import { html } from "./vendor/preact-htm.js";
+import { StatusLabel } from "./components.js";
 import { formatAge, formatCount, formatDate, formatNumber } from "./format.js";
 import { Sentence } from "./sentences.js";
 import { SignerSeats } from "./validators.js";
@@ -14,11 +15,23 @@ export function dateColumn(transaction) {
   return html`<time class="date">${formatDate(transaction.time_ms)}</time>`;
 }
 
-/** A list of transactions. `lastColumn` is a function that renders the right end of each row. */
-export function TransactionList({ transactions = [], lastColumn = ageColumn }) {
+/** The labels of the transactions that are in a final block, but had no effect. */
+const ROW_LABELS = {
+  failed: () => html`<${StatusLabel} tone="bad">Failed<//>`,
+  duplicate: () => html`<${StatusLabel}>Duplicate<//>`,
+};
+
+/**
+ * A list of transactions. `lastColumn` is a function that renders the right end of each row, and
+ * `pageAsset` is the id of the asset or title whose history this is.
+ */
+export function TransactionList({ transactions = [], lastColumn = ageColumn, pageAsset }) {
   const renderRow = (transaction) => html`
     <li key=${transaction.id}>
-      <span><${Sentence} transaction=${transaction} isRow /></span>${" "}
+      <span>
+        ${ROW_LABELS[transaction.status]?.()}${" "}
+        <${Sentence} transaction=${transaction} pageAsset=${pageAsset} isRow />
+      </span>${" "}
       <span>${lastColumn(transaction)}</span>
     </li>`;
   return html`<ol class="rows transactions">${transactions.map(renderRow)}</ol>`;

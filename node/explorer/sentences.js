@@ -1,6 +1,7 @@
-// Summarizes a transaction as one sentence, such as "alice paid bob 12.50 issuer/MYR".
+// Summarizes a transaction as one sentence, such as "alice paid 12.50 issuer/MYR to bob".
 //
-// A sentence is an array of a subject, a verb and any further parts, which are joined by spaces.
+// A sentence is an array of a subject, a verb and any further parts, which are joined by spaces. A
+// part can be a function of the transaction, which holds the names and the decimal places.
 import { html } from "./vendor/preact-htm.js";
 import { Account, Amount, AssetLink } from "./components.js";
 import { formatClass, formatCount, isTitle } from "./format.js";
@@ -11,19 +12,44 @@ const SETTLEMENT_OPERATIONS = ["propose_settlement", "affirm_settlement", "cance
 
 // --- Parts of sentences --------------------------------------------------------------------------
 
-const assetLink = (id) => html`<${AssetLink} id=${id} />`;
 const settlementLink = (id, text = "a settlement") => html`<a href="settlement/${id}">${text}</a>`;
-const organisationLink = (id) => html`<a href="organisations#${id}">${id}</a>`;
-
-// The next two parts are functions of the transaction, which holds the names and decimal places.
+const orderLink = (id) => settlementLink(id, "a court order");
 
 function account(address) {
   return ({ parties }) => html`<${Account} address=${address} parties=${parties} />`;
 }
 
+/** Name several accounts: "alice and bob". A null address is skipped. */
+function accounts(...addresses) {
+  const links = [...new Set(addresses.filter(Boolean))].map(account);
+  return (transaction) => links.map((link, index) => [index > 0 && " and ", link(transaction)]);
+}
+
+function organisationLink(id) {
+  return ({ parties }) => html`<a href="organisations#${id}">${organisationName(id, parties)}</a>`;
+}
+
+/** Return the display name of an organisation from the `parties` of a transaction, or its id. */
+export function organisationName(id, parties) {
+  return Object.values(parties).find((party) => party.organisation === id)?.organisation_name ?? id;
+}
+
+/** Name an asset or a title. On its own page (`pageAsset`), a title needs no id. */
+function assetLink(id) {
+  const link = html`<${AssetLink} id=${id} />`;
+  if (!isTitle(id)) return link;
+  return ({ pageAsset }) => (id === pageAsset ? "the title" : html`the title ${link}`);
+}
+
 function amount({ amount: minorUnits, asset }) {
-  return ({ decimals }) =>
-    html`<${Amount} amount=${minorUnits} asset=${asset} decimals=${decimals} />`;
+  return (transaction) => {
+    if (!isTitle(asset)) {
+      return html`<${Amount} amount=${minorUnits} asset=${asset} decimals=${transaction.decimals} />`;
+    }
+    const title = assetLink(asset)(transaction);
+    if (transaction.title_shares[asset] === minorUnits) return title;
+    return html`<span class="amount">${formatCount(minorUnits, "share")}</span> of ${title}`;
+  };
 }
 
 /** Join the phrases that `describe` returns for the transfers of a settlement: "a, b and c". */
@@ -41,15 +67,21 @@ function listTransfers(transfers, describe) {
 
 /** For each event type, a function of the event and its transaction that returns the sentence. */
 const EVENT_SENTENCES = {
-  transferred: (event) =>
-    isTitle(event.asset)
-      ? [account(event.source), "transferred", amount(event), "to", account(event.to)]
-      : [account(event.source), "paid", account(event.to), amount(event)],
+  transferred: (event) => [
+    account(event.source),
+    isTitle(event.asset) ? "transferred" : "paid",
+    amount(event),
+    "to",
+    account(event.to),
+  ],
   minted: (event) =>
     event.to === event.issuer
       ? [account(event.issuer), "issued", amount(event)]
       : [account(event.issuer), "issued", amount(event), "to", account(event.to)],
-  burned: (event) => [account(event.issuer), "burned", amount(event)],
+  burned: (event) =>
+    isTitle(event.asset)
+      ? [account(event.issuer), "removed", assetLink(event.asset), "from the register"]
+      : [account(event.issuer), "burned", amount(event)],
   account_registered: (event, { operations }) => [
     account(event.admin),
     operations.some(({ type, account: id }) => type === "adopt_account" && id === event.account)
@@ -79,7 +111,7 @@ const EVENT_SENTENCES = {
     assetLink(event.asset),
   ],
   leg_proposed: (event, transaction) => [
-    account(transaction.operations.find(isProposal).source ?? transaction.sender),
+    account(actorOf(transaction.operations.find(isProposal), transaction)),
     "proposed",
     settlementLink(event.settlement),
     "of",
@@ -100,43 +132,29 @@ const EVENT_SENTENCES = {
     "for",
     settlementLink(event.settlement),
   ],
-  delivered: (event, transaction) => describeDelivery(event, transaction),
-  settlement_ended: (event) => [
-    settlementLink(event.settlement, "A settlement"),
-    `was ${event.outcome}`,
-  ],
+  delivered: describeEnd,
+  settlement_ended: describeEnd,
   hold_ordered: (event, transaction) => {
     const [lock] = eventsLike({ ...event, type: "locked" }, transaction);
     const held = lock ? amount(lock) : "assets";
-    return [account(event.agency), "ordered a hold on", held, "of", account(event.owner)];
+    // An order always names a second agency, which does not have to sign it.
+    const agencies = accounts(event.agency, ifSigned(event.second, transaction));
+    const hold = settlementLink(event.settlement, "a hold");
+    return [agencies, "ordered", hold, "on", held, "of", account(event.owner)];
   },
   freeze_ordered: (event) => [
-    account(event.agency),
+    accounts(event.agency, event.second),
     event.until_ms === 0 ? "lifted the freeze of" : "froze the account of",
     account(event.account),
   ],
   account_recovered: (event) => [
-    account(event.agency),
+    accounts(event.agency, event.second),
     "ordered new keys for",
     account(event.account),
   ],
-  title_registered: (event) => [
-    account(event.registrar),
-    "registered the title",
-    assetLink(event.asset),
-  ],
-  title_encumbered: (event) => [
-    account(event.holder),
-    event.is_charge ? "took a charge on" : "obtained a caveat on",
-    assetLink(event.asset),
-  ],
-  // The event does not say who acted. It can be the holder, the registrar or two agencies.
-  title_discharged: (event) => [
-    "A charge or caveat",
-    "was removed",
-    "from",
-    assetLink(event.asset),
-  ],
+  title_registered: (event) => [account(event.registrar), "registered", assetLink(event.asset)],
+  title_encumbered: describeEncumbrance,
+  title_discharged: describeDischarge,
   anchored: (event) => [account(event.account), "recorded the document", `“${event.reference}”`],
   document_attested: (event) => [account(event.admin), "attested a document"],
   document_revoked: (event) => [account(event.admin), "revoked its attestation of a document"],
@@ -149,6 +167,48 @@ const EVENT_SENTENCES = {
 };
 
 const isProposal = (operation) => operation.type === "propose_settlement";
+
+/** Return the account for which an operation acts. */
+export const actorOf = (operation, transaction) => operation?.source ?? transaction.sender;
+
+/** Return the address if its account signed the transaction, or else null. */
+function ifSigned(address, { sender, co_signers: coSigners }) {
+  return address === sender || coSigners.includes(address) ? address : null;
+}
+
+/** Return the operation of one of the `types` that added or removed the event's charge or caveat. */
+function operationOnTitle(event, transaction, ...types) {
+  return transaction.operations.find(
+    ({ type, title, document }) =>
+      types.includes(type) && title === event.asset && document === event.document,
+  );
+}
+
+function describeEncumbrance(event, transaction) {
+  const operation = operationOnTitle(event, transaction, "charge_title", "enter_caveat");
+  const title = assetLink(event.asset);
+  if (!event.is_charge) {
+    const registrar = account(actorOf(operation, transaction));
+    return [registrar, "entered a caveat", "on", title, "in favour of", account(event.holder)];
+  }
+  const owners = (operation?.owners ?? []).filter((owner) => ifSigned(owner, transaction));
+  if (owners.length === 0) return [account(event.holder), "took a charge", "on", title];
+  return [accounts(...owners), "granted a charge", "on", title, "to", account(event.holder)];
+}
+
+/** The event does not say whether it was a charge or a caveat, or who removed it. */
+function describeDischarge(event, transaction) {
+  const operation = operationOnTitle(event, transaction, "discharge_title");
+  const actor = actorOf(operation, transaction);
+  const onTitle = ["on", assetLink(event.asset)];
+  const ofHolder = ["of", account(event.holder), ...onTitle];
+  const agencies = accounts(actor, operation?.second);
+  if (operation?.second)
+    return [agencies, "ordered the removal", "of the charge or caveat", ...ofHolder];
+  // Apart from two agencies and the holder, only the registrar can act, and only on a caveat.
+  if (actor !== event.holder) return [account(actor), "removed the caveat", ...ofHolder];
+  return [account(actor), "discharged", "its charge or caveat", ...onTitle];
+}
 
 /** Return the events of a transaction that have the same type and settlement as `event`. */
 function eventsLike(event, transaction) {
@@ -174,22 +234,58 @@ function describeTransfer(leg, receiver) {
   return [amount(leg), "from", account(leg.giver), "to", account(receiver)];
 }
 
-/** Describe all deliveries of the settlement or court order to which the event belongs. */
-function describeDelivery(event, transaction) {
-  const legs = eventsLike(event, transaction);
-  const [first] = legs;
-  const isCancelled = first.to === first.giver;
-  if (isCancelled && legs.length === 1) return [account(first.giver), "got back", amount(first)];
-  if (legs.length === 1)
-    return [account(first.to), "received", amount(first), "from", account(first.giver)];
+/** Describe the end of the settlement or court order to which the event belongs. */
+function describeEnd(event, transaction) {
+  const id = event.settlement;
+  const legs = eventsLike({ type: "delivered", settlement: id }, transaction);
+  const [{ outcome }] = eventsLike({ type: "settlement_ended", settlement: id }, transaction);
+  const operation = transaction.operations.findLast(({ settlement }) => settlement === id);
+  const actor = actorOf(operation, transaction);
+  const order = transaction.ended_orders[id];
+  if (outcome === "delivered")
+    return order ? describeSeizure(legs[0], order, actor) : describeDelivery(legs, transaction);
 
-  const subject = settlementLink(first.settlement, "A settlement");
-  if (isCancelled) {
-    const returns = listTransfers(legs, (leg) => [amount(leg), "to", account(leg.giver)]);
-    return [subject, "was cancelled and returned", ...returns];
+  const returns = listTransfers(legs, (leg) => [amount(leg), "to", account(leg.giver)]);
+  const refund = legs.length > 0 ? [",", "which returned", ...returns] : [];
+  if (!order) return [account(actor), "cancelled", settlementLink(id), ...refund];
+  // Anyone can end an expired hold, so that is not a decision of an agency.
+  if (order.until_ms < transaction.time_ms)
+    return [account(actor), "ended the expired hold", "under", orderLink(id), ...refund];
+  const agencies = accounts(actor, ifSigned(operation.second, transaction));
+  return [agencies, "lifted the hold", "under", orderLink(id), ...refund];
+}
+
+function describeSeizure(leg, order, confirmingAgency) {
+  return [
+    accounts(order.agency, confirmingAgency),
+    "seized",
+    amount(leg),
+    "from",
+    account(leg.giver),
+    "under",
+    orderLink(leg.settlement),
+    ...(leg.to === order.agency ? [] : [",", "in favour of", account(leg.to)]),
+  ];
+}
+
+function describeDelivery(legs, transaction) {
+  const [first] = legs;
+  // A delivery removes the charges that its witnesses hold.
+  const isDischargeOfLeg = ({ type, asset }) =>
+    type === "title_discharged" && legs.some((leg) => leg.asset === asset);
+  const creditors = transaction.events
+    .filter(isDischargeOfLeg)
+    .filter((event) => !operationOnTitle(event, transaction, "discharge_title"))
+    .map((event) => event.holder);
+  const discharge =
+    creditors.length > 0 ? [",", "which discharged the charge of", accounts(...creditors)] : [];
+  if (legs.length === 1) {
+    const origin = ["from", account(first.giver), "in", settlementLink(first.settlement)];
+    return [account(first.to), "received", amount(first), ...origin, ...discharge];
   }
   const transfers = listTransfers(legs, (leg) => describeTransfer(leg, leg.to));
-  return describePurchase(legs, transaction.decimals) ?? [subject, "delivered", ...transfers];
+  const delivery = [settlementLink(first.settlement, "A settlement"), "delivered", ...transfers];
+  return [...(describePurchase(legs, transaction.decimals) ?? delivery), ...discharge];
 }
 
 /**
@@ -230,12 +326,17 @@ function describePurchase(legs, decimals) {
 
 // --- Transactions without events -----------------------------------------------------------------
 
+const settlementOrOrderLink = (operation) =>
+  settlementLink(operation.settlement, "a settlement or an order");
+
 /** For each operation type, a function that returns the words after "alice could not". */
 const OPERATION_PHRASES = {
-  transfer: (operation) =>
-    isTitle(operation.asset)
-      ? ["transfer", amount(operation), "to", account(operation.to)]
-      : ["pay", account(operation.to), amount(operation)],
+  transfer: (operation) => [
+    isTitle(operation.asset) ? "transfer" : "pay",
+    amount(operation),
+    "to",
+    account(operation.to),
+  ],
   mint: (operation) => ["issue", amount(operation), "to", account(operation.to)],
   burn: (operation) => ["burn", amount(operation)],
   register_account: () => ["open an account"],
@@ -247,15 +348,15 @@ const OPERATION_PHRASES = {
   authorise_holder: (operation) => ["change the authorisation of", account(operation.holder)],
   change_network: () => ["submit a decision of the validators"],
   propose_settlement: () => ["propose a settlement"],
-  affirm_settlement: () => ["agree to a settlement or an order"],
-  cancel_settlement: () => ["cancel a settlement or an order"],
+  affirm_settlement: (operation) => ["agree to", settlementOrOrderLink(operation)],
+  cancel_settlement: (operation) => ["cancel", settlementOrOrderLink(operation)],
   register_organisation: (operation) => ["admit", operation.name],
   grant_licence: (operation) => ["grant a licence to", operation.holder],
   revoke_licence: (operation) => ["revoke a licence of", operation.holder],
   register_title: (operation) => ["register a title in", operation.register],
-  charge_title: (operation) => ["register a charge on", operation.title],
-  enter_caveat: (operation) => ["enter a caveat on", operation.title],
-  discharge_title: (operation) => ["remove a charge or caveat from", operation.title],
+  charge_title: (operation) => ["register a charge on", assetLink(operation.title)],
+  enter_caveat: (operation) => ["enter a caveat on", assetLink(operation.title)],
+  discharge_title: (operation) => ["remove a charge or caveat from", assetLink(operation.title)],
   order_hold: (operation) => ["order a hold on", amount(operation), "of", account(operation.owner)],
   freeze_account: (operation) => [
     operation.until_ms === 0 ? "lift the freeze of" : "freeze the account of",
@@ -270,11 +371,14 @@ const OPERATION_PHRASES = {
 /** The words before such a phrase, by transaction status. Any other status gets "could not". */
 const AUXILIARY_VERBS = { pending: "is waiting to", finalized: "did" };
 
-/** Describe a transaction by its first operation. One without any gives up its idempotency key. */
+/**
+ * Describe a transaction by the operation that failed, or else by its first operation. One without
+ * operations gives up its idempotency key.
+ */
 function describeRequest(transaction) {
-  const { status, operations, sender } = transaction;
-  const [operation] = operations;
-  const subject = account(operation?.source ?? sender);
+  const { status, operations } = transaction;
+  const operation = operations[transaction.operation_index ?? 0];
+  const subject = account(actorOf(operation, transaction));
   const key = `the idempotency key “${transaction.idempotency_key}”`;
   if (!operation && status === "finalized") return [subject, "gave up", key];
 
@@ -290,8 +394,9 @@ function describeRequest(transaction) {
 // --- Whole transactions --------------------------------------------------------------------------
 
 /** Return the event that best summarizes a transaction, or undefined if it has no events. */
-function mainEvent({ events }) {
-  const delivery = events.find(({ type }) => type === "delivered");
+function mainEvent({ events, ended_orders: endedOrders }) {
+  const deliveries = events.filter(({ type }) => type === "delivered");
+  const delivery = deliveries.find(({ settlement }) => settlement in endedOrders) ?? deliveries[0];
   // What a transaction does with a new asset says more than the asset's creation.
   return delivery ?? events.find(({ type }) => type !== "asset_created") ?? events[0];
 }
@@ -315,22 +420,29 @@ function renderSentence(parts, transaction, href) {
   });
 }
 
-/** The sentence for one event of a transaction. */
-export function EventSentence({ event, transaction }) {
-  return renderSentence(EVENT_SENTENCES[event.type](event, transaction), transaction);
+/** Mention the operations that the sentence omits, or return null if there are none. */
+function describeOtherOperations(event, transaction) {
+  const { operations, operation_index: failedIndex } = transaction;
+  if (operations.length > 1 && Number.isInteger(failedIndex))
+    return `operation ${failedIndex + 1} of ${operations.length}; none took effect`;
+  const count = countOtherOperations(event, transaction);
+  return count > 0 ? `and ${formatCount(count, "more operation")}` : null;
 }
 
 /**
  * The summary of a transaction. It counts the operations that it omits, so that an amount is not
- * taken for the total. In a list row (`isRow`), the verb links to the transaction.
+ * taken for the total. In a list row (`isRow`), the verb links to the transaction. `pageAsset` is
+ * the id of the asset or title whose page shows the sentence.
  */
-export function Sentence({ transaction, isRow = false }) {
+export function Sentence({ transaction, isRow = false, pageAsset = null }) {
   const event = mainEvent(transaction);
   const parts = event
     ? EVENT_SENTENCES[event.type](event, transaction)
     : describeRequest(transaction);
-  const otherCount = countOtherOperations(event, transaction);
-  const note = html` <span class="muted">(and ${formatCount(otherCount, "more operation")})</span>`;
+  const note = describeOtherOperations(event, transaction);
   const href = isRow ? `tx/${transaction.id}` : null;
-  return [renderSentence(parts, transaction, href), otherCount > 0 && note];
+  return [
+    renderSentence(parts, { ...transaction, pageAsset }, href),
+    note && html` <span class="muted">(${note})</span>`,
+  ];
 }

@@ -5,9 +5,9 @@
 import { html } from "./vendor/preact-htm.js";
 import { useResource } from "./api.js";
 import { Section } from "./components.js";
-import { assetPath } from "./format.js";
+import { assetPath, shortAddress } from "./format.js";
 import { useRefreshKey } from "./live.js";
-import { EventSentence } from "./sentences.js";
+import { organisationName } from "./sentences.js";
 
 /** The number of transactions of each event type that are searched for an example. */
 const SEARCHED_TRANSACTIONS = 20;
@@ -24,11 +24,22 @@ const eventAssetPath = (event) => assetPath(event.asset);
 /**
  * An example of a use is an event of `eventType` whose asset has one of the `classes`, if they are
  * given, and whose transaction passes `accepts`, if it is given. `path` returns its page.
+ * Its card says `text`, followed by the name of the account or organisation in the event's field
+ * `party`.
  */
 const USES = [
-  { label: "Tokenized money", eventType: "asset_created", classes: MONEY, path: eventAssetPath },
+  {
+    label: "Tokenized money",
+    text: "The holders of money issued by",
+    party: "issuer",
+    eventType: "asset_created",
+    classes: MONEY,
+    path: eventAssetPath,
+  },
   {
     label: "Bonds and other securities",
+    text: "Securities that were delivered to",
+    party: "to",
     eventType: "delivered",
     classes: ["security"],
     accepts: isDelivery,
@@ -36,18 +47,24 @@ const USES = [
   },
   {
     label: "Land and mortgages",
+    text: "A title and the claim on it by",
+    party: "holder",
     eventType: "title_encumbered",
     classes: ["land"],
     path: eventAssetPath,
   },
   {
     label: "Traceable goods",
+    text: "Each owner of goods registered by",
+    party: "registrar",
     eventType: "title_registered",
     classes: ["goods"],
     path: eventAssetPath,
   },
   {
     label: "Trade documents",
+    text: "A title to goods that was delivered to",
+    party: "to",
     eventType: "delivered",
     classes: ["goods"],
     accepts: isDelivery,
@@ -55,12 +72,26 @@ const USES = [
   },
   {
     label: "Regulatory sandbox",
+    text: "The limits of a trial licence granted to",
+    party: "organisation",
     eventType: "licence_set",
     accepts: sandboxOf,
     path: (event, transaction) => assetPath(sandboxOf(transaction).asset),
   },
-  { label: "Court orders", eventType: "hold_ordered", path: settlementPath },
-  { label: "Certificates", eventType: "document_attested", path: () => "verify" },
+  {
+    label: "Court orders",
+    text: "A public hold on assets, ordered by",
+    party: "agency",
+    eventType: "hold_ordered",
+    path: settlementPath,
+  },
+  {
+    label: "Certificates",
+    text: "Check a file attested by",
+    party: "admin",
+    eventType: "document_attested",
+    path: () => "verify",
+  },
 ];
 
 /** The section of examples. It is left out until the network has at least one. */
@@ -79,11 +110,16 @@ export function Uses() {
   const renderExample = ({ use, event, transaction }) => html`
     <li key=${use.label}>
       <h3><a class="row-link" href=${use.path(event, transaction)}>${use.label}</a></h3>
-      <p><${EventSentence} event=${event} transaction=${transaction} /></p>
+      <p>${use.text} ${nameOf(event[use.party], transaction)}</p>
     </li>`;
   return html`<${Section} title="What this ledger is used for" note="one example of each use">
     <ul class="uses">${examples.map(renderExample)}</ul>
   <//>`;
+}
+
+/** Return the display name for the address of an account, or for the id of an organisation. */
+function nameOf(id, { parties }) {
+  return id in parties ? (parties[id].name ?? shortAddress(id)) : organisationName(id, parties);
 }
 
 /** Return the first example of a use as `{ use, event, transaction }`, or null if there is none. */

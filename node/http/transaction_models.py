@@ -1,8 +1,8 @@
 """The JSON form of a transaction. It is the same in lists, in histories and in the event stream.
 
 Besides the signed contents and the outcome, the form includes the names of the accounts and the
-decimal places of the assets involved. A client can therefore display a page of transactions without
-further requests.
+decimal places of the assets involved, and the court orders that it ended. A client can therefore
+display a page of transactions without further requests.
 """
 
 from __future__ import annotations
@@ -16,8 +16,12 @@ from msgspec import Struct, field
 from ledger.errors import InvariantViolation
 from ledger.execution import find_original
 from ledger.idempotency import IdempotencyConflict, IdempotencyDuplicate, used_key_error
+from ledger.instruments.orders import OrderHold
+from ledger.instruments.settlements import Settlement, SettlementEnded, settlement_id
+from ledger.instruments.titles import ChargeTitle
 from ledger.json_codec import field_types, union_members
 from ledger.movements import movements
+from ledger.records import signed_weight
 from ledger.registry import AnyEvent, AnyOperation, event_accounts
 from ledger.transaction import (
     NO_OPERATION,
@@ -27,10 +31,13 @@ from ledger.transaction import (
     decode_transaction,
 )
 from ledger.values import (
+    TITLE_SEPARATOR,
     Address,
+    Amount,
     AssetField,
     Digest,
     Height,
+    OrganisationField,
     TimeMs,
     encode,
     format_address,
@@ -38,7 +45,7 @@ from ledger.values import (
 )
 from node.http.routing import PageRequest, ResponseModel
 from node.node import Node
-from storage.schema import Location
+from storage.schema import Location, Topic
 
 PAGE_BYTES: Final = 64 * 1024
 """A page ends early once its encoded operations and events reach this size. Transactions vary in
@@ -113,12 +120,27 @@ class Party(ResponseModel):
     is the organisation's name for an admin account, and null for any other account."""
 
 
+class EndedOrder(ResponseModel):
+    """A court order whose hold was paid out or lifted."""
+
+    agency: Address | None
+    """The admin account of the agency that ordered the hold. It is null if this node does not have
+    the block with the order."""
+    basis: str | None
+    """The legal basis that the order states. It is null whenever `agency` is null."""
+    until_ms: TimeMs
+    """The expiry of the hold. After it, any account can release the assets."""
+
+
 class Transaction(Outcome):
     """A transaction with its contents and its effects."""
 
     time_ms: TimeMs | None = None
     """The time of the block that contains the transaction."""
     sender: Address | None = None
+    co_signers: tuple[Address, ...] = ()
+    """The other accounts in `parties` that signed, such as a second agency. This is judged by the
+    keys that the accounts have now, so an account that has since replaced its keys is missing."""
     memo: str | None = None
     """Public text that the sender attached."""
     idempotency_key: str | None = None
@@ -139,6 +161,12 @@ class Transaction(Outcome):
     """Display information about the registered accounts involved, by address."""
     decimals: dict[str, int] = field(default_factory=dict)
     """The number of decimal places of the assets involved, by asset id."""
+    title_shares: dict[str, Amount] = field(default_factory=dict)
+    """The total number of shares of each title involved, by title id. It is 0 for a title that has
+    been removed from its register."""
+    ended_orders: dict[str, EndedOrder] = field(default_factory=dict)
+    """The court orders that the transaction paid out or lifted, by order id. Their events are the
+    same as those of an exchange that is delivered or cancelled."""
 
 
 # --- Outcomes -------------------------------------------------------------------------------------
@@ -270,12 +298,13 @@ def content_fields(
         events: The events in its receipt. A pending transaction has none.
     """
     body = decoded.transaction
-    addresses = [body.sender, *_field_values(body.operations, Address)]
-    for event in events:
-        addresses += event_accounts(event)
-    asset_ids = _field_values([*body.operations, *events], AssetField)
+    orders = _ended_orders(node, events)
+    addresses = _involved_accounts(node, decoded, events)
+    addresses += [order.agency for order in orders.values() if order.agency is not None]
+    asset_ids = list(_field_values([*body.operations, *events], AssetField))
     return {
         "sender": body.sender,
+        "co_signers": _co_signers(node, decoded, addresses),
         "memo": body.memo or None,
         "idempotency_key": body.idempotency_key or None,
         "until_ms": body.until_ms,
@@ -285,7 +314,74 @@ def content_fields(
         "changes": _balance_changes(events),
         "parties": describe_parties(node, addresses),
         "decimals": asset_decimals(node, asset_ids),
+        "title_shares": _title_shares(node, asset_ids),
+        "ended_orders": orders,
     }
+
+
+def _involved_accounts(
+    node: Node, decoded: DecodedTransaction, events: Sequence[AnyEvent]
+) -> list[Address]:
+    """Return the accounts that a transaction names, with the admins of its organisations."""
+    operations = decoded.transaction.operations
+    addresses = [decoded.transaction.sender, *_field_values(operations, Address)]
+    for operation in operations:
+        if isinstance(operation, ChargeTitle):
+            addresses += operation.owners
+    for event in events:
+        addresses += event_accounts(event)
+    organisations = map(node.state.organisation, _field_values(events, OrganisationField))
+    return addresses + [organisation.admin for organisation in organisations if organisation]
+
+
+def _co_signers(
+    node: Node, decoded: DecodedTransaction, addresses: Iterable[Address]
+) -> tuple[Address, ...]:
+    body = decoded.transaction
+    others = [address for address in dict.fromkeys(addresses) if address != body.sender]
+    return tuple(
+        account.address
+        for account in map(node.state.account, others)
+        if account and signed_weight(account, body.signers) >= account.transfer_threshold
+    )
+
+
+def _title_shares(node: Node, asset_ids: Iterable[str]) -> dict[str, Amount]:
+    titles = (node.state.asset(asset_id) for asset_id in asset_ids if TITLE_SEPARATOR in asset_id)
+    return {title.id: Amount(title.supply) for title in titles if title is not None}
+
+
+def _ended_orders(node: Node, events: Iterable[AnyEvent]) -> dict[str, EndedOrder]:
+    orders = {}
+    for event in events:
+        if not isinstance(event, SettlementEnded):
+            continue
+        record = node.state.record(Settlement.key(event.settlement))
+        if isinstance(record, Settlement) and record.is_order:
+            agency, basis = _order_origin(node, event.settlement)
+            order = EndedOrder(agency=agency, basis=basis, until_ms=record.until_ms)
+            orders[event.settlement.hex()] = order
+    return orders
+
+
+def _order_origin(node: Node, order_id: Digest) -> tuple[Address, str] | tuple[None, None]:
+    """Return the agency and the legal basis of an order, which the state drops when it ends."""
+    location = first_location(node, order_id)
+    if location is not None:
+        block = node.chain.require_executed(location.height)
+        wire = node.queries.transaction(block, location.index).wire
+        body = decode_transaction(node.chain_id, wire, validate_keys=False).transaction
+        for operation in body.operations:
+            agency = operation.source or body.sender
+            if isinstance(operation, OrderHold) and settlement_id(agency, operation) == order_id:
+                return agency, operation.basis
+    return None, None
+
+
+def first_location(node: Node, settlement: Digest) -> Location | None:
+    """Locate the oldest transaction of a settlement or court order that the node has not pruned."""
+    topic = Topic.object(f"settlement:{settlement.hex()}")
+    return next(node.queries.locations(topic, None, newest_first=False), None)
 
 
 def _field_values(structs: Iterable[Struct], field_type: Any) -> Iterator[Any]:

@@ -26,7 +26,7 @@ test("a test payment can be sent from the overview and is shown as final", async
   await page.getByRole("button", { name: "Send a test payment" }).click();
   await page.getByRole("link", { name: "paid", exact: true }).click();
   await page.getByText("Final", { exact: true }).waitFor();
-  assert.match(await page.locator("h1").textContent(), /paid bob 1\.00 issuer\/MYR/);
+  assert.match(await page.locator("h1").textContent(), /paid 1\.00 issuer\/MYR to bob/);
   await page.keyboard.press("/");
   await page.keyboard.type("ali");
   await page.getByRole("option", { name: "alice" }).waitFor();
@@ -74,6 +74,17 @@ async function send(sender, ...operations) {
     body: JSON.stringify({ tx }),
   });
   return (await fetch(`${nodeUrl}/v1/transactions/${(await response.json()).id}`)).json();
+}
+
+/** Open the page of the newest transaction. Return its heading, its text, and the links in it. */
+async function readLatestTransaction(pattern = /in its block/) {
+  const [{ id }] = (await new Client(nodeUrl).request("/v1/transactions?limit=1")).items;
+  const page = await openPage(`${nodeUrl}/tx/${id}`);
+  const text = await waitForText(page, pattern);
+  const heading = (await page.locator("h1").textContent()).replace(/\s+/g, " ");
+  const links = await page.locator("main a").evaluateAll((all) => all.map((link) => link.pathname));
+  await page.close();
+  return { id, heading, text, links };
 }
 
 test("a title page shows the owners' shares, or that the title was removed from the register", async () => {
@@ -180,10 +191,8 @@ test("assets returned by a cancelled settlement are shown as returned, not as de
   assert.match(lines.at(-3), new RegExp(`,${id},release,issuer/MYR,1.00,\\d+.\\d\\d,`));
   assert.match(lines.at(-2), /,end,.*End of statement/);
   await account.close();
-  const page = await openPage(`${nodeUrl}/tx/${id}`);
-  await page.locator("h1").waitFor();
-  assert.match(await page.locator("h1").textContent(), /alice got back +1\.00 issuer\/MYR/);
-  await page.close();
+  const { heading } = await readLatestTransaction();
+  assert.equal(heading, "alice cancelled a settlement, which returned 1.00 issuer/MYR to alice");
 });
 
 test("a title in an open settlement is not shown as free, and the settlement lists its transfers", async () => {
@@ -211,7 +220,7 @@ test("a title in an open settlement is not shown as free, and the settlement lis
   await send(bob, { type: "affirm_settlement", settlement, secret: null });
   const text = await waitForText(page, /Completed transfers/);
   assert.match(text, /bob 7\.00 issuer\/MYR alice/);
-  assert.match(text, /bob bought 1 share of gov-2\/LAND:GRN-1024 from alice for 7\.00 issuer\/MYR/);
+  assert.match(text, /bob bought the title gov-2\/LAND:GRN-1024 from alice for 7\.00 issuer\/MYR/);
   await page.close();
 });
 
@@ -230,9 +239,16 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   );
   const page = await openPage(`${nodeUrl}/account/${accounts[1].address}`);
   await page.getByRole("link", { name: "a court order" }).click();
-  await waitForText(page, /Act-613.*Lifting\s*either agency/is);
+  await waitForText(page, /Act-613.*Lifting needs\s*either agency/is);
   const id = page.url().split("/").at(-1);
   sendOperation(`affirm_settlement --from gov-2-admin --settlement ${id} --yes`);
+  const { heading, text, links } = await readLatestTransaction();
+  assert.equal(
+    heading,
+    "Financial regulator and Land office seized 50.00 issuer/MYR from bob under a court order",
+  );
+  assert.match(text, /Sent by Land office Court order .* by Financial regulator Legal basis Act-613/);
+  assert.ok(links.includes(`/settlement/${id}`));
   await page.getByRole("link", { name: "Orders", exact: true }).click();
   assert.match(await waitForText(page, /paid out/), /bob Hold of 50\.00 issuer\/MYR Act-613 paid out/);
   const cells = page.getByRole("row", { name: /Act-613/ }).locator("td");
@@ -241,6 +257,65 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   assert.match(date, /^\d+ \w+ \d{4}$/);
   assert.deepEqual([agency, second], [await nameOf("gov-1"), await nameOf("gov-2")]);
   await page.close();
+});
+
+test("a lifted hold names the second agency only if it signed", async () => {
+  const lift = async (signers, basis) => {
+    sendOperation(
+      `order_hold ${signers} --owner carol --asset issuer/MYR --amount 7 --beneficiary alice ` +
+        `--second gov-2-admin --document package.json --basis ${basis} --until 1d`,
+    );
+    const { links } = await readLatestTransaction();
+    const id = links.find((link) => link.startsWith("/settlement/")).split("/").at(-1);
+    // The ledger ignores `second` unless both agencies ordered the hold.
+    sendOperation(`cancel_settlement ${signers} --settlement ${id} --second gov-2-admin --yes`);
+    return readLatestTransaction();
+  };
+  const rest = "lifted the hold under a court order, which returned 7.00 issuer/MYR to carol";
+  const alone = await lift("--from gov-1-admin", "File-1");
+  assert.equal(alone.heading, `Financial regulator ${rest}`);
+  assert.doesNotMatch(alone.text, /Also signed/);
+  const jointly = await lift("--from gov-1-admin --from gov-2-admin", "File-2");
+  assert.equal(jointly.heading, `Financial regulator and Land office ${rest}`);
+  assert.match(jointly.text, /Also signed by Land office .* Legal basis File-2/);
+});
+
+test("a discharge says who removed whose charge, and links to the charge", async () => {
+  const title = "--title gov-2/LAND:GRN-1024 --document package.json --yes";
+  const onTitle = "on the title gov-2/LAND:GRN-1024";
+  const headings = {
+    "--from issuer": `issuer discharged its charge or caveat ${onTitle}`,
+    "--from gov-1-admin --from gov-2-admin --second gov-2-admin":
+      `Financial regulator and Land office ordered the removal of the charge or caveat of issuer ${onTitle}`,
+  };
+  for (const [signers, heading] of Object.entries(headings)) {
+    sendOperation(`charge_title ${title} --from bob --owners bob --holder issuer`);
+    const charge = await readLatestTransaction();
+    assert.equal(charge.heading, `bob granted a charge ${onTitle} to issuer`);
+    sendOperation(`discharge_title ${title} ${signers}`);
+    const discharge = await readLatestTransaction(/Discharged\s*the charge of/);
+    assert.equal(discharge.heading, heading);
+    assert.ok(discharge.links.includes(`/tx/${charge.id}`));
+  }
+});
+
+test("a failed transaction is labelled in lists, and names the operation that failed", async () => {
+  const [alice, bob, carol] = accounts;
+  const payment = { type: "transfer", to: bob.address, asset: alice.asset, amount: "1" };
+  await send(alice, payment, { ...payment, to: carol.address, amount: "99999999900" });
+  const sentence =
+    "alice could not pay 999,999,999.00 issuer/MYR to carol (operation 2 of 2; none took effect)";
+  assert.equal((await readLatestTransaction()).heading, sentence);
+  const page = await openPage(`${nodeUrl}/transactions`);
+  assert.ok((await waitForText(page, /could not pay/)).includes(`Failed ${sentence}`));
+  await page.close();
+});
+
+test("a transaction's page names the other accounts that it acted for", async () => {
+  sendOperation("transfer --from alice --from bob --source bob --to carol --asset issuer/MYR --amount 1");
+  const { heading, text } = await readLatestTransaction();
+  assert.equal(heading, "bob paid 1.00 issuer/MYR to carol");
+  assert.match(text, /Sent by alice .* Acting for bob/);
 });
 
 test("freezes and recoveries are shown on the account's page and in the log of orders", async () => {

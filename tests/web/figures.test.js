@@ -137,7 +137,7 @@ test("a payment with a key and several recipients is summarized as part of the w
   const { weight } = await client.request(`/v1/transactions/${id}`);
   const page = await openPage(`${nodeUrl}/tx/${id}`);
   const text = await waitForText(page, /in its block/);
-  assert.match(text, /alice paid bob 1\.00 issuer\/MYR \(and 2 more operations\)/);
+  assert.match(text, /alice paid 1\.00 issuer\/MYR to bob \(and 2 more operations\)/);
   assert.ok(text.includes(`Weight ${weight.toLocaleString("en")}`), text);
   assert.match(text, /Idempotency key PAYROLL-1/);
   await page.goto(`${nodeUrl}/account/${carol.address}`);
@@ -172,7 +172,7 @@ function paymentToBob(amount) {
 
 test("a duplicate is neither final nor failed, and links to its original", async () => {
   const [original, duplicate] = await race(paymentToBob("300"), paymentToBob("300"), "RACE-1");
-  const sentence = /alice sent a duplicate of an earlier request to pay bob 3\.00/;
+  const sentence = /alice sent a duplicate of an earlier request to pay 3\.00 issuer\/MYR to bob/;
   const page = await openPage(nodeUrl);
   for (const path of ["transactions", `block/${duplicate.height}`, `tx/${duplicate.id}`]) {
     await page.goto(`${nodeUrl}/${path}`);

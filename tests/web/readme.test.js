@@ -72,7 +72,7 @@ test("the four quick-start commands make a payment that appears in the explorer"
   const page = await openPage(section.match(/<(http.*?)>/)[1]);
   await page
     .getByRole("listitem")
-    .filter({ hasText: /paid bob\s+12\.50 issuer\/MYR/ })
+    .filter({ hasText: /paid 12\.50 issuer\/MYR to bob/ })
     .getByRole("link", { name: "paid" })
     .click();
   await page.getByText("Final", { exact: true }).waitFor();
@@ -101,7 +101,8 @@ test("the overview has a card for each use, and holders are listed by amount", a
   const cards = page.locator(".uses li");
   await cards.nth(7).waitFor();
   const bondCard = cards.filter({ hasText: "Bonds and other securities" });
-  assert.match(await bondCard.innerText(), /Sample Pension Fund bought 5,000 .* for 5,000,000\.00/s);
+  assert.match(await bondCard.innerText(), /delivered to Sample Pension Fund/);
+  assert.match(await cards.filter({ hasText: "sandbox" }).innerText(), /granted to Sample Wallet/);
 
   await page.goto(`${env.MBI_NODE}/asset/sample-railway/BOND`);
   await page.getByText("These are all holders").waitFor();

@@ -18,7 +18,7 @@ const SENTENCES = {
   asset_changed: "admin updated and paused bank/MYR",
   minted: "issuer issued 1,000.00 bank/MYR to to",
   burned: "issuer burned 1,000.00 bank/MYR",
-  transferred: "source paid to 1,000.00 bank/MYR",
+  transferred: "source paid 1,000.00 bank/MYR to to",
   holder_authorised: "issuer authorised holder to hold bank/MYR",
   network_changed: "The validators scheduled a change to the network",
   organisation_changed: "The validators updated organisation",
@@ -27,15 +27,15 @@ const SENTENCES = {
   leg_proposed: "source proposed a settlement of 1,000.00 bank/MYR from giver to receiver",
   witnessed: "witness agreed to a settlement",
   locked: "giver locked 1,000.00 bank/MYR for a settlement",
-  delivered: "to received 1,000.00 bank/MYR from giver",
-  settlement_ended: "A settlement was cancelled",
-  freeze_ordered: "agency froze the account of account",
-  account_recovered: "agency ordered new keys for account",
+  delivered: "to received 1,000.00 bank/MYR from giver in a settlement",
+  settlement_ended: "sender cancelled a settlement",
+  freeze_ordered: "agency and second froze the account of account",
+  account_recovered: "agency and second ordered new keys for account",
   organisation_registered: "regulator admitted admin",
   licence_set: "regulator granted a licence (land) to organisation",
-  title_registered: "registrar registered the title bank/MYR",
+  title_registered: "registrar registered bank/MYR",
   title_encumbered: "holder took a charge on bank/MYR",
-  title_discharged: "A charge or caveat was removed from bank/MYR",
+  title_discharged: "sender removed the caveat of holder on bank/MYR",
   anchored: "account recorded the document “reference”",
   hold_ordered: "agency ordered a hold on assets of owner",
 };
@@ -50,6 +50,10 @@ function summarize(events, operation = "propose_settlement") {
   const operations = [example("operations", operation)];
   const decimals = { "bank/MYR": 2, "bank/BOND": 0 };
   const status = events.length > 0 ? "finalized" : "failed";
+  // A delivery never comes without the end of its settlement.
+  if (events.some(({ type }) => type === "delivered"))
+    events.unshift({ ...example("events", "settlement_ended"), outcome: "delivered" });
+  const defaults = { sender: "sender", co_signers: [], title_shares: {}, ended_orders: {} };
   return page.evaluate(async (transaction) => {
     const { html, render } = await import("/explorer/vendor/preact-htm.js");
     const { Sentence } = await import("/explorer/sentences.js");
@@ -57,7 +61,7 @@ function summarize(events, operation = "propose_settlement") {
     const element = document.createElement("p");
     render(html`<${Sentence} transaction=${transaction} />`, element);
     return element.textContent;
-  }, { status, operations, events, decimals });
+  }, { ...defaults, status, operations, events, decimals });
 }
 
 test("every event type has its sentence", async () => {

@@ -17,6 +17,7 @@ import {
   LoadingOrError,
   ProofSection,
   Section,
+  StatusLabel,
   Table,
 } from "../components.js";
 import {
@@ -60,9 +61,9 @@ export default function AssetPage({ id }) {
   const titleStatus = isTitle && describeTitleStatus(asset, encumbrances, holders);
 
   return html`
-    ${isTitle && html`<p class="status-line ${titleStatus.tone}">${titleStatus.text}</p>`}
-    ${asset.is_paused && html`<p class="status-line bad">${PAUSE_NOTICE}</p>`}
     <h1>${isTitle ? titleReference(id) : `${asset.name} (${id})`}</h1>
+    ${isTitle && html`<${StatusLabel} tone=${titleStatus.tone}>${titleStatus.text}<//>`}${" "}
+    ${asset.is_paused && html`<${StatusLabel} tone="bad">${PAUSE_NOTICE}<//>`}
     <p class="lead">${introduction} <${Account} address=${asset.issuer} parties=${parties} />.</p>
     <div class="columns">
       <div>
@@ -70,7 +71,7 @@ export default function AssetPage({ id }) {
         <${Holders} asset=${asset} isTitle=${isTitle} holders=${holders} />
         <${Encumbrances} encumbrances=${encumbrances} parties=${parties} />
         <${Section} title="History">
-          <${TransactionList} transactions=${history.items} lastColumn=${dateColumn} />
+          <${TransactionList} transactions=${history.items} lastColumn=${dateColumn} pageAsset=${id} />
           ${history.items?.length === 0 && html`<p>${emptyHistory}</p>`}
           <${ListEnd} list=${history} label="Show earlier" isHistory />
         <//>

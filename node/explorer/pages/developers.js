@@ -69,8 +69,8 @@ function FirstPayment({ recipient }) {
   </p>`;
   return html`<${Section} title="Your first payment" note=${choices}>
     <p>
-      This program creates a key, gets test money from the faucet, and pays bob 12.50
-      issuer/MYR. The idempotency key ensures that the account pays this invoice only once.
+      This program creates a key, gets test money from the faucet, and pays 12.50 issuer/MYR to
+      bob. The idempotency key ensures that the account pays this invoice only once.
     </p>
     ${!recipient && otherNetworkNote}
     <${CodeBlock} label="First payment in ${snippet.language}" text=${program} />

@@ -2,7 +2,7 @@
 import { html } from "../vendor/preact-htm.js";
 import { usePagedList } from "../api.js";
 import { Account, Amount, Expiry, ListEnd, LoadingOrError, Section, Table } from "../components.js";
-import { formatDate } from "../format.js";
+import { formatBasis, formatDate } from "../format.js";
 import { useRefreshKey } from "../live.js";
 
 const COLUMNS = ["Date", "Ordered by", "Second agency", "Account", "Order", "Legal basis", "Expiry"];
@@ -20,7 +20,7 @@ const OUTCOME_LABELS = { delivered: "paid out", cancelled: "lifted" };
  * and has the event's `type`. The `amount` of a hold is the amount that was locked, which is less
  * than the ordered amount if the owner did not have enough.
  */
-export function ordersIn(transaction) {
+function ordersIn(transaction) {
   const operationTypes = Object.values(OPERATION_TYPES);
   const operations = transaction.operations.filter(({ type }) => operationTypes.includes(type));
   const orderEvents = transaction.events.filter(({ type }) => type in OPERATION_TYPES);
@@ -62,7 +62,7 @@ function orderRow(order, transaction) {
       order.second ? agencyName(order.second) : "none",
       html`<${Account} address=${order.owner ?? order.account} parties=${parties} />`,
       summary,
-      order.basis,
+      formatBasis(order.basis),
       expiry,
     ],
   };
@@ -73,14 +73,15 @@ function orderRow(order, transaction) {
  * second argument is the order's transaction. A hold is stored as a settlement, and `orders` gives
  * its current state by settlement id. `frozenUntilMs` gives each account's current freeze expiry.
  */
-function describeOrder(order, { id, decimals, orders, frozen_until_ms: frozenUntilMs }) {
+function describeOrder(order, transaction) {
+  const { id, decimals, orders, frozen_until_ms: frozenUntilMs, title_shares: shares } = transaction;
   const expiry = html`<${Expiry} ms=${order.until_ms} />`;
   if (order.type === "hold_ordered") {
     const { amount, asset, settlement } = order;
     return {
       href: `settlement/${settlement}`,
       summary: html`<span>
-        Hold of <${Amount} amount=${amount} asset=${asset} decimals=${decimals} />
+        Hold of <${Amount} amount=${amount} asset=${asset} decimals=${decimals} titleShares=${shares} />
       </span>`,
       expiry: OUTCOME_LABELS[orders[settlement].outcome] ?? expiry,
     };

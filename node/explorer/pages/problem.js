@@ -1,7 +1,7 @@
 // The pages that explain error codes (/problems and /problems/CODE), and the page for unknown URLs.
 import { html } from "../vendor/preact-htm.js";
 import { useResource } from "../api.js";
-import { LoadingOrError, Table } from "../components.js";
+import { LoadingOrError, StatusLabel, Table } from "../components.js";
 
 /** The router also sends unknown URLs here. `pageName` is the first segment of the URL's path. */
 export default function ProblemPage({ pageName, id }) {
@@ -17,8 +17,8 @@ function ErrorCode({ code }) {
   const { data: problem, error } = useResource(`/v1/problems/${encodeURIComponent(code)}`);
   if (!problem) return html`<${LoadingOrError} error=${error} />`;
   return html`
-    <p class="status-line">${problem.code}</p>
     <h1>${problem.title}</h1>
+    <${StatusLabel}>${problem.code}<//>
     <p class="lead">${problem.advice}</p>
     <p class="actions"><a href="problems">All error codes</a></p>`;
 }

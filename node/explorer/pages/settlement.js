@@ -12,10 +12,11 @@ import {
   Id,
   LoadingOrError,
   Section,
+  StatusLabel,
 } from "../components.js";
+import { formatBasis } from "../format.js";
 import { TransactionList, dateColumn } from "../lists.js";
 import { useRefreshKey } from "../live.js";
-import { ordersIn } from "./orders.js";
 
 const TRANSFER_TITLES = { delivered: "Completed transfers", cancelled: "Cancelled transfers" };
 
@@ -29,13 +30,17 @@ export default function SettlementPage({ id }) {
 
   const { settlement, parties, decimals } = data;
   const isOpen = ["open", "expired"].includes(settlement.outcome);
-  const { tone, status, lead } = describeStatus(settlement);
-  const order = history.flatMap(ordersIn).find((candidate) => candidate.settlement === id);
-  const basis = settlement.hold?.basis ?? order?.basis;
+  const describe = settlement.is_order ? describeOrder : describeExchange;
+  const { tone, status, lead } = describe(settlement);
+  // Null for an exchange, and for an order that has ended and whose block this node lacks.
+  const order = settlement.is_order ? (settlement.hold ?? settlement.terms) : null;
+  const account = (address) => html`<${Account} address=${address} parties=${parties} />`;
   const details = [
     ["Id", html`<${Id} value=${id} label="settlement id" />`],
-    basis && ["Legal basis", basis],
-    settlement.hold && ["Lifting", settlement.hold.is_joint ? "both agencies" : "either agency"],
+    order && ["Ordered by", account(settlement.witnesses[0])],
+    order && ["Second agency", account(order.second ?? settlement.waiting[0])],
+    order && ["Legal basis", formatBasis(order.basis)],
+    settlement.hold && ["Lifting needs", order.is_joint ? "both agencies" : "either agency"],
     isOpen && ["Deadline", html`<${Expiry} ms=${settlement.until_ms} />`],
     settlement.lock && ["Hash lock", "delivery requires a secret"],
   ];
@@ -49,12 +54,13 @@ export default function SettlementPage({ id }) {
         waiting=${settlement.waiting}
         parties=${parties}
         decimals=${decimals}
+        titleShares=${history[0]?.title_shares}
       />
     <//>`;
 
   return html`
-    <p class="status-line ${tone}">${status}</p>
     <h1>${settlement.is_order ? "Court order" : "Settlement"}</h1>
+    <${StatusLabel} tone=${tone}>${status}<//>
     <p class="lead">${lead}</p>
     <div class="columns">
       <div>
@@ -86,10 +92,10 @@ function approvers(settlement) {
   ];
 }
 
-/**
- * Return the `status` text, its CSS class (`tone`), and the paragraph below the heading (`lead`).
- */
-function describeStatus(settlement) {
+const EXPIRED_STATUS = "Expired: anyone can now cancel it to return the assets";
+
+/** Return the `status` text, its `tone`, and the paragraph below the heading (`lead`). */
+function describeExchange(settlement) {
   if (settlement.outcome === "delivered")
     return { tone: "good", status: "Delivered", lead: "All transfers were made together." };
   if (settlement.outcome === "cancelled")
@@ -98,39 +104,51 @@ function describeStatus(settlement) {
       status: "Cancelled",
       lead: "All locked assets were returned to their owners.",
     };
-  const progress = settlement.is_order
-    ? "Assets on hold"
-    : `${settlement.waiting.length} of ${approvers(settlement).length} still to agree`;
-  const status =
-    settlement.until_ms < nowMs()
-      ? "Expired: anyone can now cancel it to return the assets"
-      : progress;
-  const lead = settlement.is_order
-    ? "The assets are locked until a second agency approves the payout or the order is lifted."
-    : "All transfers are made together once every party has agreed. If the settlement is " +
-      "cancelled, the locked assets return to their owners.";
-  return { tone: "", status, lead };
+  const progress = `${settlement.waiting.length} of ${approvers(settlement).length} still to agree`;
+  return {
+    status: settlement.until_ms < nowMs() ? EXPIRED_STATUS : progress,
+    lead:
+      "All transfers are made together once every party has agreed. If the settlement is " +
+      "cancelled, the locked assets return to their owners.",
+  };
+}
+
+/** Return the same for a court order. */
+function describeOrder(order) {
+  if (order.outcome === "delivered")
+    return {
+      status: "Seized and paid out",
+      lead: "The second agency approved the payout. It did not need the owner's consent.",
+    };
+  if (order.outcome === "cancelled")
+    return { status: "Hold ended", lead: "The assets were returned to their owner." };
+  return {
+    status: order.until_ms < nowMs() ? EXPIRED_STATUS : "Assets on hold",
+    lead: "The assets are locked until a second agency approves the payout or the hold is lifted.",
+  };
 }
 
 /**
  * One arrow per leg. It is dotted if the giver has not agreed yet (is listed in `waiting`).
  */
-function Legs({ legs, waiting = [], parties, decimals }) {
+function Legs({ legs, waiting = [], parties, decimals, titleShares }) {
   const renderLeg = (leg) => html`
     <li class=${waiting.includes(leg.giver) ? "waiting" : ""}>
       <${Account} address=${leg.giver} parties=${parties} />
       <span class="leg-amount">
-        <${Amount} amount=${leg.amount} asset=${leg.asset} decimals=${decimals} />
+        <${Amount} ...${leg} decimals=${decimals} titleShares=${titleShares} />
+        <span class="arrow"></span>
       </span>
-      <span class="leg-receiver"><${Account} address=${leg.receiver} parties=${parties} /></span>
+      <${Account} address=${leg.receiver} parties=${parties} />
     </li>`;
   return html`<ol class="legs">${legs.map(renderLeg)}</ol>`;
 }
 
 function Approvals({ settlement, parties }) {
   function roleOf(address) {
-    if (settlement.is_order) return "agency";
-    return consentingGivers(settlement).includes(address) ? "gives assets" : "witness";
+    if (!settlement.is_order)
+      return consentingGivers(settlement).includes(address) ? "gives assets" : "witness";
+    return settlement.waiting.includes(address) ? "must approve the payout" : "ordered the hold";
   }
   function renderApprover(address) {
     const hasAgreed = !settlement.waiting.includes(address);
@@ -140,7 +158,7 @@ function Approvals({ settlement, parties }) {
       <span class="role">${roleOf(address)}</span>
     </li>`;
   }
-  return html`<${Section} title="Approvals">
+  return html`<${Section} title=${settlement.is_order ? "Approval of the payout" : "Approvals"}>
     <ul class="approvals">${approvers(settlement).map(renderApprover)}</ul>
   <//>`;
 }

@@ -12,11 +12,13 @@ import {
   LoadingOrError,
   ProofSection,
   Section,
+  StatusLabel,
   Table,
 } from "../components.js";
 import {
   asSentence,
   capitalize,
+  formatBasis,
   formatChange,
   formatDate,
   formatDateTime,
@@ -25,7 +27,7 @@ import {
   formatPreciseTime,
 } from "../format.js";
 import { useLive, useRefreshKey } from "../live.js";
-import { Sentence } from "../sentences.js";
+import { Sentence, actorOf } from "../sentences.js";
 import { SignerSeats } from "../validators.js";
 
 /** The label and the CSS class (`tone`) for each transaction status. */
@@ -36,6 +38,13 @@ const STATUSES = {
   failed: { tone: "bad", label: "Failed" },
   expired: { tone: "bad", label: "Expired" },
   rejected: { tone: "bad", label: "Rejected" },
+};
+
+const JOINT_OPERATIONS = ["freeze_account", "recover_account", "discharge_title"];
+/** What the two operations of a settlement mean when the settlement is a court order. */
+const ORDER_ACTIONS = {
+  affirm_settlement: "approves the payout of the court order",
+  cancel_settlement: "ends the hold of the court order",
 };
 
 export default function TransactionPage({ id }) {
@@ -72,12 +81,13 @@ export default function TransactionPage({ id }) {
   />`;
 
   return html`
-    <p class="status-line ${tone}">${label}</p>
     <h1>${heading}</h1>
+    <${StatusLabel} tone=${tone}>${label}<//>
     <p class="lead">${explainStatus(transaction, problem, network)}</p>
     ${hasTimeline && timeline}
     <div class="columns">
       <div>
+        ${transaction.sender && html`<${Authority} transaction=${transaction} />`}
         <${BalanceChanges} transaction=${transaction} />
         <${Operations} transaction=${transaction} />
       </div>
@@ -90,8 +100,8 @@ export default function TransactionPage({ id }) {
 
 function UnknownTransaction() {
   return html`
-    <p class="status-line">Unknown</p>
     <h1>This node has not seen this transaction</h1>
+    <${StatusLabel}>Unknown<//>
     <p class="lead">
       The transaction may not have reached this node yet, or it may never have been submitted. It is
       not in any block that this node has.
@@ -101,8 +111,9 @@ function UnknownTransaction() {
 
 /** Explain what the status means for the sender, and what to do next. */
 function explainStatus(transaction, problem, network) {
-  // The detail of a failure names the operation, but only the title says what went wrong.
-  const cause = [problem?.title, transaction.detail].filter(Boolean).map(asSentence).join(" ");
+  // If an operation failed, the detail only names it, as the heading does.
+  const detail = Number.isInteger(transaction.operation_index) ? null : transaction.detail;
+  const cause = [problem?.title, detail].filter(Boolean).map(asSentence).join(" ");
   const original = html`<a href="tx/${transaction.original_id}">the original transaction</a>`;
   if (transaction.code === "idempotency_conflict") {
     return html`This transaction moved no assets, because its idempotency key had been used for a
@@ -211,6 +222,70 @@ function Certification({ block, network }) {
     ${signers.length} of ${validators.length} signed`;
 }
 
+/** Who sent and signed a transaction, and the settlements, orders and charges that it concerns. */
+function Authority({ transaction }) {
+  const { sender, operations, events, parties } = transaction;
+  const actors = operations.map((operation) => actorOf(operation, transaction));
+  // These operations succeed only if their second agency signs, even if it has new keys by now.
+  const agencies = operations
+    .filter(({ type }) => events.length > 0 && JOINT_OPERATIONS.includes(type))
+    .map((operation) => operation.second);
+  const coSigners = [...transaction.co_signers, ...agencies.filter(Boolean)];
+  const accountRows = (label, addresses, ...omitted) =>
+    [...new Set(addresses)]
+      .filter((address) => !omitted.includes(address))
+      .map((address) => [label, html`<${NamedAccount} address=${address} parties=${parties} />`]);
+  const settlementIds = [...operations, ...events].map((item) => item.settlement).filter(Boolean);
+  const bases = [...operations, ...Object.values(transaction.ended_orders)]
+    .map((order) => order.basis)
+    .filter((basis) => typeof basis === "string");
+  const rows = [
+    ...accountRows("Sent by", [sender]),
+    ...accountRows("Acting for", actors, sender),
+    ...accountRows("Also signed by", coSigners, sender, ...actors),
+    ...[...new Set(settlementIds)].map((id) => settlementRow(id, transaction)),
+    ...[...new Set(bases)].map((basis) => ["Legal basis", formatBasis(basis)]),
+    ...events
+      .filter(({ type }) => type === "title_discharged")
+      .map((event) => ["Discharged", html`<${Encumbrance} discharge=${event} by=${transaction} />`]),
+  ];
+  return html`<${Section} title="Who acted"><${Facts} rows=${rows} /><//>`;
+}
+
+/** An account with its organisation, which tells two accounts of the same name apart. */
+function NamedAccount({ address, parties }) {
+  const { name, organisation_name: sponsor } = parties[address] ?? {};
+  return html`<${Account} address=${address} parties=${parties} />
+    ${name !== sponsor && html` <span class="muted">(sponsored by ${sponsor})</span>`}`;
+}
+
+function settlementRow(id, { events, parties, ended_orders: endedOrders }) {
+  const link = html`<a class="id" href="settlement/${id}">${id.slice(0, 8)}…${id.slice(-6)}</a>`;
+  const ownEvents = events.filter(({ settlement }) => settlement === id);
+  if (ownEvents.length === 0) return ["Settlement or order", link];
+  const order = endedOrders[id] ?? ownEvents.find(({ type }) => type === "hold_ordered");
+  if (!order) return ["Settlement", link];
+  const agency = order.agency && html`<${Account} address=${order.agency} parties=${parties} />`;
+  return ["Court order", html`${link}${agency && html`, placed by ${agency}`}`];
+}
+
+/** Link to the transaction that registered a discharged charge or caveat, if it is a recent one. */
+function Encumbrance({ discharge, by: transaction }) {
+  const { asset, document, holder } = discharge;
+  const history = useResource(`/v1/history/asset/${encodeURIComponent(asset)}?limit=100`).data;
+  const isRegistration = (event) =>
+    event.type === "title_encumbered" && event.asset === asset && event.document === document;
+  // The same document can be registered again after a discharge.
+  const isEarlier = ({ height, index }) =>
+    (height - transaction.height || index - transaction.index) <= 0;
+  const origin = history?.items.filter(isEarlier).find(({ events }) => events.some(isRegistration));
+  const kind = origin?.events.find(isRegistration).is_charge ? "charge" : "caveat";
+  const encumbrance = origin
+    ? html`<a href="tx/${origin.id}">the ${kind} of ${formatDate(origin.time_ms)}</a>`
+    : html`the document <${Id} value=${document} label="document hash" />`;
+  return html`${encumbrance}, held by <${Account} address=${holder} parties=${transaction.parties} />`;
+}
+
 function BalanceChanges({ transaction }) {
   const { changes, parties, decimals } = transaction;
   if (changes.length === 0) return null;
@@ -228,13 +303,19 @@ function BalanceChanges({ transaction }) {
 
 function Operations({ transaction }) {
   if (transaction.operations.length === 0) return null;
-  const renderOperation = (operation) => html`
-    <li>
+  function renderOperation(operation, index) {
+    const isAboutOrder = operation.settlement in transaction.ended_orders;
+    return html`<li>
       <details>
-        <summary>${capitalize(operation.type.replaceAll("_", " "))}</summary>
+        <summary>
+          ${capitalize(operation.type.replaceAll("_", " "))}${" "}
+          ${isAboutOrder && html`<span class="muted">(${ORDER_ACTIONS[operation.type]})</span>`}
+          ${index === transaction.operation_index && html`<${StatusLabel} tone="bad">Failed<//>`}
+        </summary>
         <${Fields} record=${operation} transaction=${transaction} />
       </details>
     </li>`;
+  }
   return html`<${Section} title="Operations">
     <ol class="operations">${transaction.operations.map(renderOperation)}</ol>
   <//>`;

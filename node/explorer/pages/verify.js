@@ -93,11 +93,11 @@ function Outcome({ fileName, result, error }) {
   let content = html`<p>Checking the proofs…</p>`;
   if (error) {
     content = html`
-      <h3 class="status-line">No verdict</h3>
+      <h3 class="verdict">No verdict</h3>
       <p>${asSentence(error.message)} Try again, or use another node.</p>`;
   } else if (result?.attestations.length === 0) {
     content = html`
-      <h3 class="status-line bad">Unknown document</h3>
+      <h3 class="verdict bad">Unknown document</h3>
       <p>
         No organisation has attested exactly this file. A scan, a photo or an edited copy is a
         different file, so ask for the original.
@@ -144,7 +144,7 @@ function Attestation(attestation) {
     ["Proof", html`<a href=${proofPath} download="attestation.proof">Download</a>`],
   ];
   return html`<li>
-    <h3 class="status-line ${tone}">${VERDICTS[status]} <bdi>${name}</bdi></h3>
+    <h3 class="verdict ${tone}">${VERDICTS[status]} <bdi>${name}</bdi></h3>
     ${!isLicensed && html`<p class="state bad">This organisation's licence has ended.</p>`}
     <${Facts} rows=${rows} />
   </li>`;

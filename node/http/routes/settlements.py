@@ -31,6 +31,7 @@ from node.http.transaction_models import (
     asset_decimals,
     describe_parties,
     final_transaction,
+    first_location,
 )
 from node.node import Node
 from storage.schema import Topic
@@ -121,6 +122,8 @@ async def settlement(node: Node, id: Digest) -> SettlementDetail:
     state = _describe(node, id)
     legs = state.legs or ()
     addresses = [address for leg in legs for address in (leg.giver, leg.receiver)]
+    if isinstance(state.terms, OrderHold):
+        addresses.append(state.terms.second)
     return SettlementDetail(
         settlement=state,
         parties=describe_parties(node, [*addresses, *(state.witnesses or ()), *state.waiting]),
@@ -186,9 +189,8 @@ def creation_memo(node: Node, id_: Digest) -> str | None:
 
 def _first_transaction(node: Node, id_: Digest) -> Transaction | None:
     """Return the oldest transaction of a settlement that the node has not pruned."""
-    topic = Topic.object(f"settlement:{id_.hex()}")
-    locations = node.queries.history(topic, None, 1, newest_first=False).locations
-    return final_transaction(node, locations[0]) if locations else None
+    location = first_location(node, id_)
+    return None if location is None else final_transaction(node, location)
 
 
 def _original_fields(id_: Digest, transaction: Transaction) -> dict[str, object]:
