@@ -32,7 +32,7 @@ EXAMPLE_VALUES: Final = {
     "amount": "100.50",
     "asset": "issuer/MYR",
     "asset_class": "e_money",
-    "basis": "Act 613, file 12",
+    "basis": "Sample Act, file 12",
     "beneficiary": "gov-1-admin",
     "change": '{"type": "set_organisation", ...}',
     "day_max": "20000",
