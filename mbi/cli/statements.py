@@ -94,6 +94,7 @@ def account_statement(
         "amount",
         "balance",
         "counterparty",
+        "description",
         "memo",
         "idempotency key",
     )
@@ -129,6 +130,7 @@ def _statement_row(line: Mapping[str, Any]) -> list[Any]:
         grouped_units_text(int(line["amount"]), line["decimals"]),
         grouped_units_text(int(line["balance"]), line["decimals"]),
         counterparty,
+        line["description"],
         line["memo"],
         line["idempotency_key"],
     ]

@@ -11,14 +11,8 @@ const ALL_ASSETS = "";
 /** The choice that lists transactions instead, including those that failed or moved nothing. */
 const ALL_TRANSACTIONS = "transactions";
 
-/** The words for each kind of line. A transfer needs none. */
-const KIND_LABELS = {
-  mint: "Issued",
-  burn: "Burned",
-  lock: "Moved to a settlement or an order",
-  delivery: "Delivered",
-  release: "Released from a settlement or an order",
-};
+/** A transfer needs no label, and the node describes the lines of settlements and court orders. */
+const KIND_LABELS = { mint: "Issued", burn: "Burned" };
 
 /**
  * The statement of an account, newest first. The node computes the lines and the CSV file.
@@ -144,7 +138,9 @@ function Line({ line, namesAsset }) {
   const amount = formatChange(line.amount, decimals);
   const isDebit = line.amount.startsWith("-");
   const parties = { [counterparty]: { name: line.counterparty_name } };
-  const label = KIND_LABELS[line.kind];
+  const label = line.settlement
+    ? html`<a href="settlement/${line.settlement}">${line.description}</a>`
+    : KIND_LABELS[line.kind];
   const key = line.idempotency_key && `Idempotency key: ${line.idempotency_key}`;
   const notes = [namesAsset && line.asset, counterparty && label, line.memo, key].filter(Boolean);
 

@@ -29,6 +29,9 @@ COLUMNS: Final = (
     "memo",
     "settlement",
     "idempotency_key",
+    "is_order",
+    "outcome",
+    "description",
 )
 
 HEADING: Final = "\ufeff" + ",".join(COLUMNS) + "\r\n"
@@ -56,6 +59,9 @@ def format_lines(lines: Iterable[Mapping[str, Any]]) -> str:
             "memo": _escape_formulas(line["memo"] or ""),
             "settlement": line["settlement"],
             "idempotency_key": line["idempotency_key"],
+            "is_order": "true" if line["is_order"] else "false",
+            "outcome": line["outcome"],
+            "description": line["description"],
         }
         for line in lines
     )

@@ -238,7 +238,7 @@ test("a court order is labelled as an order, and is shown as paid out after the 
       "--second gov-2-admin --document package.json --basis Act-613 --until 1d",
   );
   const page = await openPage(`${nodeUrl}/account/${accounts[1].address}`);
-  await page.getByRole("link", { name: "a court order" }).click();
+  await page.getByRole("link", { name: "a court order", exact: true }).click();
   await waitForText(page, /Act-613.*Lifting needs\s*either agency/is);
   const id = page.url().split("/").at(-1);
   sendOperation(`affirm_settlement --from gov-2-admin --settlement ${id} --yes`);
@@ -256,6 +256,9 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   const nameOf = async (id) => (await new Client(nodeUrl).request(`/v1/organisations/${id}`)).name;
   assert.match(date, /^\d+ \w+ \d{4}$/);
   assert.deepEqual([agency, second], [await nameOf("gov-1"), await nameOf("gov-2")]);
+  await page.goto(`${nodeUrl}/account/${accounts[1].address}`);
+  await page.getByRole("link", { name: "Held under a court order, then seized" }).click();
+  await page.waitForURL(`**/settlement/${id}`);
   await page.close();
 });
 

@@ -14,6 +14,7 @@ from typing import Final, Literal, NamedTuple
 
 from aiohttp import web
 
+from ledger.instruments.settlements import Settlement, SettlementOutcome
 from ledger.movements import MovementKind, movements
 from ledger.transaction import decode_transaction
 from ledger.values import (
@@ -56,6 +57,24 @@ from storage.schema import Location, Topic
 
 CSV_TYPE: Final = "text/csv"
 
+Outcome = Literal["open", "delivered", "cancelled"]
+
+_OUTCOMES: Final[dict[SettlementOutcome, Outcome]] = {
+    SettlementOutcome.OPEN: "open",
+    SettlementOutcome.DELIVERED: "delivered",
+    SettlementOutcome.CANCELLED: "cancelled",
+}
+_SETTLEMENT_LOCKS: Final = {
+    SettlementOutcome.OPEN: "Locked in a settlement, still locked",
+    SettlementOutcome.DELIVERED: "Locked in a settlement, then delivered",
+    SettlementOutcome.CANCELLED: "Locked in a settlement, then returned",
+}
+_ORDER_LOCKS: Final = {
+    SettlementOutcome.OPEN: "Held under a court order, still held",
+    SettlementOutcome.DELIVERED: "Held under a court order, then seized",
+    SettlementOutcome.CANCELLED: "Held under a court order, then returned",
+}
+
 
 class StatementLine(ResponseModel):
     """One debit or credit of an account's available balance."""
@@ -90,6 +109,16 @@ class StatementLine(ResponseModel):
     transaction that created the settlement or court order, or null if the node lacks that block."""
     settlement: Digest | None
     """The id of the settlement or court order, in a `lock`, a `delivery` or a `release`."""
+    is_order: bool
+    """Whether `settlement` is the id of a court order."""
+    outcome: Outcome | None
+    """What has become of `settlement` at the time of the request, even if that happened after the
+    statement's period. The amount of a `lock` is still locked (`open`, also after the expiry), was
+    paid to the counterparty (`delivered`), or was returned (`cancelled`). Only `open` can change.
+    Null if `settlement` is null."""
+    description: str | None
+    """`kind`, `is_order` and `outcome` in words for the account's owner, such as "Held under a
+    court order, then seized". The wording may change. Null if `settlement` is null."""
     idempotency_key: str | None
     """The idempotency key of the transaction. It belongs to the transaction's sender, which may be
     another account."""
@@ -287,6 +316,10 @@ def _transaction_lines(
         if movement.settlement is not None and movement.kind != "lock":
             # Whoever ends a settlement chooses that memo, and any account may open a hash lock.
             memo = creation_memo(node, movement.settlement)
+        settlement = _current_settlement(node, movement.settlement)
+        description = None
+        if settlement is not None:
+            description = _describe_movement(movement.kind, settlement, block.header.time_ms)
         yield StatementLine(
             height=location.height,
             index=location.index,
@@ -302,8 +335,34 @@ def _transaction_lines(
             counterparty_name=_display_name(node, movement.counterparty),
             memo=memo or None,
             settlement=movement.settlement,
+            is_order=settlement is not None and settlement.is_order,
+            outcome=None if settlement is None else _OUTCOMES[settlement.outcome],
+            description=description,
             idempotency_key=transaction.idempotency_key or None,
         )
+
+
+def _current_settlement(node: Node, id_: Digest | None) -> Settlement | None:
+    if id_ is None:
+        return None
+    record = node.state.record(Settlement.key(id_))
+    assert isinstance(record, Settlement), "the record of a settlement is never removed"
+    return record
+
+
+def _describe_movement(kind: MovementKind, settlement: Settlement, time_ms: TimeMs) -> str:
+    """Describe a lock, a delivery or a release that happened at ``time_ms``."""
+    if kind == "lock":
+        # A delivery gives the giver no further line, so the line of the lock states the outcome.
+        descriptions = _ORDER_LOCKS if settlement.is_order else _SETTLEMENT_LOCKS
+        return descriptions[settlement.outcome]
+    if kind == "delivery":
+        return "Payout under a court order" if settlement.is_order else "Delivered by a settlement"
+    if not settlement.is_order:
+        return "Returned from a cancelled settlement"
+    if time_ms > settlement.until_ms:
+        return "Returned: the court-ordered hold expired"
+    return "Returned: the court-ordered hold was lifted"
 
 
 def _display_name(node: Node, address: Address | None) -> str | None:

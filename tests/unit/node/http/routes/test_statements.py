@@ -8,12 +8,14 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from decimal import Decimal
+from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import pytest
 from msgspec.structs import replace
 
+from ledger.instruments.settlements import settlement_id
 from ledger.values import DAY_MS, Digest, Height, format_address, time_text
 from mbi.cli import run
 from node.home.config import HttpConfig, NodeConfig
@@ -26,7 +28,7 @@ from tests.cluster.cluster import free_port
 from tests.support.chain import Chain, write_batch
 from tests.support.genesis import LAND, MYR, THB, address, make_economy
 from tests.support.node import in_a_thread, make_observer
-from tests.support.operations import affirm, cancel, leg, mint, pay, propose_settlement, title
+from tests.support.operations import affirm, cancel, hold, leg, mint, pay, propose_settlement, title
 from tests.unit.node.http.conftest import Served
 from tests.unit.waiting import wait_until
 
@@ -42,6 +44,7 @@ class Ledger(NamedTuple):
     chain: Chain
     node: Node
     api: Api
+    url: str
 
     def request(self, path: str) -> Any:
         self.node.progress.height = self.chain.state.height
@@ -69,7 +72,8 @@ class Ledger(NamedTuple):
 def serving(chain: Chain) -> Iterator[Ledger]:
     http = HttpConfig(port=free_port(1), trusted_clients=("127.0.0.1",), names={BOB: "=bob"})
     node = make_observer(chain, NodeConfig(http=http))
-    api = Api(f"http://127.0.0.1:{http.port}")
+    url = f"http://127.0.0.1:{http.port}"
+    api = Api(url)
 
     def is_listening() -> bool:
         with suppress(NoResponse):
@@ -78,7 +82,7 @@ def serving(chain: Chain) -> Iterator[Ledger]:
 
     with in_a_thread(server.serve(node)), closing(api):
         wait_until(is_listening)
-        yield Ledger(chain, node, api)
+        yield Ledger(chain, node, api, url)
 
 
 @pytest.fixture
@@ -128,6 +132,85 @@ def test_the_lines_of_a_settlement_name_it_and_the_other_party(ledger: Ledger) -
         ("lock", "-10", DAVE, delivered.hex()),
         ("delivery", "70", DAVE, delivered.hex()),
     ]
+
+    chain.propose("alice", propose_settlement(chain.until(3), *legs))
+    chain.expect_ok("alice", pay("bob", 1))
+    lines = ledger.items(f"accounts/{ALICE}/statement?order=asc")
+    assert not any(line["is_order"] for line in lines)
+    assert [(line["outcome"], line["description"]) for line in lines] == [
+        ("cancelled", "Locked in a settlement, then returned"),
+        ("cancelled", "Returned from a cancelled settlement"),
+        ("delivered", "Locked in a settlement, then delivered"),
+        ("delivered", "Delivered by a settlement"),
+        ("open", "Locked in a settlement, still locked"),
+        (None, None),
+    ]
+
+
+def test_the_lines_of_a_court_order_say_what_became_of_the_money(
+    ledger: Ledger, capsys: pytest.CaptureFixture[str]
+) -> None:
+    chain = ledger.chain
+
+    def place_hold(owner: str, asset: str) -> Digest:
+        order = hold(owner, 10, chain.until(), asset)
+        chain.expect_ok("police", order)
+        return settlement_id(address("police"), order)
+
+    def described(account: str, query: str = "") -> list[tuple[str, str, str]]:
+        """Return the order, outcome and description of each line, which JSON and CSV share."""
+        lines = ledger.items(f"accounts/{account}/statement?order=asc&{query}")
+        *rows, _end = ledger.rows(account, query)
+        assert {line["is_order"] for line in lines} == {True}
+        assert {row["is_order"] for row in rows} == {"true"}
+        fields = itemgetter("settlement", "outcome", "description")
+        assert list(map(fields, rows)) == list(map(fields, lines))
+        return list(map(fields, lines))
+
+    seized = place_hold("alice", MYR)
+    period = f"to_height={chain.state.height}"
+    assert described(ALICE) == [(seized.hex(), "open", "Held under a court order, still held")]
+    lifted = place_hold("bob", MYR)
+    expired = place_hold("bob", THB)
+    chain.expect_ok("police", cancel(lifted))
+    chain.blocks(SPAN_HEIGHTS)
+    chain.expect_ok("court", affirm(seized))
+    chain.expect_ok("bob", cancel(expired), time_ms=chain.until(2))
+
+    seizure = (seized.hex(), "delivered", "Held under a court order, then seized")
+    assert described(ALICE) == described(ALICE, period) == [seizure]
+    assert described(BOB) == [
+        (lifted.hex(), "cancelled", "Held under a court order, then returned"),
+        (expired.hex(), "cancelled", "Held under a court order, then returned"),
+        (lifted.hex(), "cancelled", "Returned: the court-ordered hold was lifted"),
+        (expired.hex(), "cancelled", "Returned: the court-ordered hold expired"),
+    ]
+    assert run(["account", "statement", ALICE, "--node", ledger.url]) == 0
+    assert "Held under a court order, then seized" in capsys.readouterr().out
+
+    # The beneficiary's line does not need the block that contained the order.
+    with write_batch(chain.store) as batch:
+        chain.chain.set_first_height(batch, Height(SPAN_HEIGHTS))
+    assert described(DAVE) == [(seized.hex(), "delivered", "Payout under a court order")]
+
+
+def test_a_payout_names_its_order_even_if_the_order_is_pruned(ledger: Ledger) -> None:
+    chain = ledger.chain
+    order = hold("alice", 10, chain.until(), MYR)
+    order_id = settlement_id(address("police"), order)
+    chain.expect_ok("police", order)
+    chain.blocks(SPAN_HEIGHTS)
+    chain.expect_ok("court", affirm(order_id))
+
+    def ended_orders() -> Any:
+        return ledger.items(f"history/settlement/{order_id.hex()}")[0]["ended_orders"]
+
+    agency = format_address(address("police"))
+    expected = {"agency": agency, "basis": order.basis, "until_ms": order.until_ms}
+    assert ended_orders() == {order_id.hex(): expected}
+    with write_batch(chain.store) as batch:
+        chain.chain.set_first_height(batch, Height(SPAN_HEIGHTS))
+    assert ended_orders() == {order_id.hex(): expected | {"agency": None, "basis": None}}
 
 
 def test_a_delivery_or_release_has_the_memo_of_the_proposal(ledger: Ledger) -> None:
