@@ -16,7 +16,7 @@ redirected to a file. With ``--yes``, the preview is still printed, so that it a
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -56,9 +56,19 @@ class Preview:
     """The heading of each section, and its values by label."""
     warnings: list[str] = field(default_factory=list)
     """Risks, and facts that could not be checked. They are printed just above the question."""
+    _implied: set[tuple[str, str]] = field(default_factory=set, init=False)
+    """The heading and label of each value that appears only in the JSON form."""
 
-    def add(self, heading: str, values: Mapping[str, object]) -> None:
-        """Append a section. Every value is shown, even an empty one."""
+    def add(self, heading: str, values: Mapping[str, object], implied: Iterable[str] = ()) -> None:
+        """Append a section.
+
+        Args:
+            heading: The section's heading.
+            values: The values by label. Even an empty value is shown.
+            implied: The labels of values that follow from the rest of the preview. These values
+                appear only in the JSON form.
+        """
+        self._implied.update((heading, label) for label in implied)
         self.sections.append((heading, {label: str(value) for label, value in values.items()}))
 
     def lines(self) -> list[tuple[str, str]]:
@@ -66,8 +76,13 @@ class Preview:
         lines = [(self.title, "bold")] if self.title else []
         for heading, values in self.sections:
             lines.append((heading, "bold"))
-            width = max(map(len, values), default=0)
-            lines += [(f"  {label.ljust(width)}  {value}", "") for label, value in values.items()]
+            rows = [
+                (label, value)
+                for label, value in values.items()
+                if (heading, label) not in self._implied
+            ]
+            width = max((len(label) for label, _ in rows), default=0)
+            lines += [(f"  {label.ljust(width)}  {value}", "") for label, value in rows]
         if self.fingerprint:
             lines.append((f"Fingerprint: {self.fingerprint}", "bold"))
         return lines

@@ -24,18 +24,19 @@ from ledger.instruments.settlements import (
     AffirmSettlement,
     CancelSettlement,
     ProposeSettlement,
+    Settlement,
     settlement_id,
 )
 from ledger.json_codec import base_type, field_types, to_json, union_members
 from ledger.operation import Operation
 from ledger.records import EMPTY_HOLDING, Holding, Record
 from ledger.registry import RECORDS
-from ledger.transaction import DecodedTransaction
+from ledger.transaction import DecodedTransaction, Transaction
 from ledger.values import Address, Amount, TimeMs, Wire, format_address, name_of, time_text
 from mbi.cli.common.base import Session
 from mbi.cli.common.confirm import Preview, change_text, fingerprint
-from mbi.cli.common.later_effects import add_later_effects
 from mbi.cli.common.node_view import NodeView
+from mbi.cli.common.summary import later_effects, summarize
 from mbi.cli.common.units import (
     PLAUSIBLE_TIMES_MS,
     asset_of,
@@ -51,6 +52,12 @@ NOTHING: Final = "none"
 """The text for a null value or an empty list."""
 _SHORT_PHRASE: Final = re.compile(r"(?=.{,40}$)\S+( \S+)*")
 """Matches a text of at most 40 characters whose words are separated by single spaces."""
+_LEG_FIELD: Final = re.compile(r"(terms\.)?legs\[\d+\]\.(giver|receiver|asset|amount)")
+"""Matches the paths of an operation's values that its summary shows."""
+_TERMS_FIELD: Final = re.compile(
+    r"(legs|witnesses|lock|until|is_order|proposal|hold\.(requested|document|basis))\b"
+)
+"""Matches the start of the paths at which a settlement's record repeats its terms."""
 
 
 def field_label(name: str) -> str:
@@ -175,7 +182,12 @@ def created_ids(operation: Operation, sender: Address | None) -> dict[str, str]:
 
 
 def add_operations(
-    preview: Preview, view: NodeView, operations: Sequence[Operation], sender: Address | None
+    preview: Preview,
+    view: NodeView,
+    operations: Sequence[Operation],
+    sender: Address | None,
+    *,
+    with_effects: bool = False,
 ) -> None:
     """Add one section for each operation to a preview.
 
@@ -184,13 +196,23 @@ def add_operations(
         view: Provides the decimals of assets and the terms of settlements.
         operations: All operations of a transaction.
         sender: The sender of the transaction, or None if that is not decided yet.
+        with_effects: Whether to put each operation's summary and later effects before it.
     """
     view.expect_assets(operations)
     view.expect_terms(operations, sender)
     for number, operation in enumerate(operations, start=1):
         heading = f"Operation {number} of {len(operations)}: {name_of(type(operation))}"
         created = {f"new {kind}": text for kind, text in created_ids(operation, sender).items()}
-        preview.add(heading, describe_operation(view, operation, sender) | created)
+        values = describe_operation(view, operation, sender) | created
+        implied: list[str] = []
+        actor = operation.source or sender
+        if with_effects and actor is not None:
+            if summary := summarize(view, operation, actor):
+                preview.add(f"Summary of operation {number} for {format_address(actor)}", summary)
+                implied = [path for path in values if _LEG_FIELD.fullmatch(path)]
+            if effects := later_effects(view, operation, actor):
+                preview.add(f"Later effects of operation {number}", effects)
+        preview.add(heading, values, implied)
 
 
 # --- Transactions ---------------------------------------------------------------------------------
@@ -202,6 +224,9 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
     transaction = decoded.transaction
     now_ms = view.now_ms()
     preview = Preview(f"Transaction {decoded.id.hex()}", fingerprint(decoded.id))
+    add_operations(preview, view, transaction.operations, transaction.sender, with_effects=True)
+    if not transaction.operations:
+        preview.add("No operations", {"effect": "gives up the idempotency key for ever"})
     network = f" ({view.status['network']})" if view.status else ""
     general = {
         "chain": view.chain_id.hex() + network,
@@ -215,10 +240,6 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
     }
     preview.add("General", general)
     preview.add("Signers", signature_states(decoded))
-    add_operations(preview, view, transaction.operations, transaction.sender)
-    if not transaction.operations:
-        preview.add("No operations", {"effect": "gives up the idempotency key for ever"})
-    add_later_effects(preview, view, transaction)
     _add_changes(preview, session, decoded)
     preview.warnings += _time_warnings(decoded, now_ms)
     return preview
@@ -268,8 +289,32 @@ def _add_changes(preview: Preview, session: Session, decoded: DecodedTransaction
         preview.warnings.append(
             f"the transaction would not succeed now, so no changes are shown: {reason}"
         )
+    shown_ids = _shown_settlements(view, decoded.transaction)
     for change in simulation["changes"]:
-        preview.add(*_describe_change(view, change))
+        heading, values = _describe_change(view, change)
+        is_settlement = RECORD_TYPES[change["type"]] is Settlement
+        if is_settlement and change["after"]["id"] in shown_ids:
+            preview.add(heading, values, _bookkeeping(change["after"], values))
+        else:
+            preview.add(heading, values)
+
+
+def _shown_settlements(view: NodeView, transaction: Transaction) -> set[str]:
+    """Return the ids of the settlements whose terms appear in the preview of a transaction."""
+    operations = (*transaction.operations, *view.terms_for(transaction.operations))
+    ids = (created_ids(operation, transaction.sender) for operation in operations)
+    return {created["settlement"] for created in ids if "settlement" in created}
+
+
+def _bookkeeping(settlement: Json, values: Mapping[str, str]) -> list[str]:
+    """Return the paths of the changes to a settlement that follow from its terms and outcome."""
+    if settlement["outcome"] != "open":
+        return [path for path in values if path != "outcome"]  # The record is cleared.
+    paths = [path for path, text in values.items() if _TERMS_FIELD.match(path) or text == NOTHING]
+    if settlement["is_order"]:
+        # A hold locks less than its terms say if the owner has less.
+        return [path for path in paths if path != "legs[1].amount"]
+    return paths
 
 
 def _describe_change(view: NodeView, change: Json) -> tuple[str, dict[str, str]]:

@@ -46,7 +46,6 @@ from mbi.cli.common.effects import (
     failure_text,
     request_simulation,
 )
-from mbi.cli.common.later_effects import add_later_effects
 from mbi.cli.common.units import parse_time, relative_time_text
 from mbi.cli.tx.files import UnsignedTransaction
 from mbi.errors import (
@@ -280,8 +279,8 @@ def send(
     else:
         # The user typed the operation, and needs to see only how the options were understood.
         summary = Preview()
-        add_operations(summary, session.view, draft.operations, unsigned.transaction.sender)
-        add_later_effects(summary, session.view, unsigned.transaction)
+        account = unsigned.transaction.sender
+        add_operations(summary, session.view, draft.operations, account, with_effects=True)
         summary.show(session.output)
     signed = signed_by(session, unsigned, keys)
     try:

@@ -160,6 +160,35 @@ def test_minor_units_reveal_false_decimals(net: Devnet, proxy: Proxy) -> None:
     assert f"Only the word of node {proxy.url}" in shown
 
 
+def test_the_exchange_comes_first_and_only_json_lists_the_cleared_record(net: Devnet) -> None:
+    alice, bob, carol = (net.account(name).address for name in ("alice", "bob", "carol"))
+    legs = leg(net, "alice", "bob", 1), leg(net, "bob", "alice", 2), leg(net, "bob", "carol", 3)
+    id_ = propose(net, "bob", *legs)
+    commands.mbi(f"tx build affirm_settlement --settlement {id_} --out draft.json")
+    result = commands.mbi("tx sign draft.json --from alice --yes --out signed.json --json")
+    assert [" ".join(line.split()) for line in result.err.splitlines()[1:6]] == [
+        f"Summary of operation 1 for {alice}",
+        f"gives in leg 1 0.01 issuer/MYR (1 minor units) to {bob}",
+        f"gets in leg 2 0.02 issuer/MYR (2 minor units) from {bob}",
+        f"others in leg 3 0.03 issuer/MYR (3 minor units) from {bob} to {carol}",
+        "Later effects of operation 1",
+    ]
+    assert "open -> delivered" in result.err
+    assert "-> none" not in result.err
+    record = json.loads(result.out)["preview"]["sections"][-1]["values"]
+    assert record["legs[3].receiver"] == f"{carol} -> none"
+
+
+def test_a_cancellation_shows_the_record_if_the_node_withholds_the_terms(
+    net: Devnet, proxy: Proxy
+) -> None:
+    id_ = propose(net, "bob", leg(net, "alice", "bob", 7))
+    cancel = f"tx op cancel_settlement --settlement {id_} --from alice --dry-run"
+    assert "cancels leg 1  0.07 issuer/MYR" in commands.mbi(cancel).err
+    lie(proxy, forget_terms)
+    assert "(7 minor units) -> none" in commands.mbi(cancel).err
+
+
 def test_every_offline_signer_sees_the_terms_in_the_file(net: Devnet) -> None:
     id_ = propose(net, "bob", leg(net, "alice", "bob", 123))
     commands.mbi(f"tx build affirm_settlement --settlement {id_} --source alice --out draft.json")
@@ -188,9 +217,13 @@ def test_a_hold_is_shown_with_the_most_that_it_can_pay(net: Devnet, payee: str) 
         basis="Act 613",
         until=net.now() + timedelta(days=1),
     )
+    net.key("gov-1-admin").save("gov-1-admin.pem")
+    options = f"--owner {payee} --asset {MYR} --amount 50 --beneficiary bob --second gov-2-admin"
+    trial = f"tx op order_hold --from gov-1-admin {options} --document {'ab' * 32} --until 1d"
+    assert "legs[1].amount  1.00 issuer/MYR" in commands.mbi(f"{trial} --dry-run").err
     id_ = net.account("gov-1-admin").send(order).settlement_id
     shown = commands.mbi(f"tx op affirm_settlement --settlement {id_} --from gov-2-admin", 2).err
-    assert "at most 50.00 issuer/MYR (5000 minor units)" in shown
+    assert "pays out  at most 50.00 issuer/MYR (5000 minor units)" in shown
     assert "Act 613" in shown
     hold = net.client.settlement(id_)
     assert hold is not None

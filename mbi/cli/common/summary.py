@@ -1,0 +1,133 @@
+"""Summarizes settlements and orders: who gives what to whom, and what happens later (ADR 0040).
+
+An operation on a settlement contains only an id, and a simulation shows only what a transaction
+changes at once. Some operations also allow another account to act later, without a further
+signature. These descriptions use only the operations and the checked terms of settlements, so they
+work offline, and a node cannot suppress them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ledger.instruments.freezes import LIFT_FREEZE, FreezeAccount
+from ledger.instruments.orders import OrderHold
+from ledger.instruments.settlements import (
+    AffirmSettlement,
+    CancelSettlement,
+    Leg,
+    ProposeSettlement,
+)
+from ledger.operation import Operation
+from ledger.values import TITLE_SEPARATOR, Address, format_address, time_text
+from mbi.cli.common.node_view import NodeView
+
+
+def summarize(view: NodeView, operation: Operation, actor: Address) -> dict[str, str]:
+    """Describe the amounts that a settlement or an order moves. Every leg is included.
+
+    Args:
+        view: Provides the decimals of assets and the terms of settlements.
+        operation: The operation.
+        actor: The account on whose behalf the operation runs.
+    """
+    match operation, _terms(view, operation):
+        case CancelSettlement(), ProposeSettlement() as terms:
+            legs = {
+                f"cancels leg {number}": _movement_text(view, leg)
+                for number, leg in enumerate(terms.legs, start=1)
+            }
+            return legs | {"refund": "each locked amount returns to its giver"}
+        case _, ProposeSettlement() as terms:
+            return dict(_exchange(view, actor, terms))
+        case CancelSettlement(), OrderHold() as order:
+            return {"returns": f"{_held_text(view, order)} to {format_address(order.owner)}"}
+        case AffirmSettlement(), OrderHold() as order:
+            route = f"from {format_address(order.owner)} to {format_address(order.beneficiary)}"
+            return {"pays out": f"{_held_text(view, order)} {route}"}
+        case _, OrderHold() as order:
+            return {"locks": f"{_held_text(view, order)} of {format_address(order.owner)}"}
+    return {}
+
+
+def _terms(view: NodeView, operation: Operation) -> Operation | None:
+    """Return the terms of the settlement that an operation names, or else the operation itself."""
+    if isinstance(operation, AffirmSettlement | CancelSettlement):
+        return view.terms(operation.settlement)
+    return operation
+
+
+def _exchange(
+    view: NodeView, actor: Address, terms: ProposeSettlement
+) -> Iterator[tuple[str, str]]:
+    """Yield a label and a text for each leg, from the point of view of the acting account."""
+    for number, leg in enumerate(terms.legs, start=1):
+        amount = view.amount_text(leg.amount, leg.asset)
+        if leg.giver == actor:
+            yield f"gives in leg {number}", f"{amount} to {format_address(leg.receiver)}"
+        elif leg.receiver == actor:
+            yield f"gets in leg {number}", f"{amount} from {format_address(leg.giver)}"
+        else:
+            yield f"others in leg {number}", _movement_text(view, leg)
+
+
+def _movement_text(view: NodeView, leg: Leg) -> str:
+    amount = view.amount_text(leg.amount, leg.asset)
+    return f"{amount} from {format_address(leg.giver)} to {format_address(leg.receiver)}"
+
+
+def _held_text(view: NodeView, order: OrderHold) -> str:
+    return f"at most {view.amount_text(order.amount, order.asset)}"
+
+
+def later_effects(view: NodeView, operation: Operation, actor: Address) -> dict[str, str]:
+    """Describe what can happen after the transaction. The arguments are those of `summarize`."""
+    match operation, _terms(view, operation):
+        case ProposeSettlement() as terms, _ if not _gives(actor, terms):
+            return {"delivery": _delivery_text(terms)}  # Only a giver affirms by proposing.
+        case ProposeSettlement() | AffirmSettlement(secret=None), ProposeSettlement() as terms:
+            return dict(_affirmation_effects(actor, terms))
+        case OrderHold() as order, _:
+            payout_text = (
+                f"until {time_text(order.until_ms)}, the agency of "
+                f"{format_address(order.second)} alone can pay the locked amount to "
+                f"{format_address(order.beneficiary)}"
+            )
+            return {"payout": payout_text}
+        case FreezeAccount() as freeze, _ if freeze.second and freeze.until_ms != LIFT_FREEZE:
+            cancel_text = (
+                "during the freeze, any single agency can cancel the settlements in which "
+                f"{format_address(freeze.account)} gives"
+            )
+            return {"settlements": cancel_text}
+    return {}
+
+
+def _delivery_text(terms: ProposeSettlement) -> str:
+    condition = "the secret is revealed" if terms.lock else "all givers and witnesses have affirmed"
+    until = time_text(terms.until_ms)
+    return f"all legs are delivered as soon as {condition}, at the latest on {until}"
+
+
+def _gives(account: Address, terms: ProposeSettlement) -> bool:
+    return any(leg.giver == account for leg in terms.legs)
+
+
+def _affirmation_effects(actor: Address, terms: ProposeSettlement) -> Iterator[tuple[str, str]]:
+    """Yield a label and a text for each consequence of affirming an exchange."""
+    account = format_address(actor)
+    yield "delivery", _delivery_text(terms)
+    if _gives(actor, terms):
+        lock_text = (
+            "what this account gives is locked until then; once all givers have affirmed, it "
+            "cannot cancel alone before the expiry"
+        )
+        yield "locked", lock_text
+    titles = dict.fromkeys(leg.asset for leg in terms.legs if TITLE_SEPARATOR in leg.asset)
+    if actor in terms.witnesses and titles:
+        charge_text = (
+            f"delivery removes every charge, such as a mortgage, that {account} holds on "
+            f"{' and '.join(titles)}, whether or not the legs repay the debt"
+        )
+        yield "charges", charge_text
+        yield "caveats", f"the caveats that {account} holds do not prevent this delivery"
