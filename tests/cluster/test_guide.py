@@ -96,7 +96,7 @@ def test_cosigner_sees_a_hidden_payment_with_balances_before_and_after() -> None
     mbi("tx sign draft.json --from alice --cosigner cosigner --yes --out partial.json")
     shown = " ".join(mbi("tx sign partial.json --from cosigner", 2).err.split())
     change = "100.00 issuer/MYR (10000 minor units) -> 40.00 issuer/MYR (4000 minor units)"
-    assert f"{mary['address']} issuer/MYR amount {change}" in shown
+    assert f"{mary['address']} <cosigner> issuer/MYR amount {change}" in shown
 
 
 def test_failed_payroll_names_the_operation_and_the_account() -> None:

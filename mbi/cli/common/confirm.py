@@ -15,6 +15,7 @@ redirected to a file. With ``--yes``, the preview is still printed, so that it a
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -29,6 +30,9 @@ FINGERPRINT_BYTES: Final = 16
 """Length of a fingerprint, the short hash by which people check that they see the same document.
 A dishonest author needs about 2**64 attempts to find two documents with the same fingerprint. With
 half of this length, the search would be feasible on a laptop."""
+
+_WORD_OR_QUOTATION: Final = re.compile(r'\w+|"(?:[^"\\]|\\.)*"')
+"""Matches a word, such as an address, or a whole text in quotes, such as a memo."""
 
 YES_OPTION: Final = click.Option(
     ["--yes", "-y"], is_flag=True, help="Do not ask for confirmation. Scripts need this option."
@@ -56,6 +60,8 @@ class Preview:
     """The heading of each section, and its values by label."""
     warnings: list[str] = field(default_factory=list)
     """Risks, and facts that could not be checked. They are printed just above the question."""
+    key_names: Mapping[str, str] = field(default_factory=dict)
+    """The names of the user's key files, by address and by public key in hex."""
     _implied: set[tuple[str, str]] = field(default_factory=set, init=False)
     """The heading and label of each value that appears only in the JSON form."""
 
@@ -73,11 +79,11 @@ class Preview:
 
     def lines(self) -> list[tuple[str, str]]:
         """Return the text and the style of each line, without the warnings."""
-        lines = [(self.title, "bold")] if self.title else []
+        lines = [(self._with_names(self.title), "bold")] if self.title else []
         for heading, values in self.sections:
-            lines.append((heading, "bold"))
+            lines.append((self._with_names(heading), "bold"))
             rows = [
-                (label, value)
+                (self._with_names(label), self._with_names(value))
                 for label, value in values.items()
                 if (heading, label) not in self._implied
             ]
@@ -87,12 +93,28 @@ class Preview:
             lines.append((f"Fingerprint: {self.fingerprint}", "bold"))
         return lines
 
+    def _with_names(self, text: str) -> str:
+        """Put ``<NAME>`` after each of the user's addresses and keys, except within quotes.
+
+        Every other ``<`` is escaped, so that neither a node nor an author can supply a name.
+        """
+
+        def add_name(match: re.Match[str]) -> str:
+            name = self.key_names.get(match[0])
+            return f"{match[0]} <{name}>" if name else match[0]
+
+        return _WORD_OR_QUOTATION.sub(add_name, text.replace("<", "\\u003c"))
+
     def show(self, output: Output) -> None:
         """Print the preview to stderr."""
         for text, style in self.lines():
             output.note(text, style)
+        self.show_warnings(output)
+
+    def show_warnings(self, output: Output) -> None:
+        """Print only the warnings to stderr."""
         for warning in self.warnings:
-            output.warn(warning)
+            output.warn(self._with_names(warning))
 
     def to_json(self) -> dict[str, Any]:
         """Return the preview as a JSON object, for the output of a command with ``--json``."""

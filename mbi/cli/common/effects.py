@@ -224,6 +224,7 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
     transaction = decoded.transaction
     now_ms = view.now_ms()
     preview = Preview(f"Transaction {decoded.id.hex()}", fingerprint(decoded.id))
+    preview.key_names = session.keys.names()
     add_operations(preview, view, transaction.operations, transaction.sender, with_effects=True)
     if not transaction.operations:
         preview.add("No operations", {"effect": "gives up the idempotency key for ever"})

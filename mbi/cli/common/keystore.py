@@ -7,6 +7,7 @@ arguments and environment variables, and shells save them in their history.
 
 from __future__ import annotations
 
+import contextlib
 import re
 import sys
 from pathlib import Path
@@ -109,6 +110,26 @@ class KeyStore:
     def address(self, name: str) -> str:
         """Compute the address of this key's default single-key account, which may not exist yet."""
         return format_address(address_of(self.open(name).public_key))
+
+    def names(self) -> dict[str, str]:
+        """Return the name of each key in the directory, by its address and its public key in hex.
+
+        This never prompts, so it omits an encrypted key that has not been opened.
+        """
+        names: dict[str, str] = {}
+        with contextlib.suppress(UsageError):  # The user may have no home directory.
+            for path in self.paths():
+                if _KEY_NAME.fullmatch(path.stem) and (key := self._open_without_prompt(path)):
+                    names[format_address(address_of(key.public_key))] = path.stem
+                    names[key.public_key.hex()] = path.stem
+        return names
+
+    def _open_without_prompt(self, path: Path) -> SigningKey | None:
+        try:
+            is_locked = path not in self._keys and is_encrypted(path)
+            return None if is_locked else self.open(str(path))
+        except KeyFileError:
+            return None
 
     def add(self, name: str, seed: bytes, *, is_encrypted: bool) -> Path:
         """Write a new key file. An existing file is never overwritten.

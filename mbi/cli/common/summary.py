@@ -119,7 +119,7 @@ def _affirmation_effects(actor: Address, terms: ProposeSettlement) -> Iterator[t
     yield "delivery", _delivery_text(terms)
     if _gives(actor, terms):
         lock_text = (
-            "what this account gives is locked until then; once all givers have affirmed, it "
+            "what the acting account gives is locked until then; once all givers have affirmed, it "
             "cannot cancel alone before the expiry"
         )
         yield "locked", lock_text

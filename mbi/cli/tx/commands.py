@@ -500,8 +500,7 @@ def _print_as_result(session: Session, preview: Preview) -> None:
     """Print a preview to stdout. ``Preview.show`` uses stderr, because it precedes a prompt."""
     for text, style in preview.lines():
         session.output.text(text, style)
-    for warning in preview.warnings:
-        session.output.warn(warning)
+    preview.show_warnings(session.output)
 
 
 # --- Commands for transaction ids -----------------------------------------------------------------

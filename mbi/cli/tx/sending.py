@@ -278,7 +278,7 @@ def send(
         confirm("Sign and submit this transaction?", yes=yes)
     else:
         # The user typed the operation, and needs to see only how the options were understood.
-        summary = Preview()
+        summary = Preview(key_names=session.keys.names())
         account = unsigned.transaction.sender
         add_operations(summary, session.view, draft.operations, account, with_effects=True)
         summary.show(session.output)

@@ -167,10 +167,10 @@ def test_the_exchange_comes_first_and_only_json_lists_the_cleared_record(net: De
     commands.mbi(f"tx build affirm_settlement --settlement {id_} --out draft.json")
     result = commands.mbi("tx sign draft.json --from alice --yes --out signed.json --json")
     assert [" ".join(line.split()) for line in result.err.splitlines()[1:6]] == [
-        f"Summary of operation 1 for {alice}",
-        f"gives in leg 1 0.01 issuer/MYR (1 minor units) to {bob}",
-        f"gets in leg 2 0.02 issuer/MYR (2 minor units) from {bob}",
-        f"others in leg 3 0.03 issuer/MYR (3 minor units) from {bob} to {carol}",
+        f"Summary of operation 1 for {alice} <alice>",
+        f"gives in leg 1 0.01 issuer/MYR (1 minor units) to {bob} <bob>",
+        f"gets in leg 2 0.02 issuer/MYR (2 minor units) from {bob} <bob>",
+        f"others in leg 3 0.03 issuer/MYR (3 minor units) from {bob} <bob> to {carol} <carol>",
         "Later effects of operation 1",
     ]
     assert "open -> delivered" in result.err
@@ -270,7 +270,8 @@ def test_a_witness_that_is_not_the_last_to_affirm_is_told_that_it_loses_its_char
     legs = leg(net, "alice", "bob", 1, title), leg(net, "bob", "alice", 100)
     id_ = propose(net, "alice", *legs, witnesses=[carol.address])
     commands.mbi(f"tx build affirm_settlement --settlement {id_} --out draft.json")
-    warning = f"removes every charge, such as a mortgage, that {carol.address} holds on {title}"
+    holder = f"{carol.address} <carol>"
+    warning = f"removes every charge, such as a mortgage, that {holder} holds on {title}"
     for where in ("", f"--chain-id {net.client.chain_id()} {NO_NODE}"):
         assert warning in commands.mbi(f"tx sign draft.json --from carol {where}", 2).err
     shown_to_buyer = commands.mbi("tx sign draft.json --from bob", 2).err
