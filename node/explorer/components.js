@@ -35,7 +35,7 @@ export function Amount({ amount, asset, decimals, titleShares = {} }) {
 export function AssetLink({ id }) {
   const end = id.indexOf(isTitle(id) ? ":" : "/") + 1;
   const issuer = html`<span class="issuer">${id.slice(0, end)}</span>`;
-  return html`<a class="asset" href=${assetPath(id)}>${issuer}<span>${id.slice(end)}</span></a>`;
+  return html`<a class="asset" href=${assetPath(id)}>${issuer}${id.slice(end)}</a>`;
 }
 
 /** A short label that follows a heading. `tone` is "good", "bad" or "", and also sets its marker. */

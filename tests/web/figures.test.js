@@ -181,7 +181,7 @@ test("a duplicate is neither final nor failed, and links to its original", async
     assert.equal(await link.getAttribute("href"), `tx/${original.id}`);
   }
   const text = await waitForText(page, /in its block/);
-  assert.match(text, /^Duplicate .*Do not sign it again/);
+  assert.match(text, /to bob Duplicate .*Do not sign it again/);
   assert.doesNotMatch(text, /final|fail|error|sign a new/i);
   await assertAccessible(page);
   await page.close();
