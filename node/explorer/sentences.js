@@ -13,7 +13,6 @@ const SETTLEMENT_OPERATIONS = ["propose_settlement", "affirm_settlement", "cance
 // --- Parts of sentences --------------------------------------------------------------------------
 
 const settlementLink = (id, text = "a settlement") => html`<a href="settlement/${id}">${text}</a>`;
-const orderLink = (id) => settlementLink(id, "a court order");
 
 function account(address) {
   return ({ parties }) => html`<${Account} address=${address} parties=${parties} />`;
@@ -171,10 +170,9 @@ const isProposal = (operation) => operation.type === "propose_settlement";
 /** Return the account for which an operation acts. */
 export const actorOf = (operation, transaction) => operation?.source ?? transaction.sender;
 
-/** Return the address if its account signed the transaction, or else null. */
-function ifSigned(address, { sender, co_signers: coSigners }) {
-  return address === sender || coSigners.includes(address) ? address : null;
-}
+/** Return the address if it is a second agency that signed the transaction, or else null. */
+const ifSigned = (address, transaction) =>
+  transaction.second_agencies.includes(address) ? address : null;
 
 /** Return the operation of one of the `types` that added or removed the event's charge or caveat. */
 function operationOnTitle(event, transaction, ...types) {
@@ -191,9 +189,11 @@ function describeEncumbrance(event, transaction) {
     const registrar = account(actorOf(operation, transaction));
     return [registrar, "entered a caveat", "on", title, "in favour of", account(event.holder)];
   }
-  const owners = (operation?.owners ?? []).filter((owner) => ifSigned(owner, transaction));
-  if (owners.length === 0) return [account(event.holder), "took a charge", "on", title];
-  return [accounts(...owners), "granted a charge", "on", title, "to", account(event.holder)];
+  const holder = account(event.holder);
+  // A list of several owners can include accounts that own nothing and did not sign.
+  if (operation?.owners.length !== 1)
+    return [holder, "took a charge", "on", title, "with the consent of all its owners"];
+  return [account(operation.owners[0]), "granted a charge", "on", title, "to", holder];
 }
 
 /** The event does not say whether it was a charge or a caveat, or who removed it. */
@@ -249,10 +249,11 @@ function describeEnd(event, transaction) {
   const refund = legs.length > 0 ? [",", "which returned", ...returns] : [];
   if (!order) return [account(actor), "cancelled", settlementLink(id), ...refund];
   // Anyone can end an expired hold, so that is not a decision of an agency.
+  const hold = settlementLink(id, "a court-ordered hold");
   if (order.until_ms < transaction.time_ms)
-    return [account(actor), "ended the expired hold", "under", orderLink(id), ...refund];
+    return [account(actor), "ended", hold, "after its expiry", ...refund];
   const agencies = accounts(actor, ifSigned(operation.second, transaction));
-  return [agencies, "lifted the hold", "under", orderLink(id), ...refund];
+  return [agencies, "lifted", hold, ...refund];
 }
 
 function describeSeizure(leg, order, confirmingAgency) {
@@ -263,29 +264,35 @@ function describeSeizure(leg, order, confirmingAgency) {
     "from",
     account(leg.giver),
     "under",
-    orderLink(leg.settlement),
-    ...(leg.to === order.agency ? [] : [",", "in favour of", account(leg.to)]),
+    settlementLink(leg.settlement, "a court order"),
+    ",",
+    "and paid it to",
+    account(leg.to),
   ];
+}
+
+/** Describe the charges and caveats that a transaction removed from the titles that it delivered. */
+function describeDischargesOf(legs, transaction) {
+  const isDischargeOfLeg = ({ type, asset }) =>
+    type === "title_discharged" && legs.some((leg) => leg.asset === asset);
+  return transaction.events.filter(isDischargeOfLeg).flatMap((event) => {
+    if (operationOnTitle(event, transaction, "discharge_title"))
+      return [",", "and", ...describeDischarge(event, transaction)];
+    // Without an operation, the delivery itself removed the charge of a witness.
+    return [",", "which discharged the charge of", account(event.holder)];
+  });
 }
 
 function describeDelivery(legs, transaction) {
   const [first] = legs;
-  // A delivery removes the charges that its witnesses hold.
-  const isDischargeOfLeg = ({ type, asset }) =>
-    type === "title_discharged" && legs.some((leg) => leg.asset === asset);
-  const creditors = transaction.events
-    .filter(isDischargeOfLeg)
-    .filter((event) => !operationOnTitle(event, transaction, "discharge_title"))
-    .map((event) => event.holder);
-  const discharge =
-    creditors.length > 0 ? [",", "which discharged the charge of", accounts(...creditors)] : [];
+  const discharges = describeDischargesOf(legs, transaction);
   if (legs.length === 1) {
     const origin = ["from", account(first.giver), "in", settlementLink(first.settlement)];
-    return [account(first.to), "received", amount(first), ...origin, ...discharge];
+    return [account(first.to), "received", amount(first), ...origin, ...discharges];
   }
   const transfers = listTransfers(legs, (leg) => describeTransfer(leg, leg.to));
   const delivery = [settlementLink(first.settlement, "A settlement"), "delivered", ...transfers];
-  return [...(describePurchase(legs, transaction.decimals) ?? delivery), ...discharge];
+  return [...(describePurchase(legs, transaction.decimals) ?? delivery), ...discharges];
 }
 
 /**
@@ -376,13 +383,16 @@ const AUXILIARY_VERBS = { pending: "is waiting to", finalized: "did" };
  * operations gives up its idempotency key.
  */
 function describeRequest(transaction) {
-  const { status, operations } = transaction;
+  const { status, operations, sender } = transaction;
   const operation = operations[transaction.operation_index ?? 0];
-  const subject = account(actorOf(operation, transaction));
+  const subject = account(sender);
   const key = `the idempotency key “${transaction.idempotency_key}”`;
   if (!operation && status === "finalized") return [subject, "gave up", key];
 
   const phrase = operation ? OPERATION_PHRASES[operation.type](operation) : ["give up", key];
+  // Anyone can name any account as the source. Only success shows that the account has signed.
+  const source = actorOf(operation, transaction);
+  if (source !== sender) phrase.push("in the name of", account(source));
   if (status === "duplicate") {
     const original = html`<a href="tx/${transaction.original_id}">an earlier request</a>`;
     return [subject, "sent a duplicate", "of", original, "to", ...phrase];
@@ -408,7 +418,12 @@ function countOtherOperations(event, transaction) {
     event?.type === "delivered" &&
     transaction.events.every(({ settlement }) => !settlement || settlement === event.settlement);
   if (!isAboutOneSettlement) return operations.length - 1;
-  return operations.filter(({ type }) => !SETTLEMENT_OPERATIONS.includes(type)).length;
+  const isDelivered = transaction.events.some(({ outcome }) => outcome === "delivered");
+  const isTrade = isDelivered && !(event.settlement in transaction.ended_orders);
+  const titles = isTrade ? eventsLike(event, transaction).map((leg) => leg.asset) : [];
+  const isDescribed = ({ type, title }) =>
+    SETTLEMENT_OPERATIONS.includes(type) || (type === "discharge_title" && titles.includes(title));
+  return operations.filter((operation) => !isDescribed(operation)).length;
 }
 
 /** Render the parts of a sentence. If `href` is given, the verb links to it. */

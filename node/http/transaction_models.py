@@ -16,12 +16,18 @@ from msgspec import Struct, field
 from ledger.errors import InvariantViolation
 from ledger.execution import find_original
 from ledger.idempotency import IdempotencyConflict, IdempotencyDuplicate, used_key_error
+from ledger.instruments.freezes import FreezeAccount, RecoverAccount
 from ledger.instruments.orders import OrderHold
-from ledger.instruments.settlements import Settlement, SettlementEnded, settlement_id
-from ledger.instruments.titles import ChargeTitle
+from ledger.instruments.settlements import (
+    CancelSettlement,
+    Settlement,
+    SettlementEnded,
+    settlement_id,
+)
+from ledger.instruments.titles import ChargeTitle, DischargeTitle
 from ledger.json_codec import field_types, union_members
 from ledger.movements import movements
-from ledger.records import signed_weight
+from ledger.records import AssetClass, signed_weight
 from ledger.registry import AnyEvent, AnyOperation, event_accounts
 from ledger.transaction import (
     NO_OPERATION,
@@ -30,6 +36,7 @@ from ledger.transaction import (
     Receipt,
     decode_transaction,
 )
+from ledger.transaction import Transaction as SignedTransaction
 from ledger.values import (
     TITLE_SEPARATOR,
     Address,
@@ -138,9 +145,10 @@ class Transaction(Outcome):
     time_ms: TimeMs | None = None
     """The time of the block that contains the transaction."""
     sender: Address | None = None
-    co_signers: tuple[Address, ...] = ()
-    """The other accounts in `parties` that signed, such as a second agency. This is judged by the
-    keys that the accounts have now, so an account that has since replaced its keys is missing."""
+    second_agencies: tuple[Address, ...] = ()
+    """The agencies that signed a successful transaction as the `second` of an operation. For
+    placing and lifting a hold, this is judged by the keys that the agency has now, so an agency
+    that has since replaced its keys is missing."""
     memo: str | None = None
     """Public text that the sender attached."""
     idempotency_key: str | None = None
@@ -304,7 +312,7 @@ def content_fields(
     asset_ids = list(_field_values([*body.operations, *events], AssetField))
     return {
         "sender": body.sender,
-        "co_signers": _co_signers(node, decoded, addresses),
+        "second_agencies": _second_agencies(node, body) if events else (),
         "memo": body.memo or None,
         "idempotency_key": body.idempotency_key or None,
         "until_ms": body.until_ms,
@@ -334,16 +342,27 @@ def _involved_accounts(
     return addresses + [organisation.admin for organisation in organisations if organisation]
 
 
-def _co_signers(
-    node: Node, decoded: DecodedTransaction, addresses: Iterable[Address]
-) -> tuple[Address, ...]:
-    body = decoded.transaction
-    others = [address for address in dict.fromkeys(addresses) if address != body.sender]
-    return tuple(
-        account.address
-        for account in map(node.state.account, others)
-        if account and signed_weight(account, body.signers) >= account.transfer_threshold
-    )
+def _second_agencies(node: Node, body: SignedTransaction) -> tuple[Address, ...]:
+    """Return the second agencies that signed a transaction, which must have succeeded."""
+    agencies = []
+    for operation in body.operations:
+        match operation:
+            case FreezeAccount() | RecoverAccount() | DischargeTitle() if operation.second:
+                agencies.append(operation.second)  # These operations fail unless it signs.
+            case OrderHold() | CancelSettlement() if operation.second:
+                if _has_agency_signed(node, operation.second, body):
+                    agencies.append(operation.second)
+    return tuple(dict.fromkeys(agencies))
+
+
+def _has_agency_signed(node: Node, address: Address, body: SignedTransaction) -> bool:
+    # Only an agency counts, because any account can add a signer's public key to its own later.
+    account = node.state.account(address)
+    organisation = account and node.state.organisation(account.organisation)
+    if not account or not organisation or organisation.admin != address:
+        return False
+    is_agency = AssetClass.ENFORCEMENT in organisation.powers
+    return is_agency and signed_weight(account, body.signers) >= account.admin_threshold
 
 
 def _title_shares(node: Node, asset_ids: Iterable[str]) -> dict[str, Amount]:

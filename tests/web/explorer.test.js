@@ -245,7 +245,8 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   const { heading, text, links } = await readLatestTransaction();
   assert.equal(
     heading,
-    "Financial regulator and Land office seized 50.00 issuer/MYR from bob under a court order",
+    "Financial regulator and Land office seized 50.00 issuer/MYR from bob under a court order, " +
+      "and paid it to Financial regulator",
   );
   assert.match(text, /Sent by Land office Court order .* by Financial regulator Legal basis Act-613/);
   assert.ok(links.includes(`/settlement/${id}`));
@@ -274,7 +275,7 @@ test("a lifted hold names the second agency only if it signed", async () => {
     sendOperation(`cancel_settlement ${signers} --settlement ${id} --second gov-2-admin --yes`);
     return readLatestTransaction();
   };
-  const rest = "lifted the hold under a court order, which returned 7.00 issuer/MYR to carol";
+  const rest = "lifted a court-ordered hold, which returned 7.00 issuer/MYR to carol";
   const alone = await lift("--from gov-1-admin", "File-1");
   assert.equal(alone.heading, `Financial regulator ${rest}`);
   assert.doesNotMatch(alone.text, /Also signed/);
@@ -319,6 +320,16 @@ test("a transaction's page names the other accounts that it acted for", async ()
   const { heading, text } = await readLatestTransaction();
   assert.equal(heading, "bob paid 1.00 issuer/MYR to carol");
   assert.match(text, /Sent by alice .* Acting for bob/);
+});
+
+test("an agency is not shown as the author of an order that only names it", async () => {
+  const [alice, bob] = accounts;
+  const { admin } = await new Client(nodeUrl).request("/v1/organisations/gov-1");
+  const order = { document: "d".repeat(64), basis: "Forged", until_ms: Date.now() + 600_000 };
+  await send(alice, { type: "freeze_account", source: admin, account: bob.address, ...order });
+  const { heading, text } = await readLatestTransaction();
+  assert.equal(heading, "alice could not freeze the account of bob in the name of Financial regulator");
+  assert.doesNotMatch(text, /Acting for|Legal basis/);
 });
 
 test("freezes and recoveries are shown on the account's page and in the log of orders", async () => {

@@ -34,7 +34,7 @@ const SENTENCES = {
   organisation_registered: "regulator admitted admin",
   licence_set: "regulator granted a licence (land) to organisation",
   title_registered: "registrar registered bank/MYR",
-  title_encumbered: "holder took a charge on bank/MYR",
+  title_encumbered: "holder took a charge on bank/MYR with the consent of all its owners",
   title_discharged: "sender removed the caveat of holder on bank/MYR",
   anchored: "account recorded the document “reference”",
   hold_ordered: "agency ordered a hold on assets of owner",
@@ -53,7 +53,7 @@ function summarize(events, operation = "propose_settlement") {
   // A delivery never comes without the end of its settlement.
   if (events.some(({ type }) => type === "delivered"))
     events.unshift({ ...example("events", "settlement_ended"), outcome: "delivered" });
-  const defaults = { sender: "sender", co_signers: [], title_shares: {}, ended_orders: {} };
+  const defaults = { sender: "sender", second_agencies: [], title_shares: {}, ended_orders: {} };
   return page.evaluate(async (transaction) => {
     const { html, render } = await import("/explorer/vendor/preact-htm.js");
     const { Sentence } = await import("/explorer/sentences.js");
@@ -71,7 +71,17 @@ test("every event type has its sentence", async () => {
 
 test("every operation has a sentence when it fails", async () => {
   for (const type of Object.keys(schema.operations))
-    assert.match(await summarize([], type), /^source could not (?!.*undefined)/);
+    assert.match(await summarize([], type), /^sender could not (?!.*undefined).* in the name of source$/);
+});
+
+test("a sale names the charge that its delivery removed", async () => {
+  const title = { asset: "gov/LAND:1", amount: "1" };
+  const sale = { ...example("events", "delivered"), ...title, giver: "alice", to: "bob" };
+  const discharge = { ...example("events", "title_discharged"), ...title, holder: "bank" };
+  assert.equal(
+    await summarize([discharge, sale]),
+    "bob received 1 share of the title gov/LAND:1 from alice in a settlement, which discharged the charge of bank",
+  );
 });
 
 test("a leading anchor is not hidden", async () => {

@@ -1,8 +1,8 @@
 // The list of all assets and registers, with the first titles of each register.
 import { html } from "../vendor/preact-htm.js";
 import { usePagedList, useResource } from "../api.js";
-import { AssetLink, ListEnd, LoadingOrError, Section, Table } from "../components.js";
-import { REGISTER_CLASSES, assetPath, formatAmount, formatClass } from "../format.js";
+import { ListEnd, LoadingOrError, Section, Table } from "../components.js";
+import { REGISTER_CLASSES, assetPath, formatAmount, formatClass, titleReference } from "../format.js";
 import { useRefreshKey } from "../live.js";
 
 const COLUMNS = ["Name", "Class", "Total supply or titles"];
@@ -45,7 +45,7 @@ function FirstTitles({ register, refreshKey }) {
   if (!page) return null;
   if (page.items.length === 0) return "no titles";
   return html`<ul>
-    ${page.items.map(({ id }) => html`<li><${AssetLink} id=${id} /></li>`)}
+    ${page.items.map(({ id }) => html`<li><a href=${assetPath(id)}>${titleReference(id)}</a></li>`)}
     ${page.next_cursor && html`<li><a class="muted" href=${assetPath(register)}>All titles</a></li>`}
   </ul>`;
 }

@@ -148,7 +148,8 @@ function Approvals({ settlement, parties }) {
   function roleOf(address) {
     if (!settlement.is_order)
       return consentingGivers(settlement).includes(address) ? "gives assets" : "witness";
-    return settlement.waiting.includes(address) ? "must approve the payout" : "ordered the hold";
+    if (!settlement.waiting.includes(address)) return "ordered the hold";
+    return settlement.hold.is_joint ? "signed the hold, but not the payout" : "decides on the payout";
   }
   function renderApprover(address) {
     const hasAgreed = !settlement.waiting.includes(address);

@@ -40,7 +40,6 @@ const STATUSES = {
   rejected: { tone: "bad", label: "Rejected" },
 };
 
-const JOINT_OPERATIONS = ["freeze_account", "recover_account", "discharge_title"];
 /** What the two operations of a settlement mean when the settlement is a court order. */
 const ORDER_ACTIONS = {
   affirm_settlement: "approves the payout of the court order",
@@ -226,11 +225,8 @@ function Certification({ block, network }) {
 function Authority({ transaction }) {
   const { sender, operations, events, parties } = transaction;
   const actors = operations.map((operation) => actorOf(operation, transaction));
-  // These operations succeed only if their second agency signs, even if it has new keys by now.
-  const agencies = operations
-    .filter(({ type }) => events.length > 0 && JOINT_OPERATIONS.includes(type))
-    .map((operation) => operation.second);
-  const coSigners = [...transaction.co_signers, ...agencies.filter(Boolean)];
+  // Without success, the sources and the legal basis are only what the sender wrote.
+  const hasSucceeded = transaction.status === "finalized";
   const accountRows = (label, addresses, ...omitted) =>
     [...new Set(addresses)]
       .filter((address) => !omitted.includes(address))
@@ -238,11 +234,11 @@ function Authority({ transaction }) {
   const settlementIds = [...operations, ...events].map((item) => item.settlement).filter(Boolean);
   const bases = [...operations, ...Object.values(transaction.ended_orders)]
     .map((order) => order.basis)
-    .filter((basis) => typeof basis === "string");
+    .filter((basis) => hasSucceeded && typeof basis === "string");
   const rows = [
     ...accountRows("Sent by", [sender]),
-    ...accountRows("Acting for", actors, sender),
-    ...accountRows("Also signed by", coSigners, sender, ...actors),
+    ...accountRows(hasSucceeded ? "Acting for" : "Claims to act for", actors, sender),
+    ...accountRows("Also signed by", transaction.second_agencies, sender, ...actors),
     ...[...new Set(settlementIds)].map((id) => settlementRow(id, transaction)),
     ...[...new Set(bases)].map((basis) => ["Legal basis", formatBasis(basis)]),
     ...events
@@ -256,7 +252,7 @@ function Authority({ transaction }) {
 function NamedAccount({ address, parties }) {
   const { name, organisation_name: sponsor } = parties[address] ?? {};
   return html`<${Account} address=${address} parties=${parties} />
-    ${name !== sponsor && html` <span class="muted">(sponsored by ${sponsor})</span>`}`;
+    ${name !== sponsor && html` <span class="muted">(an account at ${sponsor})</span>`}`;
 }
 
 function settlementRow(id, { events, parties, ended_orders: endedOrders }) {
@@ -303,14 +299,17 @@ function BalanceChanges({ transaction }) {
 
 function Operations({ transaction }) {
   if (transaction.operations.length === 0) return null;
+  const hadNoEffect = ["failed", "duplicate"].includes(transaction.status);
   function renderOperation(operation, index) {
+    const hasFailed = index === transaction.operation_index;
     const isAboutOrder = operation.settlement in transaction.ended_orders;
     return html`<li>
       <details>
         <summary>
           ${capitalize(operation.type.replaceAll("_", " "))}${" "}
           ${isAboutOrder && html`<span class="muted">(${ORDER_ACTIONS[operation.type]})</span>`}
-          ${index === transaction.operation_index && html`<${StatusLabel} tone="bad">Failed<//>`}
+          ${hasFailed && html`<${StatusLabel} tone="bad">Failed<//>`}
+          ${!hasFailed && hadNoEffect && html`<${StatusLabel}>No effect<//>`}
         </summary>
         <${Fields} record=${operation} transaction=${transaction} />
       </details>

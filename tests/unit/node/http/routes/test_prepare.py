@@ -81,7 +81,7 @@ def test_idempotency_key_pays_once_and_leads_to_the_payment(served: Served, key:
     assert (used["request_hash"], used["is_given_up"]) == (expected_hash.hex(), False)
     statement = f"/v1/accounts/{alice}/statement"
     assert served.api.get(statement)["items"][0]["idempotency_key"] == key
-    assert f",{key}\r\n".encode() in served.api.request("GET", f"{statement}.csv").body
+    assert f",{key},".encode() in served.api.request("GET", f"{statement}.csv").body
 
 
 def test_request_whose_key_was_given_up_is_a_conflict_that_names_the_original(

@@ -213,6 +213,21 @@ def test_a_payout_names_its_order_even_if_the_order_is_pruned(ledger: Ledger) ->
     assert ended_orders() == {order_id.hex(): expected | {"agency": None, "basis": None}}
 
 
+@pytest.mark.parametrize(
+    ("second", "signers", "is_listed"),
+    [("court", ["court"], True), ("court", [], False), ("bob", ["bob"], False)],
+)
+def test_only_an_agency_that_signed_is_listed_as_a_second_agency(
+    ledger: Ledger, second: str, signers: list[str], is_listed: bool
+) -> None:
+    order = hold("alice", 10, ledger.chain.until())
+    ledger.chain.expect_ok("police", order)
+    lift = replace(cancel(settlement_id(address("police"), order)), second=address(second))
+    ledger.chain.expect_ok("police", lift, signers=["police", *signers])
+    listed = ledger.items("transactions")[0]["second_agencies"]
+    assert listed == ([format_address(address(second))] if is_listed else [])
+
+
 def test_a_delivery_or_release_has_the_memo_of_the_proposal(ledger: Ledger) -> None:
     chain = ledger.chain
     legs = (leg("alice", "dave", MYR, 10), leg("dave", "alice", THB, 70))
