@@ -123,13 +123,9 @@ func (comet) block(node, height int) (block, bool) {
 	var got struct {
 		ID    struct{ Hash string } `json:"block_id"`
 		Block struct {
-			Header struct {
-				Parent struct{ Hash string } `json:"last_block_id"`
-			}
 			Data struct{ Txs []string }
 		}
 	}
 	ok := call(node, &got, "block", fmt.Sprint(height))
-	parent := got.Block.Header.Parent.Hash
-	return block{hash: got.ID.Hash, parent: parent, transfers: got.Block.Data.Txs}, ok
+	return block{hash: got.ID.Hash, transfers: got.Block.Data.Txs}, ok
 }

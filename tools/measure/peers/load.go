@@ -14,7 +14,7 @@ import (
 
 // A load is a closed-loop generator: it sends a request whenever few enough transfers are in flight.
 type load struct {
-	ledger
+	comet
 	bodies    [][]byte       // the requests, signed and encoded before the measurement
 	requestOf map[string]int // request index by transfer id
 	began     time.Time
@@ -22,11 +22,10 @@ type load struct {
 	inFlight  atomic.Int64
 	allSent   atomic.Bool
 	chain     []block // the first node's chain, from height 1
-	replaced  int     // blocks removed by reorganizations
 }
 
-func measure(name string, subject ledger) {
-	l := load{ledger: subject, requestOf: map[string]int{}}
+func measure(network comet) {
+	l := load{comet: network, requestOf: map[string]int{}}
 	l.sign()
 	pids := l.start()
 	await("a third block on all nodes", func() bool {
@@ -47,7 +46,7 @@ func measure(name string, subject ledger) {
 		// CometBFT commits to the state one block later, so an empty block must follow.
 		return l.inFlight.Load() == 0 && len(l.head().transfers) == 0 && l.agreed()
 	})
-	l.report(name, cpuSeconds(pids)-cpuBefore)
+	l.report(cpuSeconds(pids) - cpuBefore)
 }
 
 func (l *load) now() float64 { return time.Since(l.began).Seconds() }
@@ -103,18 +102,12 @@ func submit(node int, body []byte) {
 	}
 }
 
-// follow reads the new blocks. If Clique replaces a block, its transfers are in flight again.
+// follow reads the new blocks.
 func (l *load) follow() {
 	for {
 		next, ok := l.block(0, len(l.chain)+1)
 		if !ok {
 			return
-		}
-		if len(l.chain) > 0 && next.parent != l.head().hash {
-			l.inFlight.Add(int64(len(l.head().transfers)))
-			l.chain = l.chain[:len(l.chain)-1]
-			l.replaced++
-			continue
 		}
 		next.seen = l.now()
 		l.chain = append(l.chain, next)
@@ -133,7 +126,7 @@ func (l *load) agreed() bool {
 
 // report prints the results. It uses the same steady-state window as mbi/bench/recording.py,
 // so the numbers are comparable.
-func (l *load) report(name string, cpu float64) {
+func (l *load) report(cpu float64) {
 	warmUp := min(5, *duration/5)
 	steady := 0
 	var latencies []float64
@@ -158,13 +151,11 @@ func (l *load) report(name string, cpu float64) {
 	slices.Sort(latencies)
 	sent := len(l.sentAt) * *batch
 	check(json.NewEncoder(os.Stdout).Encode(object{
-		"ledger":                 name,
 		"validators":             *validators,
 		"sent":                   sent,
 		"throughput_per_s":       int(float64(steady) / (*duration - warmUp)),
 		"p50_ms":                 int(1000 * latencies[len(latencies)/2]),
 		"p99_ms":                 int(1000 * latencies[len(latencies)*99/100]),
 		"cpu_us_per_tx_and_node": int(1e6*cpu) / sent / *validators,
-		"replaced_blocks":        l.replaced,
 	}))
 }

@@ -1,5 +1,5 @@
-// Command peers benchmarks another ledger (CometBFT, geth or anvil) for comparison with the MBI node.
-// It starts the ledger's nodes in the current directory. See ./run for usage.
+// Command peers benchmarks CometBFT for comparison with the MBI node.
+// It starts the nodes in the current directory. See ./run for usage.
 package main
 
 import (
@@ -20,14 +20,16 @@ import (
 const (
 	senders     = 1000
 	waitTimeout = time.Minute
+	// Transfers are signed beforehand. The default -total lasts for the whole run at up to this rate.
+	transfersPerSecondMax = 12_000
 )
 
 var (
 	validators  = flag.Int("validators", 4, "number of nodes")
 	closed      = flag.Int("closed", 4000, "transfers in flight")
 	batch       = flag.Int("batch", 250, "transfers in a request")
-	duration    = flag.Float64("duration", 12, "seconds of load")
-	total       = flag.Int("total", 200_000, "transfers signed beforehand")
+	duration    = flag.Float64("duration", 60, "seconds of load")
+	total       = flag.Int("total", 0, "transfers signed beforehand (default: enough for -duration)")
 	firstPort   = flag.Int("port", 31000, "the first port")
 	wholeBlocks = flag.Bool("whole-blocks", false, "CometBFT checks a block as one batch")
 
@@ -36,17 +38,10 @@ var (
 
 type object = map[string]any
 
-// A ledger is the load generator's interface to the system under test.
-type ledger interface {
-	start() (pids []int)
-	transfer(from, to, nonce int) (id string, post object)
-	block(node, height int) (found block, ok bool)
-}
-
 type block struct {
-	hash, parent string
-	transfers    []string
-	seen         float64 // seconds after the load began
+	hash      string
+	transfers []string
+	seen      float64 // seconds after the load began
 }
 
 func main() {
@@ -54,12 +49,10 @@ func main() {
 	check(flag.CommandLine.Parse(os.Args[2:]))
 	switch name {
 	case "cometbft":
-		measure(name, newComet())
-	case "geth":
-		measure(name, geth{newEthereum()})
-	case "anvil":
-		*validators = 1
-		measure(name, anvil{newEthereum()})
+		if *total == 0 {
+			*total = int(*duration * transfersPerSecondMax)
+		}
+		measure(newComet())
 	case "cometbft-node":
 		serveComet(must(strconv.Atoi(flag.Arg(0))), flag.Args()[1:])
 	}
