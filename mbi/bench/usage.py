@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 import psutil
 
+from ledger.crypto import IS_NATIVE
 from mbi.bench.http import HttpConnection
 from mbi.bench.target import Target
 from mbi.errors import Unreachable
@@ -32,6 +33,8 @@ class NodeUsage(NamedTuple):
     cpu_s: float
     """User and system CPU time since the process started."""
     rss_bytes: int
+    has_native_verifier: bool
+    """Whether the node verifies signatures with the Rust extension."""
 
 
 class Usage(NamedTuple):
@@ -82,6 +85,7 @@ def _sample_process(node: NodeEntry) -> NodeUsage | None:
             process_start_s=process.create_time(),
             cpu_s=cpu_times.user + cpu_times.system,
             rss_bytes=process.memory_info().rss,
+            has_native_verifier=IS_NATIVE,  # A temporary network runs in this Python environment.
         )
     except psutil.NoSuchProcess:
         return None
@@ -97,6 +101,7 @@ async def _sample_metrics(url: NodeUrl) -> NodeUsage | None:
             process_start_s=float(metrics[b"start_time_seconds"]),
             cpu_s=float(metrics[b"cpu_seconds_total"]),
             rss_bytes=int(float(metrics[b"resident_memory_bytes"])),
+            has_native_verifier=float(metrics[b"native_verifier"]) == 1,
         )
     except (Unreachable, KeyError, ValueError):
         return None

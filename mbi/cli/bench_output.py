@@ -93,11 +93,12 @@ def print_summary(output: Output, result: dict[str, Any], report_path: Path | No
             node["name"],
             format_number(node["cpu_us_per_transaction"]),
             format_number(node["rss_bytes"] / 2**20),
+            "in use" if node["native_verifier"] else "not in use",
         )
         for node in result["nodes"]
     ]
     if rows:
-        output.table(("node", "CPU time per tx (µs)", "memory (MiB)"), rows)
+        output.table(("node", "CPU time per tx (µs)", "memory (MiB)", "Rust extension"), rows)
     for warning in result["warnings"]:
         output.warn(warning)
     # In JSON mode the summary above is not printed, so the path goes to stderr instead.

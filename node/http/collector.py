@@ -17,6 +17,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import generate_latest
 from prometheus_client.registry import Collector
 
+from ledger.crypto import IS_NATIVE
 from ledger.validators import Chamber
 from node.core.clock import now_ms
 from node.core.metrics import PREFIX
@@ -46,6 +47,7 @@ class NodeCollector(Collector):
         """Yield the current value of each metric family."""
         yield from self._node.metrics.registry.collect()
         yield from _PROCESS_COLLECTOR.collect()
+        yield _gauge("process_native_verifier", "1 if the Rust extension is in use", IS_NATIVE)
         yield from self._chain_metrics()
         yield from self._consensus_metrics()
         yield from self._mempool_metrics()

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from ledger.crypto import IS_NATIVE
 from mbi.bench.integrity import Integrity
 from mbi.errors import ExitCode
 from tests.cluster.cluster import free_port
@@ -52,6 +53,7 @@ def test_unbatched_keyed_load_on_one_validator_reports_resource_usage(tmp_path: 
     (node,) = result["nodes"]
     assert node["cpu_us_per_transaction"] > 0
     assert node["rss_bytes"] > 2**24
+    assert node["native_verifier"] == IS_NATIVE
 
 
 @pytest.mark.parametrize(
