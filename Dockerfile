@@ -38,14 +38,13 @@ RUN sed -n '/^setuptools==/,/[^\\]$/p' requirements.lock > setuptools.lock \
         --requirement requirements.lock --dest /wheels
 
 # The remaining steps download nothing, so only packages from the lock file can be installed.
-COPY pyproject.toml README.md LICENSE ./
+COPY pyproject.toml setup.py README.md LICENSE ./
 COPY ledger ledger
 COPY consensus consensus
 COPY storage storage
 COPY p2p p2p
 COPY mbi mbi
 COPY node node
-# node/explorer/client is a symbolic link to clients/js.
 COPY clients clients
 RUN /tools/bin/pip wheel --quiet --no-index --no-deps --no-build-isolation --wheel-dir /wheels . \
     && python3 -m venv --without-pip /opt/mbi \

@@ -82,7 +82,7 @@ help: ## list the tasks
 setup: $(TOOLS_STAMP) $(NATIVE_STAMP) ## create the virtual environment and install all dependencies
 
 # An existing environment is kept if its Python is supported. Otherwise it is created again.
-$(NODE_STAMP): requirements.lock pyproject.toml
+$(NODE_STAMP): requirements.lock pyproject.toml setup.py
 	@set -eu; \
 	if ! $(BIN)/python -c '$(IS_SUPPORTED)' >/dev/null 2>&1; then \
 		$(FIND_PYTHON); \

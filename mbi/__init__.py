@@ -19,11 +19,7 @@ node's own code only to work on files, for example to read a key or to audit a d
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from mbi.package_names import require_own_packages
-
-require_own_packages()
-
-from mbi.errors import (  # noqa: E402 - this imports `ledger`, so the check comes first
+from mbi.errors import (
     ApiProblem,
     DuplicateTransaction,
     IdempotencyConflict,

@@ -13,3 +13,6 @@ threads and configuration. A transaction passes through these parts in order:
 ``node.sync`` fetches the blocks and transactions that a node has missed. Start reading at
 ``node.node``, which builds all the components and connects them.
 """
+
+PACKAGE = __name__
+"""The name by which Python finds this package. It is ``mbi.node`` in the wheel (ADR 0050)."""

@@ -1,4 +1,4 @@
-"""The entry point of the node process: ``python -m node --home HOME``.
+"""The entry point of the node process.
 
 ``mbi node start`` replaces itself with this program, which runs until SIGTERM or SIGINT. The exit
 code is 0 after such a signal, 1 after a failure that a restart may cure, and 2 after a failure that
@@ -13,13 +13,14 @@ import os
 import sys
 from pathlib import Path
 
+from node import PACKAGE
 from node.errors import ConfigError, HaltedError, HomeError, KeyFileError
 from storage.errors import OpenError, StorageError
 
 
 def main() -> int:
     """Run the node and return the exit code."""
-    parser = argparse.ArgumentParser(prog="python -m node", description="Run one MBI node.")
+    parser = argparse.ArgumentParser(prog=f"python -m {PACKAGE}", description="Run one MBI node.")
     parser.add_argument(
         "--home",
         required=True,

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+import re
 
 import pytest
 
-from tests.support.source_rules import PACKAGES, RULES, Source
-
-ROOT = Path(__file__).parent.parent
+from tests.support.source_rules import PACKAGES, PRIVATE_MODULE, ROOT, RULES, Source
 
 VIOLATIONS = [
     ("ledger/values.py", "moment = datetime.now(UTC)"),
@@ -25,6 +23,11 @@ VIOLATIONS = [
     ("node/home/config.py", "limit = eval(text)"),
     ("node/process/run.py", "pool = ProcessPoolExecutor()"),
     ("p2p/protocol.py", "ok = hmac.digest(k, m, 'sha256') == x"),
+    ("mbi/testing.py", "import node.home"),
+    ("mbi/testing.py", "folder = resources.files('node')"),
+    ("mbi/testing.py", "command = [python, '-m', 'node']"),
+    ("mbi/testing.py", "command = 'python -m node'"),
+    ("mbi/testing.py", "modules = {'Block': 'ledger.block'}"),
 ]
 
 ALLOWED = [
@@ -32,6 +35,7 @@ ALLOWED = [
     ("node/home/config.py", "ok = hmac.compare_digest(token, expected)"),
     ("node/home/config.py", "missing = token is None"),
     ("node/home/config.py", "print(0.5)"),
+    ("node/home/config.py", "log = logging.getLogger('node.http'); key = 'node.pem'"),
 ]
 
 
@@ -56,3 +60,12 @@ def test_violation_is_detected(path: str, text: str) -> None:
 @pytest.mark.parametrize(("path", "text"), ALLOWED)
 def test_allowed_source_is_accepted(path: str, text: str) -> None:
     assert violations_in(path, text) == []
+
+
+def test_examples_and_guides_use_no_private_package() -> None:
+    """Such code would work in the editable installation, but not with the wheel."""
+    module = rf"(mbi\.)?{PRIVATE_MODULE}"
+    use = re.compile(rf"\bfrom {module} import |(^ *|mbi )import {module}\b|-m {module}\b", re.M)
+    patterns = ("README.md", "docs/*.md", "examples/**/*.py", "examples/**/*.md")
+    files = [file for pattern in patterns for file in ROOT.glob(pattern)]
+    assert [file for file in files if use.search(file.read_text())] == []

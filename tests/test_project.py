@@ -1,4 +1,4 @@
-"""The dependency lock, the packaging, the set-up task and the links in the documents all work."""
+"""The dependency lock, the set-up task and the links in the documents all work."""
 
 from __future__ import annotations
 
@@ -118,32 +118,6 @@ def test_links_between_documents_resolve(file: Path) -> None:
         target = file.parent / link if link else file
         assert target.exists(), link
         assert not anchor or anchor in _heading_anchors(target), f"{link}#{anchor}"
-
-
-def test_data_files_are_included_in_the_package() -> None:
-    """An editable installation would hide a style sheet or script that the wheel lacks."""
-    setuptools = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
-    data = dict(setuptools["package-data"])
-    everywhere = data.pop("*")
-    packages = {
-        file.parent
-        for pattern in setuptools["packages"]["find"]["include"]
-        for top in ROOT.glob(pattern.rstrip("*"))
-        for file in top.rglob("__init__.py")
-    }
-    installed = {file for folder in packages for one in everywhere for file in folder.glob(one)}
-    for package, patterns in data.items():
-        folder = ROOT / package.replace(".", "/")
-        installed |= {file for one in patterns for file in folder.glob(one)}
-    tops = [folder for folder in packages if folder.parent == ROOT]
-    beside = {
-        file
-        for top in tops
-        for file in top.rglob("*")
-        if file.is_file() and file.suffix not in (".py", ".pyc")
-    }
-    assert beside - installed == set()
-    assert len(tops) == 6
 
 
 def test_image_and_compose_file_carry_the_version_of_the_package() -> None:

@@ -29,6 +29,7 @@ import psutil
 from mbi.errors import MbiError, NotReady, OperationFailed, ProcessFailed, Unreachable
 from mbi.localnet.network import NodeEntry
 from mbi.sdk.client import Client
+from node import PACKAGE
 
 STOP_GRACE_S: Final = 8.0
 """Time between SIGTERM and SIGKILL. A healthy node stops within 5 s."""
@@ -39,7 +40,7 @@ READY_TIMEOUT_S: Final = 30.0
 LOG_TAIL_LINES: Final = 8
 
 # -P keeps Python from importing a folder called "node" or "ledger" in the working directory.
-NODE_COMMAND: Final = (sys.executable, "-P", "-m", "node")
+NODE_COMMAND: Final = (sys.executable, "-P", "-m", PACKAGE)
 EXIT_WITH_PARENT: Final = "MBI_EXIT_WITH_PARENT"
 """Environment variable that, if set to 1, makes a node exit when its parent process dies."""
 

@@ -19,6 +19,7 @@ from mbi.errors import IdempotencyConflict, UsageError
 from mbi.results import Receipt
 from mbi.sdk.client import Client
 from mbi.sdk.keys import Key
+from node import PACKAGE
 
 ORGANISATIONS: Final[dict[str, tuple[str, ops.Chamber]]] = {
     "sample-bank": ("Sample Bank", "commercial"),
@@ -40,7 +41,7 @@ LAND: Final = "sample-registry/LAND"
 BATCHES: Final = "sample-estate/BATCHES"
 BILLS: Final = "sample-shipping/BILLS"
 E_MONEY: Final = "sample-wallet/CASH"
-CERTIFICATE: Final = resources.files("node") / "explorer" / "sample-certificate.txt"
+CERTIFICATE: Final = resources.files(PACKAGE) / "explorer" / "sample-certificate.txt"
 """The attested file. The explorer offers it for download on the page ``/verify``."""
 
 

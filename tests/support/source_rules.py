@@ -1,8 +1,8 @@
 """Rules for the production source that neither ruff nor import-linter can express.
 
-They keep the ledger and consensus deterministic, and keep secrets safe from timing attacks. Each
-rule inspects the syntax tree of one file and yields its violations. `test_architecture.py` applies
-the rules to the project. The rules about imports are in `pyproject.toml`.
+They keep the ledger and consensus deterministic, keep secrets safe from timing attacks, and let the
+build move packages. Each rule inspects the syntax tree of one file and yields its violations.
+`test_architecture.py` applies the rules to the project. The import layers are in `pyproject.toml`.
 """
 
 from __future__ import annotations
@@ -12,14 +12,19 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
-from pathlib import PurePosixPath
+from itertools import pairwise
+from pathlib import Path, PurePosixPath
 
 Violation = tuple[int, str]
 """A line number and a description of the problem."""
 
 Rule = Callable[["Source"], Iterator[Violation]]
 
-PACKAGES = ("ledger", "consensus", "storage", "p2p", "node", "mbi")
+ROOT = Path(__file__).parents[2]
+PRIVATE_PACKAGES = ("ledger", "consensus", "storage", "p2p", "node")
+"""The packages that the build moves into `mbi` (ADR 0050)."""
+PRIVATE_MODULE = rf"({'|'.join(PRIVATE_PACKAGES)})(\.\w+)*"
+PACKAGES = (*PRIVATE_PACKAGES, "mbi")
 DETERMINISTIC_PACKAGES = ("ledger", "consensus")
 
 CALLS_FORBIDDEN_EVERYWHERE = {
@@ -35,6 +40,9 @@ CALLS_FORBIDDEN_IN_DETERMINISTIC_CODE = {
     **dict.fromkeys(("float()", "hash()", "id()"), "differs between processes or machines"),
 }
 """The reason for each forbidden call. A name that starts with a dot is a method."""
+
+MODULE_LOADERS = ("files", "find_spec", "import_module", "run_module", "__import__")
+"""The functions whose first argument is the name of a module."""
 
 SECRET_NAME = re.compile(r"(^|_)(mac|hmac|token|secret|password|passphrase|bearer)(_|$)", re.I)
 
@@ -122,8 +130,40 @@ def _is_secret(node: ast.expr) -> bool:
     return False
 
 
+def imports_can_be_rewritten(source: Source) -> Iterator[Violation]:
+    """A private package is named only in `from ... import`, which the build rewrites."""
+    labels: list[ast.expr] = []
+    for node in source.nodes:
+        names: list[object] = []
+        match node:
+            case ast.Import(aliases):
+                names = [alias.name for alias in aliases]
+            case ast.Call(function, arguments) if ast.unparse(function).endswith("Logger"):
+                labels += arguments
+            case ast.Call(function, [ast.Constant(name), *_]):
+                names = [name] if ast.unparse(function).endswith(MODULE_LOADERS) else []
+            case ast.List(items) | ast.Tuple(items):
+                words = [item.value if isinstance(item, ast.Constant) else None for item in items]
+                names = [word for option, word in pairwise(words) if option == "-m"]
+            case ast.Constant(str(text)) if node not in labels:
+                names = [text] if _is_submodule(text) else re.findall(r"-m ([\w.]+)", text)
+        for found in names:
+            if re.fullmatch(PRIVATE_MODULE, str(found)):
+                assert isinstance(node, ast.stmt | ast.expr)
+                yield node.lineno, f"the build cannot rename {found}; use from-import or PACKAGE"
+
+
+def _is_submodule(text: str) -> bool:
+    """Tell a module such as `node.http` from a file name such as `node.pem`."""
+    if "." not in text or not re.fullmatch(PRIVATE_MODULE, text):
+        return False
+    path = ROOT.joinpath(*text.split(".")[:2])
+    return path.is_dir() or path.with_suffix(".py").is_file()
+
+
 RULES: tuple[Rule, ...] = (
     no_forbidden_calls,
     no_floats_or_set_order,
     secrets_are_compared_in_constant_time,
+    imports_can_be_rewritten,
 )

@@ -24,6 +24,7 @@ from mbi.cli.common.base import (
 from mbi.cli.common.confirm import YES_OPTION, confirm
 from mbi.cli.operator.home_options import force_option, home_option, members_argument, setup_options
 from mbi.cli.operator.restore import restore
+from node import PACKAGE
 
 
 @click.group(cls=MbiGroup)
@@ -53,7 +54,7 @@ def start(_: Session, home: Path) -> None:
     # Replace this process, so that signals reach the node and the shell sees its exit code.
     # -P keeps the working directory off the import path. Without it, a home directory called "node"
     # could be imported in place of the package `node`.
-    os.execv(sys.executable, [sys.executable, "-P", "-m", "node", "--home", str(home)])
+    os.execv(sys.executable, [sys.executable, "-P", "-m", PACKAGE, "--home", str(home)])
 
 
 @node.command(cls=LocalCommand)

@@ -22,6 +22,7 @@ from ledger.records import AssetPolicy
 from ledger.values import Address, Amount, Digest, PublicKey, TimeMs, name_of
 from mbi.cli.common.units import TIME_FORMATS, is_structure
 from mbi.cli.tx.operation_options import THRESHOLD_FIELDS, OptionField, option_fields
+from node import PACKAGE
 
 EXAMPLE_WIDTH: Final = 72
 """Width at which an example command continues on the next line."""
@@ -205,5 +206,5 @@ def _api_schemas() -> Any:
 
     They hold the docstrings of the fields, which Python does not keep at run time.
     """
-    document = json.loads(files("node").joinpath("http/openapi.json").read_bytes())
+    document = json.loads(files(PACKAGE).joinpath("http/openapi.json").read_bytes())
     return document["components"]["schemas"]

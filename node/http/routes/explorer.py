@@ -8,8 +8,7 @@ that. The explorer therefore works under any sub-path of a reverse proxy, withou
 from __future__ import annotations
 
 import re
-from importlib.resources import files
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from typing import Annotated, Final
 
 from aiohttp import web
@@ -18,7 +17,10 @@ from node.http.problems import COMMON_HEADERS, NotFound
 from node.http.routing import Parser, get
 from node.node import Node
 
-EXPLORER_DIRECTORY: Final = files("node").joinpath("explorer")
+NODE_DIRECTORY: Final = Path(__file__).parents[2]
+EXPLORER_DIRECTORY: Final = NODE_DIRECTORY / "explorer"
+CLIENT_DIRECTORY: Final = NODE_DIRECTORY.parent / "clients" / "js"
+"""The JavaScript client, which the explorer loads from ``/explorer/client/``."""
 SAFE_FILE_NAME: Final = re.compile(r"([\w-]+/)*[\w-]{1,64}\.\w+", re.ASCII)
 """Matches a relative path that cannot leave the explorer's directory."""
 MEDIA_TYPES: Final = {
@@ -64,7 +66,8 @@ AnyText = Annotated[str, Parser(str)]
 @get("/explorer/{name:.+}", media_type="text/javascript")
 async def explorer_file(node: Node, name: str) -> web.Response:
     """Get a static file of the explorer."""
-    file = EXPLORER_DIRECTORY.joinpath(name)
+    directory = CLIENT_DIRECTORY if name.startswith("client/") else EXPLORER_DIRECTORY
+    file = directory / name.removeprefix("client/")
     media_type = MEDIA_TYPES.get(PurePosixPath(name).suffix)
     if not SAFE_FILE_NAME.fullmatch(name) or media_type is None or not file.is_file():
         raise NotFound(f"the explorer has no file {name}")

@@ -9,6 +9,7 @@ from importlib.resources import files
 
 from aiohttp import web
 
+from node import PACKAGE
 from node.http.problems import COMMON_HEADERS, NotFound, ProblemKind, problem_kinds
 from node.http.routing import JSON_TYPE, get
 from node.node import Node
@@ -30,7 +31,7 @@ async def schema(node: Node) -> web.Response:
 
 
 def _json_file(name: str) -> web.Response:
-    body = files("node.http").joinpath(name).read_bytes()
+    body = files(PACKAGE).joinpath("http", name).read_bytes()
     return web.Response(body=body, content_type=JSON_TYPE, headers=COMMON_HEADERS)
 
 

@@ -21,6 +21,7 @@ from tests.deploy.docker.compose import (
     VALIDATORS,
     ComposeNetwork,
     run,
+    succeeds,
 )
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
@@ -184,6 +185,12 @@ def test_image_contains_no_node_data_and_no_compiler(image: None) -> None:
     assert json.loads(run(*plain, "python", IMAGE, "-c", FILES)) == []
     tools = "import shutil; print([t for t in ('gcc', 'g++', 'cc', 'make') if shutil.which(t)])"
     assert run(*plain, "python", IMAGE, "-c", tools).strip() == "[]"
+
+
+def test_image_has_the_private_packages_only_inside_mbi(image: None) -> None:
+    python = ("docker", "run", "--rm", "--network", "none", "--entrypoint", "python", IMAGE)
+    run(*python, "-c", "import mbi.ledger")
+    assert not succeeds(*python, "-c", "import ledger")
 
 
 def test_image_has_oci_labels_with_the_package_version(image: None) -> None:

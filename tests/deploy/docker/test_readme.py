@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
+from urllib.request import urlopen
 
 import pytest
 
@@ -54,9 +55,10 @@ class Shell:
 
 @pytest.fixture
 def shell(image: None, tmp_path: Path) -> Iterator[Shell]:
-    """A shell in a clone of the committed files. The build reuses Docker's cached layers."""
+    """A shell in a clone as Git for Windows makes it. The build reuses Docker's cached layers."""
     clone = tmp_path / "clone"
-    run("git", "clone", "--quiet", "--no-hardlinks", str(ROOT), str(clone))
+    windows = ("--config", "core.symlinks=false", "--config", "core.autocrlf=true")
+    run("git", "clone", "--quiet", "--no-hardlinks", *windows, str(ROOT), str(clone))
     os.chown(clone, OWNER, -1)
     network = ComposeNetwork(f"mbi-readme-{os.getpid()}", directory=clone)
     try:
@@ -81,6 +83,8 @@ def test_readme_commands_work_as_described(shell: Shell) -> None:
     network = shell.network
     shell(up)
     assert json.loads(shell(ready))["ready"] is True
+    with urlopen(f"http://127.0.0.1:{network.port}/explorer/client/verify.js") as response:
+        assert response.read() == (ROOT / "clients/js/verify.js").read_bytes()
 
     wait_final(network, identifier_of(shell(send)), *network.nodes)
 

@@ -19,7 +19,6 @@ import mbi
 from ledger.json_codec import operation_to_json
 from ledger.registry import OPERATIONS
 from mbi import ops
-from mbi.package_names import PACKAGE_NAMES
 from mbi.sdk.conversion import ledger_operations
 from mbi.sdk.urls import parse_node_url
 from tools.generate import ops_module, vectors
@@ -228,29 +227,3 @@ def test_public_names_are_imported_only_when_they_are_used() -> None:
     )
     subprocess.run([sys.executable, "-c", script], check=True)
     assert all(getattr(mbi, name) for name in mbi.__all__)
-
-
-def run_application(folder: Path, file: str, script: str) -> subprocess.CompletedProcess[str]:
-    (folder / file).parent.mkdir(exist_ok=True)
-    (folder / file).touch()
-    command = [sys.executable, "-c", script]
-    return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
-
-
-@pytest.mark.parametrize(
-    ("file", "script", "culprit"),
-    [
-        *((f"{name}.py", "import mbi", f"{name}.py") for name in PACKAGE_NAMES),
-        ("node/__init__.py", "import mbi", "node"),
-        ("ledger.py", "import ledger, sys; del sys.path[0]; import mbi", "ledger.py"),
-    ],
-)
-def test_module_that_hides_a_package_is_named(
-    tmp_path: Path, file: str, script: str, culprit: str
-) -> None:
-    printed = run_application(tmp_path, file, script).stderr
-    assert f"ImportError: {tmp_path / culprit} hides the package" in printed
-
-
-def test_data_folder_may_have_the_name_of_a_package(tmp_path: Path) -> None:
-    assert run_application(tmp_path, "storage/invoices.csv", "import mbi").returncode == 0
