@@ -8,16 +8,18 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from consensus.catchup import FETCH_BY_HASH_MAX
 from consensus.epochs import Replica
 from consensus.messages import Proposal
 from ledger.block import block_hash
 from ledger.validators import ValidatorSet, Value, Vote, VoteKind
 from ledger.values import Digest, Epoch, Signature, View
-from p2p.messages import TransactionBatch
+from p2p.messages import GetChain, Message, TransactionBatch
 from storage.errors import StoreCorrupt
 from storage.kv import Batch
 from tests.consensus.simulation.hardware import Disk, Link, Network, Timeline
 from tests.consensus.simulation.options import Options, expand, has_quorum_without, validator_names
+from tests.consensus.simulation.puppets import Conspiracy
 from tests.consensus.simulation.test_scenarios import Scenario
 from tests.consensus.simulation.workload import Governance
 
@@ -121,3 +123,34 @@ def test_the_conspiracy_ignores_a_header_that_does_not_match_the_proposed_hash()
     assert conspiracy.headers.get(value.block_hash) is None
     conspiracy.learn(offered)
     assert conspiracy.headers.get(value.block_hash) == header
+
+
+def test_a_restarted_node_does_not_reuse_a_request_id() -> None:
+    """A late response would otherwise match the wrong request, and its sender be penalized."""
+    scenario = Scenario(Options(observers=1))
+    world = scenario.world
+    observer = world.nodes[4]
+    world.crash(observer, "to fall behind")
+    for _ in range(2 * FETCH_BY_HASH_MAX):
+        scenario.wait_final(scenario.clients.submit(0), 10_000)
+    request_ids: list[int] = []
+
+    def record_and_drop_requests(_target: int, message: Message) -> Message | None:
+        if not isinstance(message, GetChain):
+            return message
+        request_ids.append(message.request_id)
+        return None
+
+    observer.filter = record_and_drop_requests
+    world.boot(observer)
+    assert scenario.wait(30_000, lambda: len(request_ids) == 1)
+    world.crash(observer, "before the response arrives")
+    world.boot(observer)
+    assert scenario.wait(30_000, lambda: len(request_ids) == 2)
+    assert request_ids[0] != request_ids[1]
+
+
+@pytest.mark.timeout(60)
+def test_byzantine_validators_do_not_count_up_to_a_distorted_view() -> None:
+    conspiracy = Conspiracy(Scenario().world)
+    assert conspiracy.skips(View(0), View(2**60)) == ()

@@ -98,10 +98,6 @@ def test_random_runs_include_set_changes_and_equivocation_evidence() -> None:
     assert any(run_cached(options.seed).evidence for options in islice(equivocating, 12))
 
 
-def test_a_response_to_a_request_from_before_a_restart_is_not_penalized() -> None:
-    assert run(expand(2606)).invariant is None
-
-
 # --- Mutants --------------------------------------------------------------------------------------
 
 
@@ -151,8 +147,3 @@ def test_command_names_failed_seeds_and_how_to_replay_them(
         "python -m tests.consensus.simulation --seed 11 --trace",
     ):
         assert (expected in printed.err) == bool(failed)
-
-
-@pytest.mark.simulation
-def test_a_run_terminates_when_a_byzantine_leader_reaches_a_huge_view() -> None:
-    assert run_cached(58703).invariant is None
