@@ -12,6 +12,11 @@ from tests.unit.deploy.monitoring import COMPOSE
 SERVICES: Final = COMPOSE["services"]
 NODES: Final = ("gov-1", "com-1", "gov-2", "com-2", "obs-1")
 TOOLS: Final = ("mbi", "shell", "bench")
+CONFINEMENT: Final = {
+    "read_only": True,
+    "cap_drop": ["ALL"],
+    "security_opt": ["no-new-privileges:true"],
+}
 IMAGE: Final = re.compile(r"\$\{[A-Z_]+:-[a-z/-]+:v?\d+\.\d+\.\d+\}")
 
 
@@ -19,12 +24,11 @@ IMAGE: Final = re.compile(r"\$\{[A-Z_]+:-[a-z/-]+:v?\d+\.\d+\.\d+\}")
 def test_every_service_is_hardened(name: str) -> None:
     """This includes the services of optional profiles."""
     service = SERVICES[name]
-    wanted = COMPOSE["x-hardened"]
-    for key in wanted.keys() - {"image", "pull_policy"}:
-        assert service[key] == wanted[key], key
+    assert {key: service[key] for key in CONFINEMENT} == CONFINEMENT
     assert IMAGE.fullmatch(service["image"]), service["image"]
-    assert service.get("user", "10001:10001").split(":")[0] != "0"
-    assert (wanted["pids_limit"], wanted["mem_limit"], wanted["init"]) == (64, "2g", True)
+    assert service.get("user", "10001:10001").split(":")[0] not in {"0", "root"}
+    assert (service["pids_limit"], service["mem_limit"], service["init"]) == (64, "2g", True)
+    assert service["logging"]["options"]["max-size"]
     for forbidden in ("privileged", "cap_add", "devices", "pid", "ipc"):
         assert forbidden not in service
 
@@ -33,8 +37,7 @@ def test_every_service_is_hardened(name: str) -> None:
 def test_tools_start_through_the_script_that_gives_up_root(name: str) -> None:
     service = SERVICES[name]
     assert service["entrypoint"][0] == "run-as-owner"
-    for key in ("read_only", "cap_drop", "security_opt"):
-        assert service[key] == COMPOSE["x-hardened"][key], key
+    assert {key: service[key] for key in CONFINEMENT} == CONFINEMENT
     assert service["networks"] == ["nodes"]
     assert [volume for volume in service["volumes"] if volume[0] in "./"] == [".:/work"]
 
