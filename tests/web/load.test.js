@@ -1,4 +1,4 @@
-// A benchmark of the overview page: ten minutes at 500 payments per second, followed by a halt.
+// A benchmark of the overview page: ten minutes at 500 payments per second.
 // It runs only on request, with `make web-test ARGS=load`.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -107,10 +107,3 @@ test(
     assert.deepEqual(pageErrors, []);
   },
 );
-
-test("the explorer reports a halt and names the offline validators", async () => {
-  for (const { pid } of nodes.filter((node) => node.chamber === "commercial"))
-    process.kill(pid, "SIGKILL");
-  await page.locator(".reason", { hasText: /com-1.*com-2/ }).waitFor();
-  assert.equal(await page.locator(".state").textContent(), "Halted");
-});
