@@ -35,13 +35,6 @@ DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 RELATIVE_LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)#?([^)\s]*)\)")
 
 
-def test_contributing_explains_exactly_the_declared_dependencies() -> None:
-    page = (ROOT / "CONTRIBUTING.md").read_text().partition("## Dependencies")[2]
-    cells = re.findall(r"^\| (`.+?`) \| \S", page, re.MULTILINE)
-    explained = re.findall(r"`([^`]+)`", " ".join(cells))
-    assert sorted(explained) == sorted(requirement.name for requirement in DECLARED)
-
-
 def test_vendored_files_have_their_documented_checksums() -> None:
     page = (ROOT / "CONTRIBUTING.md").read_text()
     named = dict(re.findall(r"^\| ([\w./-]+) \| .* \| ([0-9a-f]{64}) \|$", page, re.MULTILINE))

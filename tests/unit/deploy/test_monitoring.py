@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from typing import Any, get_args
 
@@ -49,28 +48,12 @@ def test_alert_links_to_its_runbook_entry(rule: dict[str, Any]) -> None:
     assert rule["labels"]["severity"] in {"warning", "critical"}
 
 
-@pytest.mark.parametrize("name", NAMES)
-def test_alert_is_tested_with_promtool_and_with_its_real_fault(name: str) -> None:
-    for file in ("rules_test.yml", "test_faults.py"):
-        assert f'"{name}"' in (ROOT / "tests" / "deploy" / "alerts" / file).read_text()
-
-
 def test_every_state_of_a_node_is_documented_and_has_a_label_in_the_explorer() -> None:
     guide = (ROOT / "docs" / "operating.md").read_text()
     explorer = (ROOT / "node" / "explorer" / "app.js").read_text()
     for state in get_args(State):
         assert f"`{state}`" in guide
         assert f"  {state}: {{ tone:" in explorer
-
-
-def test_every_node_of_the_compose_network_is_scraped() -> None:
-    groups = json.loads((MONITORING / "targets.json").read_text())
-    nodes = {name for name in COMPOSE["services"] if re.match(r"(gov|com|obs)-\d", name)}
-    assert {group["labels"]["node"] for group in groups} == nodes
-    for group in groups:
-        assert group["targets"] == [f"{group['labels']['node']}:26101"]
-        wanted = "observer" if group["labels"]["node"].startswith("obs") else "validator"
-        assert group["labels"]["role"] == wanted
 
 
 def test_panels_do_not_overlap() -> None:

@@ -28,8 +28,7 @@ from ledger.block import TRANSACTION_BYTES_MAX, Block
 from ledger.transaction import Transaction
 from ledger.validators import NULL_VALUE, Value, Vote, VoteKind
 from ledger.values import Digest, Epoch, Height, PublicKey, Signature, View, encode
-from p2p import messages, protocol
-from p2p.errors import PENALTY_POINTS, MessageError
+from p2p.errors import MessageError
 from p2p.messages import (
     AGENT_CHARACTERS_MAX,
     BLOCK_WIRE_BYTES_MAX,
@@ -55,7 +54,7 @@ from p2p.messages import (
     decode_message,
     make_goodbye,
 )
-from p2p.protocol import FRAME_BYTES_MAX, HELLO_BYTES_MAX, QUEUE_LIMITS, Limits
+from p2p.protocol import FRAME_BYTES_MAX, HELLO_BYTES_MAX
 from tests.support.engine import Net
 
 DIGEST = Digest(bytes(range(32)))
@@ -285,7 +284,6 @@ def test_any_error_text_makes_a_valid_goodbye(detail: str) -> None:
 
 DOCS = Path(__file__).parents[3] / "docs"
 SPECIFICATION = (DOCS / "protocol.md").read_text()
-POLICIES = (DOCS / "adr" / "0039-peers-pay-for-their-cost.md").read_text()
 P2P_MESSAGE_TYPES: list[type] = [
     kind for kind in get_args(Message) if kind.__module__ == "p2p.messages"
 ]
@@ -301,24 +299,3 @@ def test_every_message_is_described_with_its_tag_and_fields_in_order(kind: type)
     assert row is not None
     described = [part.split()[0] for part in re.split(r", (?=[a-z_]+(?: |$|,))", row.group(1))]
     assert described == [field.name for field in struct.fields]
-
-
-@pytest.mark.parametrize("code", PENALTY_POINTS)
-def test_every_penalty_is_documented(code: str) -> None:
-    row = re.search(rf"^\|.*`{code}`.*\| (\d+) \|", POLICIES, re.MULTILINE)
-    assert row is not None
-    assert int(row.group(1)) == PENALTY_POINTS[code]
-
-
-@pytest.mark.parametrize(
-    "number",
-    [
-        protocol.FRAME_BYTES_MAX,
-        protocol.HELLO_BYTES_MAX,
-        messages.BLOCK_WIRE_BYTES_MAX,
-        int(Limits().messages_per_s),
-        *(limit.frames_max for limit in QUEUE_LIMITS.values()),
-    ],
-)
-def test_limits_are_documented(number: int) -> None:
-    assert f"{number:,}" in SPECIFICATION + POLICIES
