@@ -47,7 +47,7 @@ Both calls return a list of *effects*, which are instructions for the driver.
 2. Deliver ``Send`` and ``Broadcast`` messages, and report the peers' activity as ``Received``,
    ``PeerConnected`` and ``PeerDisconnected``. Messages may be lost, repeated or reordered.
 3. Respond to these effects with a later input: ``SetTimer`` with ``TimerFired``,
-   ``RequestProposal`` with ``Built``, ``RequestVerification`` with ``Verified``, and ``FetchBlock``
+   ``RequestProposal`` with ``Built``, ``RequestValidation`` with ``Validated``, and ``FetchBlock``
    and ``FetchChain`` with ``BlockReceived``. Consensus sees only block headers. Building and
    validating block bodies is the task of the *application*, the part of the driver that knows the
    ledger.

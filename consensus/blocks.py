@@ -54,8 +54,8 @@ class KnownBlock:
     """Whether the parent certificate has been verified. This holds for every block on disk."""
     verdict: Verdict | None = None
     """The result of validation, or None if the block still has to be validated."""
-    is_verification_pending: bool = False
-    """Whether the driver has yet to respond to a ``RequestVerification`` for the block."""
+    is_validation_pending: bool = False
+    """Whether the driver has yet to respond to a ``RequestValidation`` for the block."""
     is_durable: bool = False
     """Whether the full block is on disk, or will be before the next vote is sent."""
 

@@ -28,7 +28,7 @@ EP1 to EP3 are the protocol's rules for ending an epoch. If a boundary block is 
 yet final, later leaders propose the same block again. Such a proposal is called *repeated*.
 
 The remaining checks need a clock, the ledger state or the block's body. The node performs them when
-the consensus engine emits ``RequestVerification``. They cover the timestamp against the clock (V2),
+the consensus engine emits ``RequestValidation``. They cover the timestamp against the clock (V2),
 the state and history roots (V3), the choice of the next validator set (V5) and the transactions
 (V6).
 """

@@ -111,7 +111,7 @@ class ConsensusRunner:
         self._input_posted = asyncio.Event()
         self._timers: dict[ports.Timer | str, asyncio.TimerHandle] = {}
         self._pending_proposal: _PendingProposal | None = None
-        self._abandoned_validation: ports.RequestVerification | None = None
+        self._abandoned_validation: ports.RequestValidation | None = None
         """The latest validation of a proposal that was stopped because its view was nullified."""
 
     @property
@@ -154,7 +154,7 @@ class ConsensusRunner:
                     engine = self._engine
                     self._pending_proposal = _PendingProposal(effect, engine.epoch, engine.view)
                     self.propose_when_due()
-                case ports.RequestVerification():
+                case ports.RequestValidation():
                     self._start_validation(effect)
                 case ports.Store(certificates):
                     # `prepare_write` has already taken care of storing them.
@@ -211,7 +211,7 @@ class ConsensusRunner:
             self._driver.build(pending.request)
         self._pending_proposal = None
 
-    def _start_validation(self, request: ports.RequestVerification) -> None:
+    def _start_validation(self, request: ports.RequestValidation) -> None:
         abandoned = self._abandoned_validation
         if abandoned is not None and abandoned.block_hash == request.block_hash:
             self._abandoned_validation = None
@@ -233,7 +233,7 @@ class ConsensusRunner:
             # The engine would also repeat its request, but only at its next retry.
             self._start_validation(abandoned)
 
-    async def _validate(self, request: ports.RequestVerification) -> None:
+    async def _validate(self, request: ports.RequestValidation) -> None:
         # If the block's time is slightly too far ahead of the local clock, wait until it is valid.
         if wait_ms := self._block_validator.clock_wait_ms(request.header):
             await asyncio.sleep(wait_ms / 1000)

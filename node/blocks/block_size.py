@@ -29,7 +29,7 @@ from statistics import fmean
 from typing import Final, NamedTuple
 
 from consensus.messages import Proposal
-from consensus.ports import Broadcast, Effect, Finalize, RequestVerification, Store
+from consensus.ports import Broadcast, Effect, Finalize, RequestValidation, Store
 from ledger.block import Header, block_hash
 from ledger.validators import VoteKind
 from ledger.values import View
@@ -169,7 +169,7 @@ class BlockSizer:
         for effect in effects:
             if isinstance(effect, Broadcast) and isinstance(effect.message, Proposal):
                 self._track_proposal(effect.message.view, effect.message.header, now_s, is_own=True)
-            elif isinstance(effect, RequestVerification):
+            elif isinstance(effect, RequestValidation):
                 self._track_proposal(effect.header.view, effect.header, now_s, is_own=False)
             elif isinstance(effect, Store):
                 for certificate in effect.certificates:

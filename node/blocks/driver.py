@@ -249,7 +249,7 @@ class Driver:
 
     def on_validated(self, digest: Digest, verdict: ports.Verdict) -> None:
         """Post the verdict on a proposed block."""
-        self._core.post(ports.Verified(digest, verdict))
+        self._core.post(ports.Validated(digest, verdict))
         self.report_work()
 
     def finalize(self, effect: ports.Finalize) -> None:

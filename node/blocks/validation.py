@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, cast
 
 from consensus.messages import Proposal
-from consensus.ports import RequestVerification, Verdict
+from consensus.ports import RequestValidation, Verdict
 from ledger.block import Header, transactions_root
 from ledger.block_rules import AncestorNonces, validate_body
 from ledger.errors import LedgerError
@@ -38,7 +38,7 @@ further ahead, the verdict is ``NOT_YET`` and the engine retries. The engine's r
 shorter than this limit, so some retry happens when the remaining wait is within the limit."""
 
 FetchTransactions = Callable[
-    [RequestVerification, Mapping[int, Digest]], Awaitable[dict[Digest, DecodedTransaction]]
+    [RequestValidation, Mapping[int, Digest]], Awaitable[dict[Digest, DecodedTransaction]]
 ]
 """Takes a proposal and the wire hashes of its missing transactions, keyed by index in the block.
 Fetches and verifies these transactions, and returns those that it obtained, keyed by wire hash.
@@ -76,7 +76,7 @@ class BlockValidator:
         # The extra millisecond covers the rounding of the clock and of the caller's timer.
         return early_ms + 1 if 0 < early_ms <= CLOCK_WAIT_MS_MAX else 0
 
-    async def validate(self, request: RequestVerification) -> Verdict:
+    async def validate(self, request: RequestValidation) -> Verdict:
         """Decide whether to vote for a block. Invalid data gives INVALID, not an error."""
         header = request.header
         if header.time_ms > self._core.now_ms() + TIME_AHEAD_MS_MAX:
@@ -129,7 +129,7 @@ class BlockValidator:
         )
         return Verdict.INVALID
 
-    async def _assemble(self, request: RequestVerification) -> PoolBlock | None:
+    async def _assemble(self, request: RequestValidation) -> PoolBlock | None:
         """Return the proposed block, or None if some of its transactions are unavailable."""
         payload = request.payload
         if payload is None:

@@ -15,7 +15,7 @@ from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from typing import Final
 
-from consensus.ports import FetchBlock, FetchChain, PeerId, RequestVerification
+from consensus.ports import FetchBlock, FetchChain, PeerId, RequestValidation
 from ledger.errors import LedgerError
 from ledger.transaction import DecodedTransaction
 from ledger.values import Digest, View
@@ -46,7 +46,7 @@ REQUEST_TIMEOUT_S: Final = REQUEST_TIMEOUT_MS / 1000
 class _ProposalCall:
     """A running call of :meth:`Fetcher.fetch_transactions`."""
 
-    request: RequestVerification
+    request: RequestValidation
     is_abandoned: bool = False
     timeout: asyncio.Timeout | None = None
     """The means of interrupting the call. The timeout starts without a deadline, and
@@ -92,7 +92,7 @@ class Fetcher:
         event is set, it is replaced by a new event."""
 
     async def fetch_transactions(
-        self, request: RequestVerification, missing: Mapping[int, Digest]
+        self, request: RequestValidation, missing: Mapping[int, Digest]
     ) -> dict[Digest, DecodedTransaction]:
         """Obtain the missing transactions of a proposal, from gossip or by asking peers.
 
@@ -122,7 +122,7 @@ class Fetcher:
         finally:
             self._proposal_calls.remove(call)
 
-    def abandon_proposal(self, view: View, *, unless: Digest) -> RequestVerification | None:
+    def abandon_proposal(self, view: View, *, unless: Digest) -> RequestValidation | None:
         """End the call of :meth:`fetch_transactions` for the proposal of a view.
 
         Args:
@@ -142,7 +142,7 @@ class Fetcher:
         return None
 
     async def _fetch_and_verify(
-        self, request: RequestVerification, missing: Mapping[int, Digest]
+        self, request: RequestValidation, missing: Mapping[int, Digest]
     ) -> dict[Digest, DecodedTransaction]:
         found = self._context.core.mempool.find(missing.values())
         still_missing = {index: digest for index, digest in missing.items() if digest not in found}

@@ -312,7 +312,7 @@ class TransactionFetch(Fetch):
     def __init__(
         self,
         context: FetchContext,
-        request: ports.RequestVerification,
+        request: ports.RequestValidation,
         missing: Mapping[int, Digest],
         now_ms: int,
     ) -> None:

@@ -298,7 +298,7 @@ class DrivenReplica:
         self.received_proposals: list[Proposal] = []
         """The proposals that were received. A restart finds stored headers in them."""
         self.auto_verdict: Verdict | None = Verdict.VALID
-        """The immediate response to every ``RequestVerification``, or None if the test responds."""
+        """The immediate response to every ``RequestValidation``, or None if the test responds."""
         self.signature_count = 0
         self.replica = Replica(self.config(net, own_index), restored or Restored(net.base_header))
         self._perform(self.replica.start(self.now_ms))
@@ -375,8 +375,8 @@ class DrivenReplica:
 
     def respond(self, effect: Effect) -> Input | None:
         """Return the application's immediate response to an effect, if there is one."""
-        if isinstance(effect, ports.RequestVerification) and self.auto_verdict is not None:
-            return ports.Verified(effect.block_hash, self.auto_verdict)
+        if isinstance(effect, ports.RequestValidation) and self.auto_verdict is not None:
+            return ports.Validated(effect.block_hash, self.auto_verdict)
         return None
 
     def receive(self, message: ConsensusMessage, source: int) -> list[Effect]:

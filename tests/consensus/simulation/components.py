@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING
 
 from consensus.messages import Certificate
-from consensus.ports import RequestVerification
+from consensus.ports import RequestValidation
 from ledger.block import Block
 from ledger.errors import LedgerError
 from ledger.execution import AdmissionRules, BlockExecution, BlockOutcome
@@ -56,7 +56,7 @@ class DisabledCpuTimers(CpuTimers):
 class MissingTransactions:
     """An awaitable that suspends a validation until its missing transactions are fetched."""
 
-    def __init__(self, request: RequestVerification, missing: Mapping[int, Digest]) -> None:
+    def __init__(self, request: RequestValidation, missing: Mapping[int, Digest]) -> None:
         self.request = request
         self.missing = missing
         """Wire hash of each missing transaction, by its index in the block."""

@@ -67,7 +67,7 @@ class Faults:
             if every_ms:
                 self._repeat(every_ms, inject)
         for node in self.world.nodes.values():
-            node.verification_ms = options.verification_ms
+            node.validation_ms = options.validation_ms
             self._set_clock(node)
         for name, fault in options.faulty_leaders:
             index = self.world.names[name]
@@ -100,7 +100,7 @@ class Faults:
             node.disk.sync_ms = 0
             node.disk.sync_fails = False
             node.execution_ms = min(node.execution_ms, HEALED_EXECUTION_MS)
-            node.verification_ms = min(node.verification_ms, HEALED_EXECUTION_MS)
+            node.validation_ms = min(node.validation_ms, HEALED_EXECUTION_MS)
             node.clock_offset_ms = self._random.randint(-HEALED_CLOCK_MS, HEALED_CLOCK_MS)
             if node.process is not None:
                 node.process.crash_after = None

@@ -112,7 +112,7 @@ class Options:
     clock_skew_ms: int = 0
     execution_ms: int = 0
     """Maximum time to execute a block."""
-    verification_ms: int = 0
+    validation_ms: int = 0
     transaction_every_ms: int = 200
     """Mean interval between the transactions of a burst."""
     idle_gaps: bool = False
@@ -187,7 +187,7 @@ def expand(seed: int) -> Options:
         sync_errors=random.random() < 0.2,
         clock_skew_ms=sometimes(50, 300, 2_000),
         execution_ms=sometimes(50, 5, 100, 500, 2_000),
-        verification_ms=sometimes(60, 5, 50),
+        validation_ms=sometimes(60, 5, 50),
         transaction_every_ms=random.choice((50, 200, 1_000)),
         idle_gaps=random.random() < 0.6,
         change_every_ms=random.choice((300, 800, 1_500)) if is_changing else 0,

@@ -71,7 +71,7 @@ class Node:
     """Offset of the node's wall clock. Timers use a monotonic clock, which is exact."""
     execution_ms: int = 0
     """Time to execute one block."""
-    verification_ms: int = 0
+    validation_ms: int = 0
     """Maximum time to validate or build a block."""
     running_ms: int = PAUSE_PERIOD_MS
     """Time for which the process runs in each ``PAUSE_PERIOD_MS``. It is paused for the rest."""
@@ -285,7 +285,7 @@ class Process:
                     world.checker.on_certificate(node, certificate)
             case ports.RequestProposal():
                 self.after(self._processing_delay_ms(), components.driver.build, effect)
-            case ports.RequestVerification() if effect.block_hash not in self._validating:
+            case ports.RequestValidation() if effect.block_hash not in self._validating:
                 self._validating.add(effect.block_hash)
                 wait_ms = components.block_validator.clock_wait_ms(effect.header)
                 self.after(wait_ms + self._processing_delay_ms(), self._validate, effect)
@@ -359,10 +359,10 @@ class Process:
     # --- Validating and executing blocks ----------------------------------------------------------
 
     def _processing_delay_ms(self) -> int:
-        limit = self.node.verification_ms
+        limit = self.node.validation_ms
         return self.world.random.randint(0, limit) if limit else 0
 
-    def _validate(self, effect: ports.RequestVerification) -> None:
+    def _validate(self, effect: ports.RequestValidation) -> None:
         # Validation is a coroutine, but it awaits only missing transactions, so it can be driven
         # without an event loop.
         coroutine: Validation = self.components.block_validator.validate(effect)

@@ -170,7 +170,7 @@ class Scenario:
         self.node.feed(ports.Built(View(self.node.view), None, b""))
 
     def _finds(self, name: str, verdict: str) -> None:
-        self.node.feed(ports.Verified(self.blocks[name].hash, Verdict[verdict]))
+        self.node.feed(ports.Validated(self.blocks[name].hash, Verdict[verdict]))
 
     def _repeats(self, letter: str, name: str, view: str) -> None:
         self.node.receive(self.net.repeated(self.blocks[name], int(view)), self._index(letter))
@@ -398,7 +398,7 @@ class Scenario:
             case ports.RequestProposal():
                 name = next(n for n, b in self.blocks.items() if b.header == effect.parent)
                 return f"request a block for view {effect.view} on {name}"
-            case ports.RequestVerification():
+            case ports.RequestValidation():
                 return f"request validation of {self.names[effect.block_hash]}"
             case ports.FetchBlock():
                 return f"fetch {self.names[effect.block_hash]} from {self._letters(effect.peers)}"

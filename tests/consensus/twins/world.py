@@ -95,11 +95,11 @@ class Instance(DrivenReplica):
         """Respond as the application would, and check the effect against the invariants."""
         is_honest = self.own_index != self.twin
         match effect:
-            case ports.RequestVerification():
+            case ports.RequestValidation():
                 if effect.payload is not None:
                     block = ports.BlockReceived(effect.header, effect.parent_certificate)
                     self.blocks.setdefault(effect.block_hash, block)
-                return ports.Verified(effect.block_hash, Verdict.VALID)
+                return ports.Validated(effect.block_hash, Verdict.VALID)
             case ports.RequestProposal():
                 if effect.view <= self.view_limit:
                     return self.build(effect)

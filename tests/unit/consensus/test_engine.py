@@ -38,10 +38,10 @@ from consensus.ports import (
     Penalize,
     Received,
     RequestProposal,
-    RequestVerification,
+    RequestValidation,
     Restored,
+    Validated,
     Verdict,
-    Verified,
 )
 from ledger.errors import InvariantViolation
 from ledger.validators import RoundNumber, Value, Vote, VoteKind
@@ -114,7 +114,7 @@ def test_a_proposal_for_a_height_that_became_final_is_nullified(
     node.propose(parent)
     node.propose(net.block(2, parent, height=1))
     receive_certificates(node, net.finalization(parent))
-    node.feed(Verified(parent.hash, Verdict.VALID))
+    node.feed(Validated(parent.hash, Verdict.VALID))
     assert not node.all_of(FetchBlock)
     assert (NULLIFY, 2) in node.votes_cast()
 
@@ -274,9 +274,9 @@ def test_a_lower_finalization_does_not_shorten_a_segment(net: Net, node: DrivenR
     receive_certificates(node, net.finalization(blocks[3]), net.finalization(blocks[-1]))
     receive_blocks(node, blocks[:4])
     receive_certificates(node, net.finalization(blocks[3]), net.finalization(blocks[1]))
-    node.feed(Verified(blocks[0].hash, Verdict.VALID))
-    node.feed(Verified(blocks[1].hash, Verdict.VALID))
-    assert [r.block_hash for r in node.all_of(RequestVerification)] == [blocks[2].hash]
+    node.feed(Validated(blocks[0].hash, Verdict.VALID))
+    node.feed(Validated(blocks[1].hash, Verdict.VALID))
+    assert [r.block_hash for r in node.all_of(RequestValidation)] == [blocks[2].hash]
 
 
 def test_the_finalization_of_a_segment_may_arrive_before_its_blocks(

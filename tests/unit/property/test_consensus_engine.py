@@ -33,13 +33,13 @@ from consensus.ports import (
     EpochInput,
     PeerConnected,
     PeerDisconnected,
-    RequestVerification,
+    RequestValidation,
     Send,
     Timer,
     TimerFired,
     TimerKind,
+    Validated,
     Verdict,
-    Verified,
     WorkChanged,
 )
 from ledger.block import Header
@@ -128,12 +128,12 @@ class AnyInput(RuleBasedStateMachine):
     node: DrivenReplica
     signed: dict[tuple[int, VoteKind, Value], Vote]
     final: list[Digest]
-    pending_verifications: set[Digest]
+    pending_validations: set[Digest]
 
     @initialize(own_index=st.none() | members)
     def begin(self, own_index: int | None) -> None:
         self.signed = {}
-        self.pending_verifications = set()
+        self.pending_validations = set()
         self.final = []
         self.node = DrivenReplica(NET, own_index)
         self.node.auto_verdict = None
@@ -144,8 +144,8 @@ class AnyInput(RuleBasedStateMachine):
     def record(self, effects: list[Effect]) -> None:
         """Record the effects, and check that each vote was persisted before it was sent (P1)."""
         self.final += self.node.finalized(effects)
-        self.pending_verifications |= {
-            request.block_hash for request in self.node.all_of(RequestVerification, effects)
+        self.pending_validations |= {
+            request.block_hash for request in self.node.all_of(RequestValidation, effects)
         }
         durable = set(self.node.disk.votes)
         for effect in effects:
@@ -161,9 +161,9 @@ class AnyInput(RuleBasedStateMachine):
 
     @rule(block=blocks, verdict=st.sampled_from(list(Verdict)))
     def verdict(self, block: Block, verdict: Verdict) -> None:
-        if block.hash in self.pending_verifications:
-            self.pending_verifications.remove(block.hash)
-            self.feed(Verified(block.hash, verdict))
+        if block.hash in self.pending_validations:
+            self.pending_validations.remove(block.hash)
+            self.feed(Validated(block.hash, verdict))
 
     @rule(block=blocks)
     def full_block(self, block: Block) -> None:
@@ -207,7 +207,7 @@ class AnyInput(RuleBasedStateMachine):
         self.node.disk.certificates += disk.certificates
         self.node.auto_verdict = None
         self.final = []  # No block was stored as executed, so all are finalized again.
-        self.pending_verifications = set()
+        self.pending_validations = set()
         self.record(self.node.history)
 
     @invariant()

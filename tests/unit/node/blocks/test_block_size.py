@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from prometheus_client import generate_latest
 
-from consensus.ports import Broadcast, Effect, Finalize, RequestVerification, Store, Timing
+from consensus.ports import Broadcast, Effect, Finalize, RequestValidation, Store, Timing
 from ledger.block import block_hash
 from ledger.values import ZERO_DIGEST, View
 from ledger.weight import BLOCK_WEIGHT_MAX
@@ -60,7 +60,7 @@ class Leader:
         self.block = assemble(block_hash(self.core.chain_id, header), header, None, [])
         self.block.weight = weight
         self.pool.add(self.block)
-        started: list[Effect] = [RequestVerification(ZERO_DIGEST, header, b"", None)]
+        started: list[Effect] = [RequestValidation(ZERO_DIGEST, header, b"", None)]
         if is_own:
             started = [Broadcast(NET.proposal(NET.block(self.view), header=header))]
         self.block_sizer.on_effects(started, View(self.view))

@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
-from consensus.ports import RequestProposal, RequestVerification, Verdict
+from consensus.ports import RequestProposal, RequestValidation, Verdict
 from consensus.rules import EXECUTION_LAG_MAX
 from ledger.block import Header, block_hash
 from ledger.genesis import DEFAULT_PARAMETERS
@@ -85,7 +85,7 @@ class Harness:
         self.validator = BlockValidator(self.core, self.pool, self._fetch_transactions)
 
     async def _fetch_transactions(
-        self, request: RequestVerification, missing: Mapping[int, Digest]
+        self, request: RequestValidation, missing: Mapping[int, Digest]
     ) -> dict[Digest, DecodedTransaction]:
         self.fetches.append(missing)
         if self.block_during_fetch is not None:
@@ -122,7 +122,7 @@ class Harness:
         payload = b"".join(transaction.wire_hash for transaction in block.transactions)
         if block.is_boundary:
             payload = encode(block.wire_block.next_validators)
-        request = RequestVerification(digest, header, payload, None)
+        request = RequestValidation(digest, header, payload, None)
         return await self.validator.validate(request)
 
 
@@ -203,7 +203,7 @@ async def test_a_built_block_is_valid_on_another_node() -> None:
         request = RequestProposal(header.view, parent, certificate, header.proposer, True)
         built = BlockBuilder(core, leader_pool, BlockSizer(core, leader_pool, 0)).build(request)
         assert built.header is not None
-        proposal = RequestVerification(digest, built.header, built.payload, None, certificate)
+        proposal = RequestValidation(digest, built.header, built.payload, None, certificate)
         validator = BlockValidator(core, follower_pool, fetch_transactions=AsyncMock())
         assert await validator.validate(proposal) is Verdict.VALID
         assert leader_pool.require(digest).wire_block == block

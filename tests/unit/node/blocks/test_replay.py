@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from consensus.ports import RequestProposal, RequestVerification, Verdict
+from consensus.ports import RequestProposal, RequestValidation, Verdict
 from ledger.block import Header, block_hash
 from ledger.transaction import DecodedTransaction
 from ledger.values import Digest, TimeMs, View
@@ -56,7 +56,7 @@ class Validator:
         payload = b"".join(transaction.wire_hash for transaction in body)
         digest = block_hash(self.chain.chain_id, header)
         verdict = await self._block_validator.validate(
-            RequestVerification(digest, header, payload, None)
+            RequestValidation(digest, header, payload, None)
         )
         return verdict, header
 

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
-from consensus.ports import RequestProposal, RequestVerification, Verdict
+from consensus.ports import RequestProposal, RequestValidation, Verdict
 from ledger.block import block_hash
 from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.transaction import DecodedTransaction
@@ -38,12 +38,12 @@ class Voter:
     def payment(self, **options: Any) -> DecodedTransaction:
         return self.chain.transaction("alice", pay("bob", 1), **options)
 
-    def request(self, *body: DecodedTransaction, **changes: Any) -> RequestVerification:
+    def request(self, *body: DecodedTransaction, **changes: Any) -> RequestValidation:
         """Return a request to validate the next block, with some header fields changed."""
         block = self.chain.next_block([transaction.wire for transaction in body])
         header = replace(block.header, **changes)
         payload = b"".join(transaction.wire_hash for transaction in body)
-        return RequestVerification(block_hash(self.chain.chain_id, header), header, payload, None)
+        return RequestValidation(block_hash(self.chain.chain_id, header), header, payload, None)
 
     def build(self, *pending: DecodedTransaction) -> bytes:
         """Add transactions to the mempool, build a block, and return its payload."""
@@ -87,7 +87,7 @@ async def test_without_a_payload_a_block_is_validated_once_it_is_in_the_pool() -
     voter = Voter()
     payment = voter.payment()
     proposed = voter.request(payment)
-    request = RequestVerification(proposed.block_hash, proposed.header, None, None)
+    request = RequestValidation(proposed.block_hash, proposed.header, None, None)
     assert await voter.validate(request) is Verdict.NOT_YET
     block = assemble(request.block_hash, request.header, None, [payment])
     voter.pool.add(block)

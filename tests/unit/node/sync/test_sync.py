@@ -21,7 +21,7 @@ from consensus.ports import (
     Input,
     PeerId,
     Received,
-    RequestVerification,
+    RequestValidation,
 )
 from ledger.block import Block
 from ledger.transaction import wire_hash
@@ -422,7 +422,7 @@ async def test_fetched_transactions_must_match_the_requested_hashes(harness: Har
     missing = dict(enumerate(map(wire_hash, block.transactions)))
     swapped = Transactions(0, tuple(block.transactions[::-1]))
     harness.peers = {LIAR: lambda _: swapped, **harness.peers}
-    request = RequestVerification(digest, block.header, None, LIAR)
+    request = RequestValidation(digest, block.header, None, LIAR)
     found = await harness.fetcher.fetch_transactions(request, missing)
     assert {item.wire for item in found.values()} == set(block.transactions)
     assert harness.penalties == [(LIAR, "bad_response")]
@@ -434,7 +434,7 @@ async def test_the_work_for_a_proposal_ends_when_its_view_is_abandoned(
 ) -> None:
     digest, block, _, _ = harness.source.steps[1]
     missing = dict(enumerate(map(wire_hash, block.transactions)))
-    request = RequestVerification(digest, block.header, None, HONEST)
+    request = RequestValidation(digest, block.header, None, HONEST)
     harness.verifier.gate.clear()
     if stage == "request":
         harness.unresponsive.add(HONEST)
@@ -469,7 +469,7 @@ def test_silent_peers_cannot_prolong_the_fetch_of_a_proposals_transactions(
     digest, block, _, _ = harness.source.steps[1]
     harness.peers = {PeerId(bytes([number]) * 32): lambda _: None for number in range(200)}
     context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
-    request = RequestVerification(digest, block.header, None, None)
+    request = RequestValidation(digest, block.header, None, None)
     fetch = TransactionFetch(context, request, {0: ZERO_DIGEST}, now_ms=0)
     asked_count = 0
     while fetch.next_request(fetch.wake_ms) is not None:
