@@ -115,8 +115,8 @@ class ConsensusRunner:
         """The latest validation of a proposal that was stopped because its view was nullified."""
 
     @property
-    def _engine(self) -> Replica:
-        return self._driver.engine
+    def _replica(self) -> Replica:
+        return self._driver.replica
 
     def post(self, event: ports.Input) -> None:
         """Queue an input for the engine's next turn."""
@@ -126,13 +126,13 @@ class ConsensusRunner:
     async def run(self) -> None:
         """Repeatedly pass the queued inputs to the engine (one *turn*), and perform its effects."""
         inbox = self._driver.inbox
-        await self.perform(self._engine.start(_loop_time_ms()))
+        await self.perform(self._replica.start(_loop_time_ms()))
         while True:
             await self._input_posted.wait()
             effects = self._driver.turn(_loop_time_ms())
             if not inbox:
                 self._input_posted.clear()
-            self._block_sizer.on_effects(effects, self._engine.view)
+            self._block_sizer.on_effects(effects, self._replica.view)
             await self.perform(effects)
             if inbox:
                 await asyncio.sleep(0)  # Let other tasks run before the next turn.
@@ -151,8 +151,8 @@ class ConsensusRunner:
                 case ports.CancelTimer(timer):
                     self._cancel_timer(timer)
                 case ports.RequestProposal():
-                    engine = self._engine
-                    self._pending_proposal = _PendingProposal(effect, engine.epoch, engine.view)
+                    replica = self._replica
+                    self._pending_proposal = _PendingProposal(effect, replica.epoch, replica.view)
                     self.propose_when_due()
                 case ports.RequestValidation():
                     self._start_validation(effect)
@@ -194,10 +194,10 @@ class ConsensusRunner:
         if pending is None:
             return
         self._cancel_timer(_PROPOSAL_TIMER)
-        is_current = pending.epoch == self._engine.epoch and pending.view == self._engine.view
+        is_current = pending.epoch == self._replica.epoch and pending.view == self._replica.view
         if is_current:
             parent = pending.request.parent
-            validator_count = self._engine.config.validators.size
+            validator_count = self._replica.config.validators.size
             delay_s = self._builder.delay_s(parent, validator_count, self._admission.idle_s)
             if delay_s > 0:
                 loop = asyncio.get_running_loop()
@@ -227,7 +227,7 @@ class ConsensusRunner:
         """
         abandoned = self._abandoned_validation
         if certificate.kind is VoteKind.NULLIFY:
-            request = self._fetcher.abandon_proposal(certificate.view, unless=self._engine.tip)
+            request = self._fetcher.abandon_proposal(certificate.view, unless=self._replica.tip)
             self._abandoned_validation = request or abandoned
         elif abandoned is not None and abandoned.block_hash == certificate.value.block_hash:
             # The engine would also repeat its request, but only at its next retry.

@@ -125,7 +125,7 @@ class Driver:
         """Number of peer messages that were dropped because the inbox was full."""
         self.restored = self._restore()
         """The consensus state that was read from the database at start-up."""
-        self.engine = Replica(self._engine_config(), self.restored)
+        self.replica = Replica(self._engine_config(), self.restored)
 
     def _engine_config(self) -> ports.EngineConfig:
         """Return the engine's configuration for the current epoch."""
@@ -172,7 +172,7 @@ class Driver:
 
     def turn(self, time_ms: int) -> list[ports.Effect]:
         """Pass queued inputs to the engine and return its effects. ``time_ms`` is monotonic."""
-        engine = self.engine
+        replica = self.replica
         effects: list[ports.Effect] = []
         with self._core.cpu_timers.measure("consensus"):
             for _ in range(min(len(self.inbox), TURN_INPUTS_MAX)):
@@ -180,12 +180,12 @@ class Driver:
                 if isinstance(event, ports.Received):
                     self._backlogs[event.peer] -= 1
                     with self._charging(event.peer):
-                        effects += engine.step(time_ms, event)
+                        effects += replica.step(time_ms, event)
                 else:
-                    effects += engine.step(time_ms, event)
-        if engine.view != self._view:
+                    effects += replica.step(time_ms, event)
+        if replica.view != self._view:
             # Blocks of earlier views may be abandoned now, so their transactions need a new block.
-            self._view = engine.view
+            self._view = replica.view
             self.report_work()
         return effects
 
@@ -230,7 +230,7 @@ class Driver:
 
     def report_work(self) -> None:
         """Tell the engine that another block is needed, or that it is no longer needed."""
-        has_work = self._builder.has_work(self.engine.tip, self.engine.view)
+        has_work = self._builder.has_work(self.replica.tip, self.replica.view)
         if has_work or self._has_reported_work:
             self._has_reported_work = has_work
             self._core.post(ports.WorkChanged(has_work))

@@ -144,7 +144,7 @@ class Readiness:
     def __init__(
         self,
         core: Core,
-        engine: Replica,
+        replica: Replica,
         network: Network,
         *,
         tracker: VoterTracker,
@@ -155,14 +155,14 @@ class Readiness:
 
         Args:
             core: The shared state of the node.
-            engine: Reports whether this node may vote.
+            replica: Reports whether this node may vote.
             network: Reports the heights that the peers claim.
             tracker: Holds the peers' reports, knows which validators vote, and sends reports.
             clock_offsets: Compares the local clock with the clocks of the validators.
             writer: Reports how long the current database write has taken.
         """
         self._core = core
-        self._engine = engine
+        self._replica = replica
         self._network = network
         self._tracker = tracker
         self._clock_offsets = clock_offsets
@@ -186,7 +186,7 @@ class Readiness:
 
     def update(self) -> None:
         """Refresh :attr:`reason`, and tell the log and the peers about any change."""
-        if not self._has_work(self._engine.status()):
+        if not self._has_work(self._replica.status()):
             self._last_idle_s = monotonic()
         self._tracker.end_period_if_due()
         health = self.assess()
@@ -198,9 +198,9 @@ class Readiness:
 
     def assess(self) -> Health:
         """Run all checks and return their results."""
-        status = self._engine.status()
+        status = self._replica.status()
         sources = self._tracker.sources()
-        validators = self._engine.config.validators
+        validators = self._replica.config.validators
         is_validator = validators.index_of_node(self._network.node_id) is not None
         # `upstream` holds the sources whose reports on clocks and stalls this node adopts. A
         # validator makes its own measurements, so it adopts no reports.
@@ -274,7 +274,7 @@ class Readiness:
         """
         voted = mask_of(index for indexes in status.votes.values() for index in indexes)
         has_failed_views = status.view > status.final_block_view + 1
-        others_are_working = has_failed_views or self._engine.config.validators.is_blocking(voted)
+        others_are_working = has_failed_views or self._replica.config.validators.is_blocking(voted)
         return len(self._core.mempool) > 0 or (status.active and others_are_working)
 
     def _log_changes(self, health: Health) -> None:
@@ -334,7 +334,7 @@ class Readiness:
           because one of them must be honest. This helps a node that is in an earlier epoch and so
           cannot verify the latest certificates.
         """
-        validators = self._engine.config.validators
+        validators = self._replica.config.validators
         claims = {peer.peer_id: peer.height or 0 for peer in self._network.peers()}
         height_cap = status.finalized_height + status.decided_view - status.final_block_view
         capped_claim = min(height_cap, max(claims.values(), default=0))
@@ -357,7 +357,7 @@ class Readiness:
         this node's clock, this node is 2 s behind the median. ``certain_ms`` is the part of a
         measured offset that network delay cannot explain.
         """
-        median_ms = self._clock_offsets.own_offset_ms(self._engine.config.validators)
+        median_ms = self._clock_offsets.own_offset_ms(self._replica.config.validators)
         indirect_ms = [
             source.report.clock_offset_ms - source.peer.clock_offset.certain_ms
             for source in upstream

@@ -105,8 +105,8 @@ class Source(NamedTuple):
 class VoterTracker:
     """Collects the reports and votes of peers, and sends this node's own report."""
 
-    def __init__(self, engine: Replica, network: Network) -> None:
-        self._engine = engine
+    def __init__(self, replica: Replica, network: Network) -> None:
+        self._replica = replica
         self._network = network
         self._reports: dict[PeerId, HealthReport] = {}
         """The latest report of each connected peer."""
@@ -152,7 +152,7 @@ class VoterTracker:
         """End the voting period once a quorum has voted, and note the validators that have not."""
         if monotonic() - self._period_start_s < VOTING_PERIOD_S_MIN:
             return
-        validators = self._engine.config.validators
+        validators = self._replica.config.validators
         # A node does not receive its own votes, so it assumes that it has voted.
         voted_mask = _mask(validators, [*self._period_voters, self._network.node_id])
         if not validators.has_quorum(voted_mask):
@@ -170,7 +170,7 @@ class VoterTracker:
         Two observers that lose their validator do adopt each other's reports at first. Each
         exchange adds a hop, however, so they soon exceed ``HOPS_MAX`` and are left without a path.
         """
-        validators = self._engine.config.validators
+        validators = self._replica.config.validators
         sources = []
         for peer in self._network.peers():
             report = self._reports.get(peer.peer_id)
@@ -197,7 +197,7 @@ class VoterTracker:
             On a validator, its own observations. On an observer, the most favorable report of its
             sources, so that one faulty validator cannot make the observer fail its readiness check.
         """
-        validators = self._engine.config.validators
+        validators = self._replica.config.validators
         own_index = validators.index_of_node(self._network.node_id)
         if own_index is None:
             return _adopt_best_report(validators, sources)

@@ -68,7 +68,7 @@ class NodeCollector(Collector):
         voters = self._health.voters
         validators = node.validators
         is_voting = voters.own_index is not None and voters.is_voting(voters.own_index)
-        yield _gauge("consensus_epoch", "Current epoch", node.engine.epoch)
+        yield _gauge("consensus_epoch", "Current epoch", node.replica.epoch)
         yield _gauge("consensus_voting", "1 if this node is a validator and can vote", is_voting)
         yield _gauge(
             "consensus_stalled",

@@ -133,7 +133,7 @@ class Equivocation(ResponseModel):
 @get("/v1/consensus")
 async def consensus(node: Node) -> Consensus:
     """Get the state of consensus, including the validators that vote and the quorum."""
-    engine_status = node.engine.status()
+    engine_status = node.replica.status()
     names = [validator.name for validator in node.validators]
     health = node.readiness.assess()
     voters = health.voters

@@ -117,7 +117,9 @@ class NodeComponents:
         self.state = core.state
         self.mempool = core.mempool
         self.progress = core.progress
-        self.pool = BlockPool(lambda digest, height: self.driver.engine.must_retain(digest, height))
+        self.pool = BlockPool(
+            lambda digest, height: self.driver.replica.must_retain(digest, height)
+        )
         self.fetch_context = FetchContext(core=core, pool=self.pool, peers=process.fetcher)
         self.block_validator = BlockValidator(
             core, self.pool, fetch_transactions=MissingTransactions

@@ -134,7 +134,7 @@ class Process:
         world = self.world
         self.components = NodeComponents(self)
         world.checker.on_boot(node, self.components.driver.restored)
-        self.replica = self.components.driver.engine
+        self.replica = self.components.driver.replica
         self.is_booted = True
         self._queue_effects(self.replica.start(self.now_ms()))
         self._run()

@@ -149,7 +149,7 @@ def test_the_peer_list_has_the_configured_peers_and_all_current_and_scheduled_va
 def test_a_peer_is_paused_while_its_messages_wait_and_is_charged_for_them(
     node: Node, network: Mock
 ) -> None:
-    node.engine.start(0)
+    node.replica.start(0)
     for _ in range(PEER_BACKLOG_MAX):
         assert not node.has_backlog(OBSERVER)
         node.on_message(OBSERVER, VOTE)

@@ -54,7 +54,7 @@ def validator(tmp_path: Path) -> Iterator[Node]:
     """One of four validators. The others are connected and say that they vote."""
     home = make_homes(tmp_path, 4)[0]
     with closing(Node(OpenHome(home, load_config(home, {})))) as node:
-        node.engine.start(now_ms=0)
+        node.replica.start(now_ms=0)
         for peer in others(node):
             connect(node, peer)
         yield node
@@ -78,8 +78,8 @@ def connect(node: Node, peer_id: PeerId, height: int = 0, ahead_ms: int = 0, **r
     connection = Mock(peer_height=height, clock_offset=offset, round_trip_s=0.02)
     peer = next(peer for peer in node.network.peers() if peer.peer_id == peer_id)
     peer.on_connected(Mock(connection=connection))
-    if node.engine.config.own_index is not None:
-        node.engine.step(0, ports.PeerConnected(peer_id))
+    if node.replica.config.own_index is not None:
+        node.replica.step(0, ports.PeerConnected(peer_id))
     everyone = keys(members(node))
     healthy = HealthReport(0, everyone, everyone, 0, 0, is_stalled=False, first_height=0)
     node.on_message(peer_id, replace_fields(healthy, **report))
@@ -193,7 +193,7 @@ async def test_the_only_validator_ignores_the_height_that_an_observer_claims(
     tmp_path: Path,
 ) -> None:
     with closing(make_node(tmp_path)) as node:
-        node.engine.start(now_ms=0)
+        node.replica.start(now_ms=0)
         node.peers.configure([PeerEntry("obs-2", OTHER_OBSERVER.hex())])
         connect(node, OTHER_OBSERVER, height=10**9, hops=1)
         assert [source.peer.height for source in node.voter_tracker.sources()] == [10**9]
@@ -240,8 +240,8 @@ async def test_a_validator_that_cannot_vote_says_so(
     reads: bool,
 ) -> None:
     await assert_state(validator, "ready", reads=True)
-    engine_status = replace(validator.engine.status(), **fields)
-    monkeypatch.setattr(validator.engine, "status", lambda: engine_status)
+    engine_status = replace(validator.replica.status(), **fields)
+    monkeypatch.setattr(validator.replica, "status", lambda: engine_status)
     await assert_state(validator, state, reads=reads)
     assert metrics(validator)["mbi_consensus_voting"] == 0
     assert (await status(validator)).role == "validator"
@@ -254,7 +254,7 @@ def test_a_validator_promises_to_vote_only_after_it_has_seen_another_one(
     monkeypatch.setattr(validator.voter_tracker, "publish", published.append)
     validator.readiness.update()
     for peer in others(validator):
-        validator.engine.step(0, ports.PeerDisconnected(peer))
+        validator.replica.step(0, ports.PeerDisconnected(peer))
     validator.readiness.update()
     assert [len(report.voting) for report in published] == [4, 0]
 
@@ -283,8 +283,8 @@ def test_a_restarted_node_tells_its_peers_its_height_before_the_next_block() -> 
 async def test_a_validator_that_alone_wants_an_empty_block_reports_no_stall(
     validator: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    engine_status = replace(validator.engine.status(), active=True, votes={VoteKind.NULLIFY: (0,)})
-    monkeypatch.setattr(validator.engine, "status", lambda: engine_status)
+    engine_status = replace(validator.replica.status(), active=True, votes={VoteKind.NULLIFY: (0,)})
+    monkeypatch.setattr(validator.replica, "status", lambda: engine_status)
     clock = Mock(return_value=monotonic() + 3600)
     monkeypatch.setattr(readiness, "monotonic", clock)
     await assert_state(validator, "ready", reads=True)
@@ -311,7 +311,7 @@ async def test_a_slow_clock_is_named_as_the_cause_of_falling_behind(validator: N
 async def test_a_slow_clock_is_named_as_the_cause_of_a_lost_quorum(validator: Node) -> None:
     for peer in others(validator):
         connect(validator, peer, ahead_ms=60_000)
-    validator.engine.step(0, ports.PeerDisconnected(others(validator)[0]))
+    validator.replica.step(0, ports.PeerDisconnected(others(validator)[0]))
     await assert_state(validator, "clock_wrong", reads=True, stalled=True)
 
 

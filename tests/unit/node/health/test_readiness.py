@@ -59,8 +59,8 @@ def test_a_false_height_of_one_validator_and_all_observers_is_ignored(node: Node
 def test_a_claim_counts_up_to_the_height_that_a_finalization_allows(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    status = replace(node.engine.status(), decided_view=View(100))
-    monkeypatch.setattr(node.engine, "status", lambda: status)
+    status = replace(node.replica.status(), decided_view=View(100))
+    monkeypatch.setattr(node.replica, "status", lambda: status)
     report(node, OBSERVERS[:1], height=80)
     assert node.readiness.assess().network_height == 80
     assert not check(node, "synced").ok
