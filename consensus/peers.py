@@ -44,7 +44,7 @@ class ResponseKind(Enum):
 
 
 @dataclass(slots=True)
-class _PeerState:
+class _PeerProgress:
     """The progress that a peer has shown on its current connection."""
 
     index: int | None
@@ -76,7 +76,7 @@ class PeerBook:
     def __init__(self, validators: ValidatorSet, own_index: int | None) -> None:
         self._validators = validators
         self._own_mask = 0 if own_index is None else 1 << own_index
-        self._peers: dict[PeerId, _PeerState] = {}
+        self._peers: dict[PeerId, _PeerProgress] = {}
         self._response_windows: dict[PeerId, _ResponseWindow] = {}
 
     @property
@@ -121,7 +121,7 @@ class PeerBook:
 
     def connect(self, peer: PeerId) -> None:
         """Record a new connection. The peer may have restarted, so its progress is reset."""
-        self._peers[peer] = _PeerState(index=self._validators.index_of_node(peer))
+        self._peers[peer] = _PeerProgress(index=self._validators.index_of_node(peer))
 
     def disconnect(self, peer: PeerId) -> None:
         """Record that the connection to a peer has closed."""

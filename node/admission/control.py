@@ -34,7 +34,7 @@ from ledger.records import Account
 from ledger.transaction import SENDER_SLICE, peek_nonce_key, wire_hash
 from ledger.values import Digest
 from ledger.weight import size_weight
-from node.admission.queue import Batch, ClientRequest, FairQueue, Submission, SubmitResult
+from node.admission.queue import Batch, BatchQueue, ClientRequest, Submission, SubmitResult
 from node.core.mempool import CapacityRejection
 from node.core.shared import Core
 from p2p.budget import TokenBucket
@@ -126,9 +126,9 @@ class AdmissionControl:
 
     def __init__(self, core: Core, rejected: Counter[str]) -> None:
         """Create empty queues. ``rejected`` counts rejections by code, and is updated here."""
-        self.local = FairQueue()
+        self.local = BatchQueue()
         """The requests of this node's clients."""
-        self.gossip = FairQueue()
+        self.gossip = BatchQueue()
         """The gossip messages of peers."""
         self.in_flight: set[Digest] = set()
         """Wire hashes of the transactions that are being validated."""
@@ -219,7 +219,7 @@ class AdmissionControl:
 
     # ------------------------------------------------------------------ leaving the queues
 
-    def serve_turn(self, queue: FairQueue, begin: Callable[[Submission], int]) -> int:
+    def serve_turn(self, queue: BatchQueue, begin: Callable[[Submission], int]) -> int:
         """Give the next batch of a queue its turn, in which ``begin`` receives its transactions.
 
         Args:

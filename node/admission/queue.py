@@ -108,7 +108,7 @@ class Submission(Struct, gc=False):
     """The sender's organisation, which validation fills in."""
 
 
-class FairQueue:
+class BatchQueue:
     """Batches that wait for validation. Every source gets an equal share of the work.
 
     This is start-time fair queuing (Goyal et al., SIGCOMM 1996): in each *turn*, the caller takes

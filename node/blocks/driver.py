@@ -51,7 +51,7 @@ are written at once when this many have accumulated."""
 log = logging.getLogger("node")
 
 
-class Signer(Protocol):
+class VoteSigner(Protocol):
     """Provides this node's consensus keys, and detects a database that has lost votes."""
 
     def identity_in(self, validators: ValidatorSet) -> ValidatorIdentity | None:
@@ -82,7 +82,7 @@ class Driver:
         pool: BlockPool,
         builder: BlockBuilder,
         *,
-        signer: Signer,
+        signer: VoteSigner,
         timing: ports.Timing,
         execute: Callable[[PoolBlock, Certificate | None], None],
         new_nonce: Callable[[], bytes],
