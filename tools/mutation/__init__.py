@@ -1,1 +1,1 @@
-"""Mutation testing of the code that guards money and safety (``docs/mutation-testing.md``)."""
+"""Mutation testing of the code that guards money and safety (``tools/mutation/README.md``)."""
