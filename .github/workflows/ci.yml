@@ -25,6 +25,13 @@ jobs:
         id: python
         with:
           python-version: ${{ matrix.python }}
-      - run: .ci/run
+      # The steps that need a browser, a container or another program run on one version only.
+      - if: matrix.python == '3.12'
+        run: .ci/run --no-skips --one-python
         env:
           PYTHON: ${{ steps.python.outputs.python-path }}
+      - if: matrix.python != '3.12'
+        run: make check && make test
+        env:
+          PYTHON: ${{ steps.python.outputs.python-path }}
+          HYPOTHESIS_PROFILE: ci
