@@ -89,7 +89,7 @@ class Block(ResponseModel):
     final, so this root is not in the block's own header. Only a later header can contain it."""
 
 
-class Signer(ResponseModel):
+class CertificateValidator(ResponseModel):
     """A validator that was entitled to sign a certificate."""
 
     name: str
@@ -120,7 +120,7 @@ class Certificate(ResponseModel):
     parent_view: int
     """The view of the signed block's parent. A verifier needs this number, because it is part of
     the signed message."""
-    validators: tuple[Signer, ...]
+    validators: tuple[CertificateValidator, ...]
     """All validators of the epoch, in the order of the validator set."""
 
 
@@ -368,7 +368,7 @@ def _find_certificate(node: Node, height: Height) -> Certificate | None:
     for index, validator in enumerate(_epoch_validators(node, certificate)):
         vote = messages.extract_vote(certificate, index)
         signers.append(
-            Signer(
+            CertificateValidator(
                 name=validator.name,
                 organisation=validator.organisation,
                 organisation_name=organisation_name(node, validator.organisation),
