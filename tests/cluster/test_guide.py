@@ -86,6 +86,7 @@ def test_commands_on_the_page_work_as_shown(page: Path) -> None:
             assert error_code in out + err, f"{line}\n{out}{err}"
             block_output += out
             all_output += out + err
+    assert all_output, "the page has no commands"
 
 
 def test_cosigner_sees_a_hidden_payment_with_balances_before_and_after() -> None:

@@ -74,7 +74,9 @@ def test_objects_are_valid(values: dict[str, Any]) -> None:
 @each_mode
 def test_pods_are_confined(values: dict[str, Any]) -> None:
     specs = [item.get("spec", {}) for item in render(values).values()]
-    for pod in (spec["template"]["spec"] for spec in specs if "template" in spec):
+    pods = [spec["template"]["spec"] for spec in specs if "template" in spec]
+    assert pods
+    for pod in pods:
         assert pod["securityContext"]["runAsNonRoot"] is True
         assert pod["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
         assert pod["automountServiceAccountToken"] is False

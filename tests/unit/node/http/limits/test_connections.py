@@ -75,6 +75,7 @@ def test_explorer_page_finds_its_files_under_any_sub_path(served: Served, path: 
     base, *references = re.findall(r'(?:href|src)="(.*?)"', page)
     base_url = urljoin(f"https://proxy/tx/node{path}", base)
     assert base_url == "https://proxy/tx/node/"
+    assert references
     assert all(urljoin(base_url, each).startswith(f"{base_url}explorer/") for each in references)
 
 
