@@ -34,7 +34,6 @@ Each module imports only modules that are listed below it:
 * ``idempotency``: the log of used idempotency keys, and its index.
 * ``leaf_file``: the leaves of the state tree, in a file that can be rebuilt from the records.
 * ``index``: finds transactions by account, holding, object or event type.
-* ``nonces``: a compact in-memory set of the (sender, nonce) pairs that cannot be reused yet.
 * ``relations``: finds the holders of an asset, and the settlements that lock an account's funds.
 * ``totals``: the past and current values of supplies and locked amounts.
 * ``leveldb``: the LevelDB implementation of the key-value interface.

@@ -48,7 +48,6 @@ from storage.idempotency import idempotency_entries
 from storage.kv import Batch, KeyValueStore
 from storage.leaf_file import LeafFile
 from storage.leveldb import LevelDBStore
-from storage.nonces import FinalNonces
 from storage.queries import ChainQueries
 from storage.signer import create_database, open_database, read_identity
 from storage.state import StateStore
@@ -192,12 +191,11 @@ class Database:
             if executed.header.time_ms < earliest_block_ms:
                 break
             first_height = executed.height
-        used = FinalNonces()
+        used = UsedNonces()
         for block in self.chain.blocks(first_height, head.height):
             for until_ms, nonce_key in map(read_expiry_and_nonce_key, block.transactions):
                 if until_ms >= period_start_ms:
                     used.add(until_ms, nonce_key)
-            used.pack_excess()  # Compact the keys after each block, to limit peak memory use.
         return used
 
     def unexecuted_blocks(self, epoch: Epoch, count: int) -> list[Block]:
