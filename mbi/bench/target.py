@@ -19,6 +19,8 @@ from mbi.sdk.client import Client
 from mbi.sdk.keys import Key
 from mbi.sdk.urls import NodeUrl, parse_node_url
 
+START_S_PER_NODE: Final = 3.0
+"""Additional time that a temporary network may take to start, for each of its nodes."""
 CLIENT_TIMEOUT_S: Final = 60.0
 
 
@@ -99,6 +101,8 @@ def temporary_network(
         # Without a seed, the keys are random.
         network = build_network(Path(directory), nodes, seed=None)
         issuer = next(account for account in network.accounts if account.name == ISSUER)
-        with run_nodes(network.nodes, READY_TIMEOUT_S, on_progress):
+        # The nodes share this machine's cores, so a larger network takes longer to start.
+        timeout_s = READY_TIMEOUT_S + START_S_PER_NODE * len(network.nodes)
+        with run_nodes(network.nodes, timeout_s, on_progress):
             target = query_target([node.http for node in network.nodes], asset)
             yield replace(target, nodes=network.nodes), Key(bytes.fromhex(issuer.private_key))
