@@ -94,7 +94,8 @@ class Activity:
             self._sealed_height = header.executed_height
             if _changes_state(header):
                 self._last_change_height = header.height
-        if not self.needs_seal:
+            # Every block restarts the delay. A node whose timer fired just before this block would
+            # otherwise time out in a view in which the others are idle.
             self.is_seal_due = False
 
     def has_work(self, final_block_view: View) -> bool:
