@@ -4,9 +4,9 @@ The weight estimates the work that a transaction causes on one node, from decodi
 depends only on the transaction's bytes, so work that depends on the state is charged at its worst
 case. Each operation adds up its own weight from these constants in ``Operation.weight``.
 
-One unit is about a microsecond of CPU time on the machine described in ``docs/performance.md``. The
-constants are part of the protocol and stay the same on faster or slower hardware. To compare them
-with measured CPU time, run ``python -m tools.measure.weights``.
+One unit is about a microsecond of CPU time on one core of an AMD EPYC server. The constants are
+part of the protocol and stay the same on faster or slower hardware. To compare them with measured
+CPU time, run ``python -m tools.measure.weights``.
 """
 
 from __future__ import annotations
