@@ -112,7 +112,7 @@ def test_a_recovered_leader_regains_its_turn_where_no_view_is_brief() -> None:
     faulty_leader = FaultyLeader(network.world, FAULTY, "empty promise")
     assert FAULTY not in network.proposers(DETECTION_MS + 2_000)
     faulty_leader.recover()
-    network.measure(40_000)
+    network.measure(56_000)  # The first trial begins at view 256, after about 54 s.
     assert network.proposers(4_000).count(FAULTY) >= 2
 
 
