@@ -18,9 +18,9 @@ CHANGE_SCHEMA: Final = """
 import sys
 from pathlib import Path
 import msgspec
-from storage.leveldb import LevelDBStore
-from storage.signer import DatabaseIdentity
-from storage.schema import IDENTITY_KEY
+from mbi.storage.leveldb import LevelDBStore
+from mbi.storage.signer import DatabaseIdentity
+from mbi.storage.schema import IDENTITY_KEY
 store = LevelDBStore.open(Path("/var/lib/mbi/data"))
 found = msgspec.msgpack.decode(store.get(IDENTITY_KEY), type=DatabaseIdentity)
 changed = msgspec.structs.replace(found, schema=found.schema + int(sys.argv[1]))
