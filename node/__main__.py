@@ -11,10 +11,12 @@ import argparse
 import errno
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from node import PACKAGE
 from node.errors import ConfigError, HaltedError, HomeError, KeyFileError
+from node.process.streams import discard_unwritable_output
 from storage.errors import OpenError, StorageError
 
 
@@ -50,8 +52,11 @@ def main() -> int:
 
 
 def _print_error(code: str, error: Exception) -> None:
-    print(f"{code}: {error}", file=sys.stderr)  # noqa: T201 - logging may not be configured yet
+    with suppress(OSError):  # The log may be on a full disk.
+        print(f"{code}: {error}", file=sys.stderr)  # noqa: T201 - logging may not be configured yet
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    exit_code = main()
+    discard_unwritable_output()
+    sys.exit(exit_code)
