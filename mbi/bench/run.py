@@ -25,6 +25,7 @@ from mbi.bench.search import Search
 from mbi.bench.target import Target
 from mbi.errors import MbiError
 from mbi.sdk.keys import Key, Signer
+from node.process.tuning import raise_open_files_limit
 
 
 class Progress(Protocol):
@@ -73,6 +74,7 @@ class Benchmark:
             MbiError: The run failed before any load was sent.
             KeyboardInterrupt: The user stopped the run before any load was sent.
         """
+        raise_open_files_limit()  # The load generator opens many connections to each node.
         try:
             with self._interrupt_at_safe_points():
                 self._run_stages()

@@ -44,7 +44,8 @@ The threshold is high so that filling the mempool should not trigger a collectio
 
 OPEN_FILES_WANTED: Final = 16_384
 """Requested limit on file descriptors. It covers the largest ``http.connections_max``, the HTTP
-connections that wait to be started, the peers and the database. The usual default is 1,024."""
+connections that wait to be started, the peers and the database. The default is 1,024 on Linux
+and 256 on macOS."""
 
 
 def tune_process() -> None:
@@ -52,7 +53,7 @@ def tune_process() -> None:
     lower_compaction_priority()
     _request_long_time_slices()
     _set_mmap_threshold()
-    _raise_open_files_limit()
+    raise_open_files_limit()
     if not IS_NATIVE:
         # Without the native verifier, each verification holds the GIL. The shorter interval returns
         # the GIL to the event loop after about ten signatures instead of a hundred.
@@ -66,7 +67,8 @@ def tune_garbage_collector() -> None:
     gc.set_threshold(GC_THRESHOLD)
 
 
-def _raise_open_files_limit() -> None:
+def raise_open_files_limit() -> None:
+    """Allow ``OPEN_FILES_WANTED`` file descriptors, or as many as the hard limit permits."""
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = OPEN_FILES_WANTED
     if hard_limit != resource.RLIM_INFINITY:
