@@ -133,8 +133,24 @@ def test_setup_rejects_an_interpreter_that_does_not_work(interpreter: str, tmp_p
     command = ["make", "setup", f"PYTHON={interpreter}", f"VENV={tmp_path / 'venv'}"]
     run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert run.returncode == 2
-    assert f"none of [{interpreter}] is a working Python 3.11 to 3.14" in run.stderr
+    assert f"none of [{interpreter}] is a working Python" in run.stderr
     assert not (tmp_path / "venv").exists()
+
+
+@pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
+@pytest.mark.parametrize(
+    ("platform", "advice"),
+    [("Darwin arm64", "brew install python@3.13"), ("Darwin x86_64", "use Docker Compose")],
+)
+def test_setup_says_first_what_to_install(platform: str, advice: str, tmp_path: Path) -> None:
+    (tmp_path / "uname").write_text(f"#!/bin/sh\necho {platform}\n")
+    (tmp_path / "uname").chmod(0o755)
+    command = ["make", "setup", "PYTHON=no-such-python", f"VENV={tmp_path / 'venv'}"]
+    environment = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
+    run = subprocess.run(
+        command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False
+    )
+    assert advice in run.stderr.splitlines()[0]
 
 
 @pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
