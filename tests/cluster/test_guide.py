@@ -77,6 +77,8 @@ def test_commands_on_the_page_work_as_shown(page: Path) -> None:
             for placeholder, pattern in PLACEHOLDERS.items():
                 if placeholder in command:
                     command = command.replace(placeholder, pattern.findall(all_output)[-1])
+            if shutil.which("sha256sum") is None:
+                command = command.replace("sha256sum", "shasum -a 256")  # As the tutorial advises.
             if command.startswith("mbi "):
                 code, out, err = mbi(command.removeprefix("mbi "), None)
             else:

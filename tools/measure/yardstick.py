@@ -27,6 +27,7 @@ import math
 import os
 import re
 import statistics
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
 from functools import cache
@@ -243,6 +244,8 @@ def main(
     port: int,
 ) -> None:
     """Print the CPU time per payment of each checkout and workload, relative to the first."""
+    if sys.platform != "linux":
+        raise click.UsageError("the yardstick needs Linux, to pin threads and read their CPU time")
     for checkout in checkouts:
         if not (checkout / "node" / "__main__.py").exists():
             # Python would silently run the installed node instead.
