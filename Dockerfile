@@ -12,14 +12,17 @@ ARG BASE=python:3.12-slim-bookworm
 FROM ${BASE} AS native
 ARG NATIVE=0
 WORKDIR /src
-COPY native ./
-RUN mkdir /native \
+COPY requirements-dev.lock ./
+COPY native native
+RUN mkdir /wheels \
     && case "$NATIVE" in \
         0) ;; \
         1) apt-get update -qq \
             && apt-get install -y -qq --no-install-recommends ca-certificates cargo-web libc6-dev >/dev/null \
-            && cargo build --quiet --release --locked \
-            && cp target/release/libmbi_signatures.so /native/mbi_signatures.abi3.so ;; \
+            && sed -n '/^maturin==/,/[^\\]$/p' requirements-dev.lock > maturin.lock \
+            && python3 -m venv /tools \
+            && /tools/bin/pip install --quiet --only-binary :all: --require-hashes --requirement maturin.lock \
+            && /tools/bin/pip wheel --quiet --no-build-isolation --wheel-dir /wheels ./native ;; \
         *) echo "NATIVE is '$NATIVE'; set it to 1 to build the Rust extension, or to 0" >&2; exit 1 ;; \
     esac
 
@@ -46,9 +49,10 @@ COPY p2p p2p
 COPY mbi mbi
 COPY node node
 COPY clients clients
+COPY --from=native /wheels /wheels
 RUN /tools/bin/pip wheel --quiet --no-index --no-deps --no-build-isolation --wheel-dir /wheels . \
     && python3 -m venv --without-pip /opt/mbi \
-    && /tools/bin/pip --python /opt/mbi/bin/python install --quiet --no-index --find-links /wheels mbi-node
+    && /tools/bin/pip --python /opt/mbi/bin/python install --quiet --no-index --find-links /wheels /wheels/mbi_*.whl
 
 FROM ${BASE}
 
@@ -62,13 +66,12 @@ RUN mkdir -p /var/lib/mbi /network \
     && chmod -R 0700 /var/lib/mbi /network
 
 COPY --from=build /opt/mbi /opt/mbi
-COPY --from=native /native /opt/mbi/native
 COPY deploy/run-as-owner /opt/mbi/bin/
 
 # The node writes only to its home, so the root file system can be read-only. PYTHONSAFEPATH keeps Python from importing
 # the source code in a mounted working directory instead of the installed packages.
 ENV PATH=/opt/mbi/bin:$PATH HOME=/var/lib/mbi \
-    PYTHONPATH=/opt/mbi/native PYTHONSAFEPATH=1 PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
+    PYTHONSAFEPATH=1 PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 WORKDIR /var/lib/mbi
 # The user is numeric so that an orchestrator can verify that it is not root. It has no entry in /etc/passwd.
 USER 10001:10001

@@ -125,9 +125,9 @@ def _require_can_stop(consensus: dict[str, Any], name: str) -> None:
 def version(session: Session) -> None:
     """Print the versions of mbi and its dependencies, and whether the native verifier is in use.
 
-    The native verifier checks signatures twice as fast. The wheel does not include it. To build
-    it in a clone of the repository, install Rust (https://rustup.rs) and run:
-    rm -f .venv/.native-done; make setup
+    The native verifier is an optional Rust extension that checks signatures twice as fast. To add
+    it, install Rust (https://rustup.rs) and a C compiler. Then, in a clone of the repository, run
+    `pip install ./native` with the pip of the environment that contains mbi, such as .venv/bin/pip.
     """
     from ledger.crypto import IS_NATIVE
 

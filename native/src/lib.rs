@@ -1,7 +1,7 @@
 //! Batch verification of Ed25519 signatures, which takes about half the time of verifying them one by one.
 //!
 //! The `ed25519-zebra` crate implements the validation rules of ZIP 215, under which batch and single verification
-//! always agree. `ledger/crypto.py` describes the rules and calls this module if it has been built.
+//! always agree. `ledger/crypto.py` describes the rules and calls this module if it is installed.
 
 use ed25519_zebra::{batch, Signature, VerificationKeyBytes};
 use pyo3::prelude::*;

@@ -130,7 +130,7 @@ def test_batch_verification_agrees_with_single_verification(batch: list[Signatur
     )
 
 
-@pytest.mark.skipif(not IS_NATIVE, reason="native/ was not built: needs Rust")
+@pytest.mark.skipif(not IS_NATIVE, reason="native/ is not installed: needs Rust")
 def test_batch_verification_releases_the_gil() -> None:
     key = make_key("alice")
     batch = [(key.public_key, b"", key.sign(b""))] * 20_000

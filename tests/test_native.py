@@ -1,0 +1,69 @@
+"""The Rust extension is optional, and building it never downloads a toolchain."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parent.parent
+
+
+def _write_cargo(folder: Path, script: str) -> None:
+    (folder / "cargo").write_text(f"#!/bin/sh\n{script}\n")
+    (folder / "cargo").chmod(0o755)
+
+
+def _failed_build(path: Path) -> str:
+    """Build the extension with only the programs in ``path``, and return pip's errors."""
+    command = [sys.executable, "-m", "pip", "wheel", "--no-index", "--no-build-isolation"]
+    run = subprocess.run(
+        [*command, ROOT / "native"],
+        cwd=path,
+        env={"PATH": str(path)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert run.returncode != 0
+    return run.stderr
+
+
+def test_pip_asks_for_rust_instead_of_downloading_it(tmp_path: Path) -> None:
+    assert "This package requires Rust" in _failed_build(tmp_path)
+
+
+def test_pip_forbids_rustup_to_download_a_toolchain(tmp_path: Path) -> None:
+    _write_cargo(tmp_path, 'echo "auto-install=$RUSTUP_AUTO_INSTALL" >&2; exit 1')
+    assert "auto-install=0" in _failed_build(tmp_path)
+
+
+@pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
+@pytest.mark.parametrize(
+    ("cargo", "message"),
+    [
+        # Without a toolchain, rustup's cargo downloads one unless this variable is 0.
+        ('test "$RUSTUP_AUTO_INSTALL" != 0', "Rust is not installed"),
+        # The build then fails, because the environment has no Python.
+        ("true", "did not build"),
+    ],
+)
+def test_make_continues_without_the_extension_and_removes_a_copied_one(
+    cargo: str, message: str, tmp_path: Path
+) -> None:
+    _write_cargo(tmp_path, cargo)
+    copied = tmp_path / "lib/python3.12/site-packages/mbi_signatures.abi3.so"
+    copied.parent.mkdir(parents=True)
+    copied.touch()
+    installed_node = f"--assume-old={tmp_path}/.node-done"
+    command = ["make", f"VENV={tmp_path}", installed_node, f"{tmp_path}/.native-done"]
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    run = subprocess.run(
+        command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True
+    )
+    assert message in run.stdout
+    assert not copied.exists()
