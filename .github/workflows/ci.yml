@@ -35,3 +35,40 @@ jobs:
         env:
           PYTHON: ${{ steps.python.outputs.python-path }}
           HYPOTHESIS_PROFILE: ci
+
+  macos:
+    name: macOS on Apple silicon
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        id: python
+        with:
+          python-version: "3.13"
+      - run: make check && make test
+        env:
+          PYTHON: ${{ steps.python.outputs.python-path }}
+          HYPOTHESIS_PROFILE: ci
+
+  pip-audit:
+    name: Known vulnerabilities, Python ${{ matrix.python }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    strategy:
+      fail-fast: false
+      matrix:
+        # pip-audit checks only the packages for its own Python, and these versions use different LevelDB bindings.
+        python: ["3.12", "3.13"]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: python -m pip install pip-audit==2.10.1
+      # This lock file includes every package of requirements.lock, in the same version.
+      - run: python -m pip_audit --strict --disable-pip --require-hashes --requirement requirements-dev.lock
