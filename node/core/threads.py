@@ -37,10 +37,14 @@ class Worker:
     async def run(self, job: Callable[[], T]) -> T:
         """Run a job in the thread, and return its result or raise its exception.
 
-        A submitted job runs to completion even if the caller is cancelled.
+        A submitted job runs to completion even if the caller is cancelled. Its result or
+        exception is then discarded.
         """
         future = asyncio.get_running_loop().run_in_executor(self._thread, _run_timed, job)
-        result, cpu_seconds = await asyncio.shield(future)
+        outcome = await asyncio.shield(future)
+        if isinstance(outcome, Exception):
+            raise outcome
+        result, cpu_seconds = outcome
         self._cpu_timers.add(self._stage, cpu_seconds)
         return result
 
@@ -49,9 +53,14 @@ class Worker:
         self._thread.shutdown()
 
 
-def _run_timed(job: Callable[[], T]) -> tuple[T, float]:
+def _run_timed(job: Callable[[], T]) -> tuple[T, float] | Exception:
+    """Return the job's result and its CPU time in seconds, or the exception that it raised."""
     started_s = time.thread_time()
-    result = job()
+    try:
+        result = job()
+    except Exception as error:
+        # If the future held the exception, asyncio would log it after the caller was cancelled.
+        return error
     return result, time.thread_time() - started_s
 
 

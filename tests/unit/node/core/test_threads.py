@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import threading
 from collections.abc import Iterator, Sequence
 
@@ -92,6 +93,24 @@ def test_submitted_batches_are_written_even_if_their_callers_are_cancelled(disk:
     disk.gate.set()
     disk.writer.close()
     assert disk.log == ["first", "second"]
+
+
+async def test_failed_write_of_a_cancelled_caller_logs_no_traceback(
+    disk: Disk, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The first write to a full disk stops the node, which cancels the callers of queued writes."""
+    queued = asyncio.create_task(disk.write_named("a block"))
+    await asyncio.sleep(0)
+    queued.cancel()
+    await asyncio.wait([queued])
+    disk.error = WriteError(MemoryStore().path, "no space left", is_disk_full=True)
+    disk.gate.set()
+    with pytest.raises(FatalError):
+        await disk.write_named("a later block")
+    del queued
+    disk.error = None
+    gc.collect()  # asyncio reports an exception that nobody retrieved when its future is freed.
+    assert not caplog.records
 
 
 KEY = SigningKey(bytes(32))
