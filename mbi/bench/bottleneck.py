@@ -2,6 +2,9 @@
 
 A *stage* is a period of uninterrupted load. In an *open loop*, the load generator sends at a fixed
 rate, the *offered load*. In a *closed loop*, it keeps a fixed number of transactions in flight.
+
+Low CPU use proves nothing. A program that waits for a disk, for a link or for its share of a CPU
+quota looks idle, whether it is a node or the load generator.
 """
 
 from __future__ import annotations
@@ -30,11 +33,16 @@ class CpuUse(NamedTuple):
     """All programs on the load generator's machine."""
     available: int
     """The number of cores of that machine."""
+    unmeasured_nodes: int = 0
+    """The number of nodes that were down, have restarted, or do not export their CPU time."""
 
     @property
     def is_saturated(self) -> bool:
         """Whether the machine had hardly any idle time, and the nodes' part of that is known."""
-        return bool(self.nodes) and self.machine >= SATURATED * self.available
+        are_all_measured = bool(self.nodes) and not self.unmeasured_nodes
+        # Nodes that used clearly more CPU time than this machine has spent must run elsewhere.
+        can_be_local = self.other_share >= -OTHER_PROGRAMS_MAX
+        return are_all_measured and can_be_local and self.machine >= SATURATED * self.available
 
     @property
     def other_share(self) -> float:
@@ -66,14 +74,16 @@ def cpu_use(recording: Recording) -> CpuUse:
         return CpuUse(generator=0.0, nodes={}, machine=0.0, available=cores)
     before, after = recording.usage
     busy_s = recording.busy_s
+    measured = compare_nodes(before, after)
     return CpuUse(
         generator=round((after.generator_cpu_s - before.generator_cpu_s) / busy_s, 2),
         nodes={
             name: round((last.cpu_s - first.cpu_s) / busy_s, 2)
-            for name, (first, last) in compare_nodes(before, after).items()
+            for name, (first, last) in measured.items()
         },
         machine=round(min(cores, (after.machine_cpu_s - before.machine_cpu_s) / busy_s), 2),
         available=cores,
+        unmeasured_nodes=len(before.nodes) - len(measured),
     )
 
 
@@ -110,18 +120,29 @@ def find_bottleneck(recording: Recording, cpu: CpuUse, *, is_capacity: bool) -> 
         )
     if saturated := _find_saturated_cpu(cpu):
         return saturated
-    generator_text = f"The load generator used only {cpu.generator:.0%} of a core"
-    if is_overloaded or is_capacity:  # More load would not raise the throughput.
+    if recording.count_rejections(OVERLOAD_CODES) > REJECTED_SHARE_MAX * sent:
         return Bottleneck(
             "nodes",
-            f"The nodes or the network between them. {generator_text}, and no saturated CPU was "
-            "seen. Check the disks, the links and the nodes' CPU limits.",
+            "The nodes or the network between them. The nodes rejected transactions because too "
+            "many were pending. Check the disks, the links and the nodes' CPU limits.",
         )
-    return Bottleneck(
-        "unknown",
-        f"Not known. {generator_text}, and no saturated CPU was seen. "
-        "More transactions in flight may raise the throughput.",
+    return _explain_unknown(cpu, may_need_more_load=not (is_overloaded or is_capacity))
+
+
+def _explain_unknown(cpu: CpuUse, *, may_need_more_load: bool) -> Bottleneck:
+    """Say what was measured, and what the user can check."""
+    sentences = [f"Not known. The load generator used {cpu.generator:.0%} of a core."]
+    if cpu.nodes:
+        sentences.append(f"The busiest measured node used {max(cpu.nodes.values()):.0%}.")
+    if cpu.unmeasured_nodes:
+        total = len(cpu.nodes) + cpu.unmeasured_nodes
+        sentences.append(f"The CPU time of {cpu.unmeasured_nodes} of {total} nodes is not known.")
+    if may_need_more_load:
+        sentences.append("More transactions in flight may raise the throughput.")
+    sentences.append(
+        "Check the CPU limits of the load generator and of the nodes, the disks and the links."
     )
+    return Bottleneck("unknown", " ".join(sentences))
 
 
 def _find_saturated_cpu(cpu: CpuUse) -> Bottleneck | None:
@@ -139,7 +160,7 @@ def _find_saturated_cpu(cpu: CpuUse) -> Bottleneck | None:
             f"This machine's CPU, of which other programs used {cpu.other_share:.0%}. Stop them, "
             "or name them with --url if they are nodes of this network.",
         )
-    if cpu.is_saturated:
+    if cpu.is_saturated and sum(cpu.nodes.values()) > cpu.generator:
         return Bottleneck(
             "nodes",
             f"The nodes' CPU time. They used {sum(cpu.nodes.values()):.1f} cores, this machine "

@@ -96,7 +96,7 @@ class Recording:
         return sum(code in codes for code in self.rejected.values())
 
     def describe_overload(self) -> str | None:
-        """Return the sign that the load was too much for the network, or None if there is none."""
+        """Return the sign that the nodes or the load generator did not keep up, or None."""
         rejected = self.count_rejections(OVERLOAD_CODES)
         if rejected > REJECTED_SHARE_MAX * len(self.due_s):
             return f"the nodes rejected {rejected / len(self.due_s):.0%} of the load"
@@ -106,7 +106,7 @@ class Recording:
             return f"the median latency was above {limit_s:.3g} s"
         backlog_s = self.busy_s - self.load_s
         if self.stage.rate is not None and backlog_s > limit_s:
-            return f"the network was {backlog_s:.1f} s behind when the load ended"
+            return f"the last success was seen {backlog_s:.1f} s after the load should have ended"
         return None
 
     def statistics(self, start_s: float, end_s: float) -> dict[str, Any]:

@@ -43,8 +43,8 @@ class Usage(NamedTuple):
     generator_cpu_s: float
     machine_cpu_s: float
     """CPU time of all programs on the cores that this process may use."""
-    nodes: dict[str, NodeUsage]
-    """The sample of each node, by name. A node is missing if it is down or hides its metrics."""
+    nodes: dict[str, NodeUsage | None]
+    """The sample of each node by name, or None if it is down or does not export its CPU time."""
 
 
 def usable_cores() -> list[int]:
@@ -71,7 +71,7 @@ async def sample_usage(target: Target) -> Usage:
             times.user + times.nice + times.system + getattr(times, "softirq", 0.0)
             for times in core_times
         ),
-        nodes={name: sample for name, sample in zip(names, samples, strict=True) if sample},
+        nodes=dict(zip(names, samples, strict=True)),
     )
 
 
@@ -109,8 +109,9 @@ async def _sample_metrics(url: NodeUrl) -> NodeUsage | None:
 
 def compare_nodes(before: Usage, after: Usage) -> dict[str, tuple[NodeUsage, NodeUsage]]:
     """Pair the two samples of each node, leaving out a node that was down or has restarted."""
-    return {
-        name: (first, after.nodes[name])
-        for name, first in before.nodes.items()
-        if name in after.nodes and after.nodes[name].process_start_s == first.process_start_s
-    }
+    pairs = {}
+    for name, first in before.nodes.items():
+        last = after.nodes[name]
+        if first and last and first.process_start_s == last.process_start_s:
+            pairs[name] = (first, last)
+    return pairs
