@@ -66,6 +66,8 @@ Rule = Callable[[Incoming], Reply | None]
 
 
 class Proxy(ThreadingHTTPServer):
+    request_queue_size = 128  # The default of 5 drops some of a benchmark's parallel connections.
+
     def __init__(self, node_url: str) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.node_url = node_url
