@@ -57,6 +57,7 @@ def _print_error(code: str, error: Exception) -> None:
 
 
 if __name__ == "__main__":
-    exit_code = main()
-    discard_unwritable_output()
-    sys.exit(exit_code)
+    try:
+        sys.exit(main())
+    finally:
+        discard_unwritable_output()
