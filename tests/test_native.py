@@ -67,3 +67,5 @@ def test_make_continues_without_the_extension_and_removes_a_copied_one(
     )
     assert message in run.stdout
     assert not copied.exists()
+    waits_for_rust = not (tmp_path / ".native-done").exists()
+    assert waits_for_rust == (message == "Rust is not installed")
