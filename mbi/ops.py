@@ -154,7 +154,8 @@ class CreateAsset(Operation):
     """The asset's class, for which the organisation needs a licence. The classes ``land``,
     ``property``, ``receivable`` and ``goods`` create a register of titles."""
     decimals: int
-    """The number of decimal places to display. With 2, an amount of 1250 means 12.50."""
+    """The number of decimal places to display. With 2, an amount of 1250 means 12.50. A register
+    must have 0, because titles are owned in whole shares."""
     issuer: str
     """The account that will mint and burn the asset. It must belong to the same organisation."""
     policy: AssetPolicy = field(default_factory=AssetPolicy)

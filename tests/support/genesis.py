@@ -22,6 +22,7 @@ from ledger.genesis import (
 from ledger.instruments.accounts import address_of, new_account
 from ledger.instruments.organisations import Licence
 from ledger.records import (
+    REGISTER_CLASSES,
     Account,
     Asset,
     AssetClass,
@@ -72,7 +73,8 @@ def make_organisation(name: str, kind: Chamber, *powers: AssetClass) -> Organisa
 
 def make_asset(asset: str, issuer: str, asset_class: AssetClass = AssetClass.E_MONEY) -> Asset:
     """Return an asset with a supply of zero."""
-    return Asset(asset, asset, asset_class, 2, address(issuer), OPEN_POLICY, Amount(0))
+    decimals = 0 if asset_class in REGISTER_CLASSES else 2
+    return Asset(asset, asset, asset_class, decimals, address(issuer), OPEN_POLICY, Amount(0))
 
 
 def make_genesis(

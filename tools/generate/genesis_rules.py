@@ -370,6 +370,8 @@ INVALID: dict[str, list[tuple[str, Patch]]] = {
         ),
         ("a paused register", change(REGISTER, is_paused=True)),
         ("a paused title", change(PLOT, is_paused=True)),
+        ("a register with decimals", change(REGISTER, decimals=2)),
+        ("a title with decimals", change(PLOT, decimals=1)),
         ("a register with a policy", change(REGISTER, "/policy", memo_required=True)),
         ("a title with a policy", change(PLOT, "/policy", transfer_max="1")),
         (

@@ -78,9 +78,11 @@ def with_licence(licence_class: int, sandbox: Any = None, holder: str = "bank") 
     return with_operation(14, None, holder, licence_class, "", 9, sandbox)
 
 
-def with_asset(id_: str = MYR, asset_class: int = 1, policy: Any = NO_POLICY) -> bytes:
+def with_asset(
+    id_: str = MYR, asset_class: int = 1, policy: Any = NO_POLICY, decimals: int = 0
+) -> bytes:
     """Return a transaction that creates an asset."""
-    return with_operation(4, None, id_, "Name", asset_class, 2, BOB, policy)
+    return with_operation(4, None, id_, "Name", asset_class, decimals, BOB, policy)
 
 
 def with_shares(*shares: int) -> bytes:
@@ -409,6 +411,8 @@ REJECTED: dict[str, list[Case]] = {
         ("an asset of the class membership", with_asset(MYR, 10), "invalid_operation"),
         ("an asset of the class enforcement", with_asset(MYR, 11), "invalid_operation"),
         ("an asset id, checked before the class", with_asset("MYR", 10), "invalid_name"),
+        ("a register of land with decimals", with_asset(MYR, 6, decimals=1), "invalid_operation"),
+        ("a register of goods with decimals", with_asset(MYR, 9, decimals=2), "invalid_operation"),
         (
             "a register with holder_authorisation",
             with_asset(MYR, 6, (True, None, None, False)),
@@ -561,6 +565,7 @@ ACCEPTED: dict[str, list[tuple[str, bytes]]] = {
         ("an asset code with every kind of character", with_asset("bank/A0.")),
         ("the longest id of an asset", with_asset("a" * 32 + "/" + "A" * 12)),
         ("vouchers with a policy", with_asset(MYR, 5, (True, 1, 1, True))),
+        ("vouchers with decimals", with_asset(MYR, 5, decimals=2)),
         ("a register of goods", with_asset(MYR, 9)),
         (
             "a transfer of an asset that only execution looks up",

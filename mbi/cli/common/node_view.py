@@ -185,8 +185,8 @@ class NodeView:
 
     def decimals(self, asset: str) -> int | None:
         """Return an asset's decimals from the node, or else as stated, or None if unknown."""
-        on_chain = self._chain_decimals(asset)
-        stated = self._stated_decimals.get(asset, self._stated_decimals.get(_register_of(asset)))
+        on_chain = self._unstated_decimals(asset)
+        stated = self._stated_decimals.get(asset)
         if on_chain is not None and stated not in (None, on_chain):
             raise UsageError(f"{asset} has {on_chain} decimals, but --asset-decimals says {stated}")
         return stated if on_chain is None else on_chain
@@ -196,7 +196,7 @@ class NodeView:
         decimals = self.decimals(asset)
         if decimals is not None:
             return decimals
-        remedy = f"state them with --asset-decimals {_register_of(asset)}=N"
+        remedy = f"state them with --asset-decimals {asset}=N"
         if self.status is None:
             raise Unreachable(
                 f"the decimals of {asset} are unknown, because {self.offline_reason}; "
@@ -213,19 +213,22 @@ class NodeView:
         if decimals is None:
             return f"{amount} minor units of {asset} (its decimals are unknown)"
         text = f"{grouped_units_text(amount, decimals)} {asset}"
-        if self._chain_decimals(asset) is None:
+        if self._unstated_decimals(asset) is None:
             return f"{text} ({amount} minor units, assuming {decimals} decimals)"
         return f"{text} ({amount} minor units)"
 
+    def _unstated_decimals(self, asset: str) -> int | None:
+        """Return the decimals that are known without ``--asset-decimals``. A title has 0."""
+        return 0 if TITLE_SEPARATOR in asset else self._chain_decimals(asset)
+
     def _chain_decimals(self, asset: str) -> int | None:
         """Return the decimals that the node reports, or None if offline or the asset is unknown."""
-        # A title that is not registered yet will have the decimals of its register.
-        response = self.get(f"/v1/assets/{asset}") or self.get(f"/v1/assets/{_register_of(asset)}")
+        response = self.get(f"/v1/assets/{asset}")
         # The id may come from an untrusted file and is put into the URL as it is, so a crafted id
         # could reach another API route or, with "..", another asset. Check that the response is
         # about the requested asset.
         record = (response or {}).get("asset")
-        if isinstance(record, dict) and record["id"] in (asset, _register_of(asset)):
+        if isinstance(record, dict) and record["id"] == asset:
             return int(record["decimals"])
         return None
 
@@ -251,9 +254,4 @@ class OfflineView(NodeView):
         return UsageError("this command does not use a node")
 
     def _chain_decimals(self, asset: str) -> int | None:
-        return self._known_decimals.get(_register_of(asset))
-
-
-def _register_of(asset: str) -> str:
-    """Return the id of a title's register. Any other asset id is returned unchanged."""
-    return asset.partition(TITLE_SEPARATOR)[0]
+        return self._known_decimals.get(asset)

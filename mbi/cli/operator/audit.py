@@ -30,7 +30,6 @@ from ledger.registry import RECORDS
 from ledger.transaction import Receipt, Transaction, decode_transaction
 from ledger.values import (
     DECODING_ERRORS,
-    TITLE_SEPARATOR,
     Digest,
     Epoch,
     Wire,
@@ -284,9 +283,7 @@ def _describe_contents(session: Session, genesis: Genesis, facts: Json) -> dict[
         # The first byte of a state key identifies the record type.
         structures["record"] = RECORDS[bytes.fromhex(facts["key"])[0]]
         if structures["record"] is Asset:
-            # An asset's record includes its decimals. A title, such as a plot of land, has the id
-            # REGISTER:NAME. `OfflineView` looks up a title's decimals under REGISTER alone.
-            decimals[record["id"].partition(TITLE_SEPARATOR)[0]] = record["decimals"]
+            decimals[record["id"]] = record["decimals"]
     view = OfflineView(decimals, session.asset_decimals)
     return {name: describe_fields(view, type_, facts[name]) for name, type_ in structures.items()}
 

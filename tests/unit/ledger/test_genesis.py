@@ -187,6 +187,8 @@ RESTRICTED = DOCUMENT["records"]["assets"][0]["policy"] | {"holder_authorisation
         ("title", {"encumbrances": [CHARGE, CHARGE]}, "have the same document"),
         ("title", {"policy": RESTRICTED}, "must not have a policy"),
         ("title", {"id": "bank/MYR:1", "asset_class": "e_money"}, "must belong to a register"),
+        ("title", {"decimals": 1}, "must have 0 decimals, got 1"),
+        ("register", {"decimals": 2}, "must have 0 decimals, got 2"),
         ("register", {"policy": RESTRICTED}, "must not have a policy"),
         ("register", {"encumbrances": [CHARGE]}, "only a title can have encumbrances"),
         ("register", {"asset_class": "membership"}, "cannot have the class membership"),
@@ -203,6 +205,7 @@ def test_a_genesis_cannot_contain_a_state_that_no_operation_can_create(
     document = copy.deepcopy(DOCUMENT)
     records = document["records"]
     register = records["assets"][0] | {"id": "bank/LOTS", "asset_class": "land", "supply": "0"}
+    register["decimals"] = 0
     title = register | {"id": "bank/LOTS:1", "document": "ab" * 32, "encumbrances": [CHARGE]}
     licence = records["licences"][0] | {"holder": "bank", "licence_class": "land"}
     settlement: dict[str, Any] = {

@@ -311,6 +311,7 @@ class Rulebook:
     # --- assets and titles (4.4, 4.5) ---
 
     def create_asset(self, op: Any) -> None:
+        require(op.asset_class < LAND or op.decimals == 0, "invalid_operation")
         sandbox = self.admin_of(organisation_of(op.asset), op.asset_class).sandbox
         self.new("asset", op.asset, Asset(op.asset_class, op.issuer, op.policy, 0, 0, False, {}))
         require(self.account(op.issuer).organisation == organisation_of(op.asset), "foreign_issuer")

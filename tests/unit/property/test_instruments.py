@@ -131,7 +131,7 @@ FIXED_CHOICES: Final[dict[str, Sequence[Any]]] = {
     "admin_threshold": [1],
     "asset_class": CLASSES[:3],
     "basis": [""],
-    "decimals": [0],
+    "decimals": [0, 2],
     "document": DOCUMENTS,
     "is_authorised": [True, True, False],
     "is_paused": [False, False, True],
