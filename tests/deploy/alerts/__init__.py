@@ -1,1 +1,1 @@
-"""Tests of the alert rules, with `promtool` and on a real Prometheus."""
+"""Tests of the alert rules and the dashboard, with `promtool` and on a real Prometheus."""

@@ -71,6 +71,12 @@ def test_panels_do_not_overlap() -> None:
     assert len({panel["id"] for panel in dashboard()["panels"]}) == len(dashboard()["panels"])
 
 
+def test_tiles_show_the_current_value_and_not_the_last_known_one() -> None:
+    tiles = [panel for panel in PANELS if panel["type"] == "stat"]
+    assert tiles
+    assert all(target["instant"] for tile in tiles for target in tile["targets"])
+
+
 def test_dashboard_uses_the_provisioned_data_source() -> None:
     path = MONITORING / "grafana" / "provisioning" / "datasources" / "prometheus.yml"
     (source,) = yaml.safe_load(path.read_text())["datasources"]
