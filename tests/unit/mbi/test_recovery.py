@@ -1,7 +1,8 @@
-"""``mbi node rejoin`` says when it cannot check that the validator will vote again."""
+"""``mbi node rejoin`` syncs the genesis, and warns if the validator may not vote again."""
 
 from __future__ import annotations
 
+import os
 import shutil
 from pathlib import Path
 from typing import Any, Final
@@ -30,6 +31,20 @@ def home(tmp_path: Path) -> Path:
         (home / "keys" / name).touch(mode=0o600)
         (home / "keys" / name).write_text(content)
     return home
+
+
+def test_the_genesis_is_on_disk_before_the_database(
+    home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    installed = home / "genesis.json"
+    original = installed.rename(home.parent / "genesis.json")
+    syncs: list[tuple[int, bool]] = []
+    monkeypatch.setattr(
+        os, "fsync", lambda synced: syncs.append((os.fstat(synced).st_ino, installed.exists()))
+    )
+    mbi_json(f"node rejoin --home {home} --genesis {original}")
+    # The content is synced before the file gets its name, and the directory afterwards.
+    assert syncs[:2] == [(installed.stat().st_ino, False), (home.stat().st_ino, True)]
 
 
 def test_a_home_without_keys_gets_a_warning(home: Path) -> None:

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from random import Random
 
@@ -298,6 +298,39 @@ def test_a_corrupt_record_does_not_expose_the_value_that_it_replaced(
     flip_bit(newest, newest.read_bytes().index(b"NEW"), 0)
     with closing(LevelDBStore.open(tmp_path)) as store, pytest.raises(StoreCorrupt):
         store.cursor().at_or_before(key)
+
+
+@contextmanager
+def unsyncable_log(path: Path) -> Iterator[None]:
+    """Replace an open database's log with a pipe, which accepts writes but cannot be synced.
+
+    LevelDB syncs in C++, where Python cannot observe the call. It can observe the failure.
+    """
+    log = single_file(path, "*.log").stat()
+    read_end, write_end = os.pipe()
+    for descriptor in map(int, os.listdir("/dev/fd")):
+        with suppress(OSError):  # The listing includes its own descriptor, which is now closed.
+            if os.path.samestat(os.fstat(descriptor), log):
+                os.dup2(write_end, descriptor)
+    try:
+        yield
+    finally:
+        os.close(read_end)
+        os.close(write_end)
+
+
+@pytest.mark.skipif(not os.path.isdir("/dev/fd"), reason="/dev/fd does not list the open files")
+@pytest.mark.parametrize("is_reopened", [False, True], ids=["new", "reopened"])
+def test_a_write_succeeds_only_if_the_log_is_synced(tmp_path: Path, is_reopened: bool) -> None:
+    if is_reopened:
+        LevelDBStore.create(tmp_path).close()
+    start = LevelDBStore.open if is_reopened else LevelDBStore.create
+    with closing(start(tmp_path)) as store:
+        batch = store.batch()
+        batch.put(b"vote", b"v")
+        store.write(batch)
+        with unsyncable_log(tmp_path), raises_storage_error("write_failed"):
+            store.write(batch)
 
 
 def test_a_cursor_agrees_with_a_sorted_dictionary(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
@@ -83,6 +84,21 @@ def test_a_torn_last_batch_is_cut_off_and_kept(
         assert list(read_all(tmp_path)) == [b"k0", b"k1"]
     assert single_file(tmp_path, "*.torn").read_bytes() == torn[starts[-1] :]
     assert caplog.messages == ["torn_write_removed"]
+
+
+def test_the_copy_of_a_torn_tail_is_on_disk_before_the_log_is_cut(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file, starts = write_values(tmp_path, [SMALL, SMALL])
+    size = file.stat().st_size
+    file.write_bytes(zeroed(file.read_bytes(), size - 100, size))
+    syncs: list[tuple[int, int]] = []
+    monkeypatch.setattr(
+        os, "fsync", lambda synced: syncs.append((os.fstat(synced).st_ino, file.stat().st_size))
+    )
+    cut_torn_tail(file)
+    expected = [(file.with_suffix(".torn"), size), (tmp_path, size), (file, starts[-1])]
+    assert syncs == [(path.stat().st_ino, log_size) for path, log_size in expected]
 
 
 @pytest.mark.parametrize("size", [2 * PAGE_BYTES, LARGE])
