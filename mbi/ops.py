@@ -295,7 +295,8 @@ class ChangeNetwork(Operation):
     number: int
     """The change's sequence number: the number of earlier changes plus one."""
     until: datetime
-    """The last block time at which the change can be applied, at most 7 days ahead."""
+    """The last block time at which the change can be applied, at most 7 days ahead. Stay ten
+    minutes below the maximum."""
     change: SetValidators | SetParameters | SetOrganisation
     """The new validator set, parameters or organisation settings."""
     signatures: Sequence[Approval]
@@ -331,7 +332,8 @@ class ProposeSettlement(Operation):
     """A hash lock: the SHA-256 hash of a 32-byte secret that must be revealed before delivery. None
     means no hash lock. Only the giver of a single leg without witnesses may set one."""
     until: datetime
-    """The last block time at which the settlement can be delivered, at most 366 days ahead."""
+    """The last block time at which the settlement can be delivered, at most 366 days ahead. Stay
+    ten minutes below the maximum."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -472,9 +474,9 @@ class EnterCaveat(Operation):
     owner: str | None = None
     """The owner whose shares the caveat covers. None means the whole title."""
     until: datetime | None = None
-    """The last block time at which the caveat applies, at most six years ahead. None means no
-    expiry, which is allowed only if the registrar is the holder. If the registrar is replaced, the
-    new registrar becomes the holder of such a caveat."""
+    """The last block time at which the caveat applies, at most six years ahead. Stay ten minutes
+    below the maximum. None means no expiry, which is allowed only if the registrar is the holder.
+    If the registrar is replaced, the new registrar becomes the holder of such a caveat."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -512,7 +514,7 @@ class OrderHold(Operation):
     it must not contain personal data."""
     until: datetime
     """The last block time at which the order can be confirmed. It may be up to 3 days ahead, or 366
-    days if both agencies sign."""
+    days if both agencies sign. Stay ten minutes below the maximum."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -551,7 +553,8 @@ class FreezeAccount(Operation):
     it must not contain personal data."""
     until: datetime
     """The last block time at which the account is frozen. It may be up to 3 days ahead, or 366 days
-    with a second agency. With a second agency, ``UNIX_EPOCH`` lifts the freeze."""
+    with a second agency. Stay ten minutes below the maximum. With a second agency, ``UNIX_EPOCH``
+    lifts the freeze."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -104,7 +104,8 @@ class FreezeAccount(Operation, frozen=True, tag=23):
     it must not contain personal data."""
     until_ms: TimeField
     """The last block time at which the account is frozen. It may be up to 3 days ahead, or 366 days
-    with a second agency. With a second agency, 0 lifts the freeze."""
+    with a second agency. Stay ten minutes below the maximum. With a second agency, 0 lifts the
+    freeze."""
 
     def weight(self) -> int:
         return EVENT_WEIGHT + 3 * AUTHORITY_WEIGHT + UPDATE_WEIGHT

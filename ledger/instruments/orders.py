@@ -108,7 +108,7 @@ class OrderHold(Operation, frozen=True, tag=20):
     it must not contain personal data."""
     until_ms: TimeField
     """The last block time at which the order can be confirmed. It may be up to 3 days ahead, or 366
-    days if both agencies sign."""
+    days if both agencies sign. Stay ten minutes below the maximum."""
 
     def weight(self) -> int:
         # Two events, two agencies' signatures, two new records (a Settlement and a LoneOrder), and

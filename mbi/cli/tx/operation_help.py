@@ -73,7 +73,7 @@ EXAMPLE_VALUES: Final = {
     "to": "bob",
     "transfer_max": "5000",
     "transfer_threshold": "1",
-    "until_ms": "3d",
+    "until_ms": "2d",
     "witnesses": "carol",
 }
 """An example value for each option, by the option's Python name."""
