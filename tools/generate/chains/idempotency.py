@@ -10,7 +10,7 @@ from ledger.idempotency import IdempotencyEntry, idempotency_key_hash, request_h
 from ledger.instruments.accounts import SetKeys, SetStatus
 from ledger.instruments.anchors import AnchorRecord
 from ledger.records import AccountStatus
-from ledger.values import TimeMs
+from ledger.values import DAY_MS, TimeMs
 from tests.support.genesis import GENESIS_TIME_MS, address, key_weight
 from tests.support.operations import DOCUMENT, freeze, pay
 from tools.generate.chains.script import Script
@@ -117,6 +117,17 @@ def _genesis_keys(script: Script) -> None:
     check("a duplicate of an unknown sender", DUPLICATE, "nobody", PAYMENT, idempotency_key="old")
 
 
+def _ten_years_later(script: Script) -> None:
+    check = script.check
+    script.wait_until(script.now_ms + 3_653 * DAY_MS)
+    check("a repeat after ten years", DUPLICATE, "alice", PAYMENT, idempotency_key="a")
+    check("a conflict after ten years", CONFLICT, "alice", pay("bob", 6), idempotency_key="a")
+    case = "an attempt ten years after giving up"
+    check(case, CONFLICT, "alice", PAYMENT, idempotency_key="e")
+    case = "a repeat ten years after the genesis"
+    check(case, DUPLICATE, "alice", PAYMENT, idempotency_key="old")
+
+
 def document() -> dict[str, Any]:
     """Return the content of ``execution-idempotency.json``."""
     entries = genesis_entry("alice", "old"), genesis_entry("nobody", "old")
@@ -129,4 +140,6 @@ def document() -> dict[str, Any]:
     _giving_up(script)
     script.section = "7"
     _genesis_keys(script)
+    script.section = "2.8"
+    _ten_years_later(script)
     return script.document()
